@@ -67,11 +67,11 @@ def free_port() -> int:
 
 
 @contextlib.contextmanager
-def running(command: list[str], url: str) -> Iterator[None]:
+def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
     """A server process, from its first answer to its end."""
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
     try:
-        deadline = time.monotonic() + 20
+        deadline = time.monotonic() + 60
         while True:
             try:
                 urllib.request.urlopen(url + "/build/version", timeout=1).close()
@@ -80,7 +80,7 @@ def running(command: list[str], url: str) -> Iterator[None]:
                 if time.monotonic() > deadline or process.poll() is not None:
                     raise SystemExit(f"no answer from: {' '.join(command)}") from None
                 time.sleep(0.05)
-        yield
+        yield process
     finally:
         process.terminate()
         process.wait(20)
