@@ -1,11 +1,5 @@
 """THE table of commands in batches: one class each, with its name in `Type`, its fields, and what the server does.
 
-A class has a method for each place where its command may stand. Elsewhere the command is refused by its name:
-
-- `add`: in a batch and in a bulk insert, as the writer takes it;
-- `steps`: in a batch that has patches, whose commands are prepared one over the other;
-- `propose`: in a batch on which the whole cluster agrees.
-
 A new kind of command is one class, named in `AnyCommand`. Documents go to the engine's parser as they came: no byte is
 read by two parsers that could disagree.
 """
@@ -13,7 +7,7 @@ read by two parsers that could disagree.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import Any, get_args
+from typing import Any, ClassVar, get_args
 
 import msgspec
 
@@ -22,41 +16,12 @@ from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import CheckCommand, DeleteCommand, PatchCommand, PatchResult, PatchScript, PutCommand
 from pynori.documents.requests import check_deletion
 from pynori.errors import BadRequest, InvalidArgument, UnknownCommand
+from pynori.http.batch_command import BatchCommand as BatchCommand
+from pynori.http.batch_command import Step as Step
 from pynori.http.handlers.compare_exchange import value_of
 from pynori.http.handlers.identities import IDENTITY_SUFFIX
 from pynori.http.handlers.patches import ScriptBody, raw
 from pynori.http.proposal import Proposal
-
-Step = PutCommand | DeleteCommand | PatchCommand | CheckCommand  # what a database prepares
-
-
-class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
-    """What all kinds have in common. Fields that a kind does not have are passed over."""
-
-    id: str | None = None
-    change_vector: str | None = None  # that the document must have; "": it must not exist
-
-    @property
-    def kind(self) -> str:
-        """The name in `Type`."""
-        return str(self.__struct_config__.tag)
-
-    def needed_id(self) -> str:
-        if not self.id:
-            raise InvalidArgument(f"a {self.kind} command has no 'Id'")
-        return self.id
-
-    def add(self, batch: Batch) -> None:
-        """Add the command to a batch as it is. Raises: BadRequest."""
-        raise BadRequest(f"this request takes no command of type '{self.kind}'")
-
-    def steps(self) -> Sequence[Step]:
-        """The commands that the database prepares for this one. Raises: BadRequest."""
-        raise BadRequest(f"this request takes no command of type '{self.kind}'")
-
-    def propose(self, proposal: Proposal) -> None:
-        """Add the command to what the cluster has to agree on. Raises: BadRequest."""
-        raise BadRequest(f"The command type '{self.kind}' is not supported in a cluster transaction")
 
 
 class Put(BatchCommand, tag="PUT"):
@@ -138,6 +103,8 @@ class Delete(BatchCommand, tag="DELETE"):
 class Patching(BatchCommand):
     """What all patches have in common."""
 
+    is_prepared: ClassVar[bool] = True
+
     return_document: bool | None = None
 
     def answer(self, result: PatchResult) -> dict[str, Any]:
@@ -188,7 +155,7 @@ class PatchedId(msgspec.Struct, rename="pascal"):
 class PatchMany(Scripted, tag="BatchPATCH"):
     """Change several documents by one script."""
 
-    ids: list[PatchedId] = []
+    ids: list[PatchedId] = msgspec.field(default_factory=list)
 
     def steps(self) -> Sequence[PatchCommand]:
         scripts = self.scripts()
@@ -208,7 +175,10 @@ class PatchByJson(Patching, tag="JsonPatch"):
 class CheckReads(BatchCommand, tag="BatchTrackChanges"):
     """Refuse the batch if a document that the session has read is another one by now."""
 
-    tracked_entities: dict[str, str | None] = {}  # change vectors by id; "": there was none; None: any will do
+    is_prepared: ClassVar[bool] = True
+
+    # Change vectors by id; "": there was none; None: any will do.
+    tracked_entities: dict[str, str | None] = msgspec.field(default_factory=dict)
 
     def steps(self) -> Sequence[CheckCommand]:
         return [CheckCommand(id, vector) for id, vector in self.tracked_entities.items() if vector is not None]

@@ -147,7 +147,9 @@ class Connection(Wire, asyncio.Protocol):
             route, database_name = listener.find(method, path)
         except PynoriError as error:
             route, database_name = answering(error), ""
-        if body and (route.body is Body.STREAM or len(body) > route.body_size_bytes_max):
+        if route.multipart is not None:
+            route = route.for_fields(self.known)
+        if route.body is Body.STREAM or len(body) > route.body_size_bytes_max:
             return False
         self.requests += 1
         request = Request(listener, self.caller, method, path, query, self.known, route, database_name, body)
@@ -289,6 +291,8 @@ class Connection(Wire, asyncio.Protocol):
             route, database_name = self.listener.find(method, path)
         except PynoriError as error:
             route = answering(error)
+        if route.multipart is not None:
+            route = route.for_fields(self.fields)
         request = Request(self.listener, self.caller, method, path, query, self.fields, route, database_name, b"")
         request.keep_alive = self.parser.should_keep_alive() and version == "1.1"
         request.state_fields = not STATE_FIELDS.isdisjoint(self.fields)
@@ -475,12 +479,15 @@ class Connection(Wire, asyncio.Protocol):
             await close_chunks(response.chunks)
             return
         listener = self.listener
-        chunked = request.keep_alive
-        close = not chunked or self.moment.draining or request.unread
+        chunked = request.keep_alive and response.size_bytes is None
+        close = not request.keep_alive or self.moment.draining or request.unread
         fields = response.fields
         if request.state_fields:
             fields += listener.freshness(request)
-        if coding := answer_coding(request):
+        coding = b""
+        if response.size_bytes is not None:
+            fields += b"Content-Length: %d\r\n" % response.size_bytes
+        elif coding := answer_coding(request):
             fields += coding_fields(coding)
         if chunked:
             fields += b"Transfer-Encoding: chunked\r\n"

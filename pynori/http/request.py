@@ -13,7 +13,7 @@ bytes that are not UTF-8. Names of header fields are lower-case bytes, as the pr
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Coroutine
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from enum import Enum
 from types import CoroutineType
 from typing import Any, Protocol
@@ -108,6 +108,13 @@ class Route:
     body_size_bytes_max: int = UNREAD_BODY_SIZE_BYTES_MAX
     operation: str = ""  # under which its requests are counted; "": not at all
     by_id: bool = False  # `?id=X` alone reads or writes one document: the native half of a connection may run it
+    multipart: Handler | None = None  # takes the place of `handler` for a body in parts, which it reads as a stream
+
+    def for_fields(self, fields: dict[bytes, bytes]) -> Route:
+        """The route of a request with these header fields."""
+        if self.multipart is None or fields.get(b"content-type", b"")[:10].lower() != b"multipart/":
+            return self
+        return replace(self, handler=self.multipart, body=Body.STREAM)
 
     def call(self, request: Request) -> Reply:
         """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""

@@ -40,7 +40,7 @@ class Response:
 class StreamResponse:
     """A body that is made while it is sent; the iterator is closed when the client goes away."""
 
-    __slots__ = ("chunks", "content_type", "fields", "status")
+    __slots__ = ("chunks", "content_type", "fields", "size_bytes", "status")
 
     def __init__(
         self,
@@ -48,7 +48,9 @@ class StreamResponse:
         content_type: bytes = JSON,
         fields: bytes = b"",
         status: int = 200,
+        size_bytes: int | None = None,
     ) -> None:
+        self.size_bytes = size_bytes  # of all chunks, which then go out as they are; None: not known
         self.chunks = chunks
         self.content_type = content_type
         self.fields = fields

@@ -30,14 +30,16 @@ from pynori.runtime import jobs
 
 # The JSON of a document with its metadata by its id, or None when there is none.
 Load = Callable[[str], bytes | None]
+# In front of the JSON of a question about what a document carries, which a `Load` gets in the place of an id.
+QUESTION = "\x01"
 
 encode = msgspec.json.Encoder().encode
 
 
 class Write(msgspec.Struct, array_like=True, frozen=True):
-    """What a script writes by put or del."""
+    """What a script writes by put or del, or orders for what a document carries."""
 
-    kind: str  # "put" or "del"
+    kind: str  # "put", "del", or the topic of an order, whose body is the array of its values
     id: str
     expected_change_vector: str | None
     body: msgspec.Raw

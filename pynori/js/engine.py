@@ -47,6 +47,9 @@ NAMES_LIBRARY = re.compile(
     r"\b(?:startsWith|endsWith|regex|lastModified|scalarToRawString|compareDates|convertJsTimeToTimeSpanString"
     r"|convertToTimeSpanString|toStringWithFormat|spatial|tryConvertToNumber|recurse|Raven_Min|Raven_Max|format)\b"
 )
+# Files with functions over what documents carry: the kinds of programs that get each, and the names that ask for it.
+EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
+}
 GIVE = "{const given = (%s);for (const name in given) Object.defineProperty(globalThis, name, { value: given[name] });}"
 DEFINE_TIME_MS = 1_000  # to compile the prelude and a program
 
@@ -188,6 +191,9 @@ class ScriptContext:
             self._context.eval(GIVE % f"{LIBRARY}()")
         if any(NAMES_CRYPTO.search(one.text) for one in texts):
             self._context.eval(GIVE % f"{{ crypto: {CRYPTO}('{SystemRand().random_bytes(32).hex()}') }}")
+        for file, (kinds, names) in EXTENSIONS.items():
+            if kind in kinds and any(names.search(one.text) for one in texts):
+                self._host("extend", files("pynori.js").joinpath(file).read_text("utf-8"))
         self._context.set_time_limit(DEFINE_TIME_MS / 1_000)
         form = {
             "kind": kind,

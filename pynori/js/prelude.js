@@ -13,6 +13,7 @@
 (function () {
 'use strict';
 let WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX;   // `define` brings them
+const QUESTION = '\u0001';   // begins what is loaded and is no document; no id has this character
 const GIVEN_UP = '{"given_up":true}';
 // What the engine throws when it has no memory left even for an error.
 const OUT_OF_MEMORY = 'InternalError: out of memory, or null was thrown';
@@ -135,6 +136,7 @@ function find(id, collection, tracked) {
   if (id === null || id === undefined || id === '') return null;
   if (Array.isArray(id)) return id.map(one => find(one, collection, tracked));
   if (typeof id !== 'string') throw new TypeError('load(id) takes a string or an array of strings');
+  if (id[0] === QUESTION) return null;
   id = id.toWellFormed();
   if (tracked) call.references.set(id, typeof collection === 'string' ? collection : null);
   const written = call.written.get(keyOf(id));
@@ -174,7 +176,7 @@ function note(kind, id, expected, text) {
     throw new RangeError(`a script writes at most SCRIPT_WRITES_MAX (${WRITES_MAX}) documents`);
   call.writes.push('[' + stringify(kind) + ',' + stringify(id) + ',' +
     (typeof expected === 'string' ? stringify(expected) : 'null') + ',' + text + ']');
-  call.written.set(keyOf(id), kind === 'put' ? text : null);
+  if (kind === 'put' || kind === 'del') call.written.set(keyOf(id), kind === 'put' ? text : null);
 }
 
 // The object that lies under a key of the cluster's compare-exchange values; null when there is none.
@@ -256,6 +258,37 @@ const listed = name => document => {
   const metadata = document && document['@metadata'];
   return metadata && metadata[name] || [];
 };
+
+// ---- what documents carry
+
+// What the files of EXTENSIONS in engine.py make their functions of.
+const forExtensions = Object.freeze({
+  keyOf,
+
+  // The id of a document that is given as itself or by its id.
+  owner(document, usage) {
+    const found = typeof document === 'string' ? document : id(document);
+    if (!found) throw new TypeError(`${usage}: 'doc' must be a document or its id`);
+    return found.toWellFormed();
+  },
+
+  // The database's answer; null in a call that is going to be repeated with it. A question is loaded like a document.
+  ask(topic, ...values) {
+    const name = QUESTION + readable(stringify([topic, ...values]));
+    if (has('loaded', name)) return call.loaded[name];
+    call.asked.add(name);
+    return null;
+  },
+
+  // Note a change of what a document carries. Only a patch brings new_ids.
+  order(topic, owner, ...values) {
+    if (call.new_ids === null) throw new TypeError(`${topic} writes, which only a patch may do`);
+    note(topic, owner, null, write(values));
+  },
+
+  // A map that lasts as long as the call, by which a script reads what it has ordered.
+  state: () => call.state ??= new Map(),
+});
 
 // ---- compiling
 
@@ -614,6 +647,7 @@ Object.defineProperty(Date.prototype, 'toJSON', {
 });
 
 return function host(operation, text) {
+  if (operation === 'extend') return Object.entries(evaluate(text)(forExtensions)).forEach(each => give(...each));
   exact = operation === 'run_exact' || operation === 'run_fetching' ? exactness() : null;
   ends = now() + time_ms;
   given_up = false;

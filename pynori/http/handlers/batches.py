@@ -15,7 +15,7 @@ from pynori.documents.database import Database
 from pynori.documents.patch import DeleteCommand
 from pynori.documents.view import key
 from pynori.errors import BadRequest, InvalidArgument, InvalidJson, LimitExceeded, TimeoutExpired, Unavailable
-from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
+from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Put, Step, check_kinds
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
 from pynori.http.request import Request
@@ -194,7 +194,7 @@ def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Def
 
 def needs_preparing(command: AnyCommand) -> bool:
     """Whether what a command writes depends on what is stored."""
-    return isinstance(command, Patching | CheckReads) or deletes_prefix(command)
+    return command.is_prepared or deletes_prefix(command)
 
 
 def deletes_prefix(command: AnyCommand) -> bool:

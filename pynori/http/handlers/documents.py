@@ -8,7 +8,7 @@ from contextlib import aclosing, closing
 from typing import Any
 
 import msgspec
-from pynori_core.base import EngineError, TooLarge
+from pynori_core.base import EngineError, TooLarge, xxh3_64_of
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import CommandResult, Database
@@ -24,6 +24,7 @@ from pynori.errors import (
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
 from pynori.http.large_answers import document_pieces, listing, with_commas
+from pynori.http.load_includes import extension_members, includes_extensions
 from pynori.http.request import Request
 from pynori.http.response import (
     Answer,
@@ -77,6 +78,8 @@ def load(request: Request, database: Database, ids: Sequence[str]) -> Reply:
     known = request.etag(b"if-none-match") if b"if-none-match" in request.fields else None
     if not loaded.found and len(ids) == 1:
         return Response(304 if known == NOT_FOUND_ETAG else 404)
+    if includes_extensions(request):
+        return load_large(request, database, list(ids))  # documents and what they carry come from one snapshot
     if "cmpxchg" in query:
         # No ETag: what is included moves without the documents.
         find = compare_exchange.finder(request.server.state, request.database_name)
@@ -90,7 +93,7 @@ async def load_large(request: Request, database: Database, ids: list[str]) -> An
     """The same answer as a stream."""
     snapshot = database.snapshot()
     try:
-        etag, included = await asyncio.to_thread(with_our_errors(snapshot.outline), ids, request.texts("include"))
+        etag, included, members = await asyncio.to_thread(outline, request, snapshot, ids)
     except BaseException:
         snapshot.close()
         raise
@@ -98,14 +101,24 @@ async def load_large(request: Request, database: Database, ids: list[str]) -> An
     if fields and request.etag(b"if-none-match") == etag:
         snapshot.close()
         return Response(304, fields=fields)
-    pieces = load_pieces(request, snapshot, ids, included)
+    pieces = load_pieces(request, snapshot, ids, included, members)
     return await read_ahead(StreamResponse(pieces, fields=fields), STREAM_CHUNK_SIZE_BYTES)
 
 
+@with_our_errors
+def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tuple[str, list[str], bytes]:
+    """The etag of a load, the ids of its included documents, and the members for what its documents carry."""
+    etag, included = snapshot.outline(ids, request.texts("include"))
+    if not includes_extensions(request):
+        return etag, included, b""
+    members = extension_members(request, snapshot, ids)
+    return f"{etag}-{xxh3_64_of(members):x}", included, members
+
+
 async def load_pieces(
-    request: Request, snapshot: DocumentSnapshot, ids: list[str], included: list[str]
+    request: Request, snapshot: DocumentSnapshot, ids: list[str], included: list[str], ending: bytes = b""
 ) -> AsyncIterator[bytes]:
-    """The body of a load. Closes the snapshot."""
+    """The body of a load. Closes the snapshot. ending: further members."""
     paths = request.texts("cmpxchg")
     keys: dict[str, None] = {}
 
@@ -123,7 +136,7 @@ async def load_pieces(
                 async for piece in documents:
                     yield piece
     find = compare_exchange.finder(request.server.state, request.database_name)
-    yield b"}%b}" % (values_member(keys, find) if paths else b"")
+    yield b"}%b%b}" % (ending, values_member(keys, find) if paths else b"")
 
 
 def with_values(body: bytes, paths: Sequence[str], find: FindValue) -> bytes:

@@ -44,6 +44,11 @@ class Row:
         self.loaded: dict[str, RawObject | list[RawObject] | None] = {}  # by the alias of `load`
 
     @property
+    def snapshot(self) -> DocumentSnapshot:
+        """The moment of the database that the whole query sees."""
+        return self._snapshot
+
+    @property
     def is_group(self) -> bool:
         """Whether it comes from a reduce and stands for no document."""
         return self._json is not None and not self.id

@@ -284,6 +284,7 @@ class Execution:
             ending["Explanations"] = self._explanations.found
         if self._timings is not None:
             ending["Timings"] = self._timings.as_json()
+        ending.update(self._includes.extension_members(self._snapshot))
         ending.update(facts.more)
         return ending
 

@@ -8,8 +8,8 @@ learns more.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
-from typing import TYPE_CHECKING, Any
+from collections.abc import Callable, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 from pynori_core.base import ConflictError
@@ -27,6 +27,21 @@ if TYPE_CHECKING:
 
 AFFIXED = re.compile(r"(?P<path>[^({]+)(?:\((?P<prefix>.*)\)|\[\{0\}(?P<suffix>.*)\])")
 _items_of = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+class ExtensionIncludes(Protocol):
+    """What the results of one query include of one kind of the things that documents carry."""
+
+    def add(self, row: Row) -> None:
+        """Note what one result needs."""
+
+    def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        """The members that the answer gets."""
+
+
+# By the name of the function in `include`.
+EXTENSION_INCLUDES: dict[str, Callable[[Query, Values], ExtensionIncludes]] = {
+}
 
 
 class Includes:
@@ -48,6 +63,7 @@ class Includes:
             (as_path(given) or Path(split_path(values.text(given, "the path of cmpxchg()")))).without(alias)
             for (given,) in (each.arguments for each in included(query, "cmpxchg"))
         )
+        self._extensions = [make(query, values) for name, make in EXTENSION_INCLUDES.items() if included(query, name)]
         self._value_keys: dict[str, None] = {}
         self._ids: dict[str, str] = {}  # as written, by lower case, in the order in which they were met
         self._results: set[str] = set()
@@ -55,10 +71,12 @@ class Includes:
     @property
     def wanted(self) -> bool:
         """Whether results name anything to include."""
-        return bool(self.paths or self._value_paths)
+        return bool(self.paths or self._value_paths or self._extensions)
 
     def add(self, row: Row, result: bytes) -> None:
         """Take in the ids that one result names. result: what was made of the row."""
+        for each in self._extensions:
+            each.add(row)
         for path in self._value_paths:
             self._value_keys.update(dict.fromkeys(self._at(row, result, path.parts)))
         if not self.paths and not self._by_scripts:
@@ -87,6 +105,10 @@ class Includes:
             return None
         missing = {"Index": -1, "Value": None}
         return {key: self._values.compare_exchange(key) or {"Key": key, **missing} for key in keys}
+
+    def extension_members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        """The members of the answer for what the results' documents carry."""
+        return {name: value for each in self._extensions for name, value in each.members(snapshot).items()}
 
     def _take_from_scripts(self) -> None:
         for kind, id in self._by_scripts:

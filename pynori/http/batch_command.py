@@ -1,0 +1,53 @@
+"""The base of the commands in batches. `commands.py` has their table.
+
+A class has a method for each place where its command may stand. Elsewhere the command is refused by its name:
+
+- `add`: in a batch and in a bulk insert, as the writer takes it;
+- `steps`: in a batch that has patches, whose commands are prepared one over the other;
+- `propose`: in a batch on which the whole cluster agrees.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import ClassVar
+
+import msgspec
+
+from pynori.documents.database import Batch
+from pynori.documents.requests import Command
+from pynori.errors import BadRequest, InvalidArgument
+from pynori.http.proposal import Proposal
+
+Step = Command  # what a database prepares
+
+
+class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
+    """What all kinds have in common. Fields that a kind does not have are passed over."""
+
+    is_prepared: ClassVar[bool] = False  # what it writes depends on what is stored: a batch takes its `steps`
+
+    id: str | None = None
+    change_vector: str | None = None  # that the document must have; "": it must not exist
+
+    @property
+    def kind(self) -> str:
+        """The name in `Type`."""
+        return str(self.__struct_config__.tag)
+
+    def needed_id(self) -> str:
+        if not self.id:
+            raise InvalidArgument(f"a {self.kind} command has no 'Id'")
+        return self.id
+
+    def add(self, batch: Batch) -> None:
+        """Add the command to a batch as it is. Raises: BadRequest."""
+        raise BadRequest(f"this request takes no command of type '{self.kind}'")
+
+    def steps(self) -> Sequence[Step]:
+        """The commands that the database prepares for this one. Raises: BadRequest."""
+        raise BadRequest(f"this request takes no command of type '{self.kind}'")
+
+    def propose(self, proposal: Proposal) -> None:
+        """Add the command to what the cluster has to agree on. Raises: BadRequest."""
+        raise BadRequest(f"The command type '{self.kind}' is not supported in a cluster transaction")
