@@ -8,6 +8,7 @@ from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import BinaryIO
 
+import click
 import msgspec
 
 from pynori import limits
@@ -21,6 +22,8 @@ from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.log import one_line
 
 ShowProgress = Callable[[str, int, int | None], None]  # what is done, bytes read, all bytes
+_CLEAR_LINE = "\r\x1b[K"
+_BAR_WIDTH = 20  # characters; the line fits a terminal of 80
 _SHOWN_LENGTH_MAX = 400  # characters of a document, or of a list of columns
 
 
@@ -71,6 +74,8 @@ class Report:
             self.note("Columns: " + _shortened(", ".join(f"{name} ({kind})" for name, kind in found.columns.items())))
 
     def note(self, text: str) -> None:
+        if sys.stderr.isatty():
+            sys.stderr.write(_CLEAR_LINE)  # the bar may stand there
         say(one_line(text))
 
     def progress(self, counts: Counts | None) -> None:
@@ -118,17 +123,20 @@ class ProgressLines:
 
 @contextmanager
 def _bar() -> Iterator[ShowProgress]:
-    from rich.console import Console
-    from rich.progress import BarColumn, Progress, TextColumn, TimeRemainingColumn, TransferSpeedColumn
-
-    columns = (TextColumn("{task.description}"), BarColumn(), TransferSpeedColumn(), TimeRemainingColumn())
-    with Progress(*columns, console=Console(stderr=True), transient=True) as bar:
-        task = bar.add_task("", total=None)
+    """Progress on a terminal: a bar in percent, with what is done behind it. Each pass over the file has its own."""
+    with ExitStack() as shown:
+        bar = None
 
         def move(done: str, offset: int, size_bytes: int | None) -> None:
-            if offset < bar.tasks[0].completed:  # another pass has begun
-                bar.reset(task)
-            bar.update(task, description=done, completed=offset, total=size_bytes)
+            nonlocal bar
+            if bar is None or offset < bar.pos:
+                shown.close()
+                bar = shown.enter_context(click.progressbar(
+                    length=size_bytes or sys.maxsize, width=_BAR_WIDTH, file=sys.stderr,
+                    bar_template="[%(bar)s]  %(info)s  %(label)s" if size_bytes else "%(label)s",
+                ))  # fmt: skip
+            bar.label = done
+            bar.update(offset - bar.pos)
 
         yield move
 

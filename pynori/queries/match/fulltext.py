@@ -14,17 +14,17 @@ import math
 import re
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Final, cast
 
-import numpy as np
 from pynori_core.index import Matches, matches_of_wildcards
+from pynori_core.scoring import add_column, add_where
 from pynori_core.text import edits
 
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.indexes.entries import BOOST
 from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEARCH_TERMS_MAX, SEARCH_TERMS_STEP
 from pynori.queries.match import lucene
-from pynori.queries.match.entries import NOTHING, Column, Ids
+from pynori.queries.match.entries import NOTHING, Column, Ids, as_set, column_of, filled
 from pynori.queries.match.more_like_this import Likeness
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions
@@ -436,37 +436,31 @@ class FullText:
         """The score of each entry; None when no match has a weight."""
         if not self.ranks:
             return None
-        total = np.zeros(len(ids))
+        total = filled(len(ids))
         for number, tokens in self._tokens.items():
-            total += np.asarray(self._snapshot.scores(number, list(tokens.items()), ids)) * self._boosts(number, ids)
+            add_column(total, self._snapshot.scores(number, list(tokens.items()), ids), self._boosts(number, ids))
         for likeness in self._likenesses:
-            total += np.asarray(likeness.scores(ids))
-        entries = np.frombuffer(memoryview(ids), dtype=np.uint64)
+            add_column(total, column_of(likeness.scores(ids)))
         boosts = {number: self._boosts(number, ids) for number in {each[2] for each in self._constants} - {-1}}
         for found, weight, number in self._constants:
             jobs.check()
-            if isinstance(ids, Matches):  # both ascend, so the cost follows the smaller one
-                places = np.searchsorted(entries, np.frombuffer(memoryview(found.intersect(ids)), dtype=np.uint64))
-            else:
-                places = np.flatnonzero(among(found, entries))
-            factors = boosts.get(number, 1.0)
-            total[places] += weight * (factors if isinstance(factors, float) else factors[places])
+            add_where(total, ids, found, weight, boosts.get(number))
         return total
 
-    def _boosts(self, number: int, ids: Ids) -> Column | float:
-        """The factor by which the map boosts each entry's value of a field."""
+    def _boosts(self, number: int, ids: Ids) -> Column | None:
+        """The factor by which the map boosts each entry's value of a field; None when it boosts none."""
         name = next(each.name for each in self._snapshot.fields() if each.number == number)
         field = self._snapshot.field(name + BOOST)
         if field is None:
-            return 1.0
+            return None
         factors = self._snapshot.terms(field.number, limit=BOOSTS_BY_TERM_MAX + 1)
         if len(factors) > BOOSTS_BY_TERM_MAX:
             values = self._snapshot.values(ids, field.number)
-            return np.array([each[0] if each else 1.0 for each in values], dtype=np.float64)
-        boosts = np.ones(len(ids))
-        entries = np.frombuffer(memoryview(ids), dtype=np.uint64)
+            return column_of(cast(float, each[0]) if each else 1.0 for each in values)
+        boosts, entries = filled(len(ids)), as_set(ids)
+        add_where(boosts, ids, entries.minus(self._snapshot.exists(field.number, within=entries)), 1.0)
         for factor, _ in factors:
-            boosts[among(self._snapshot.equal(field.number, factor), entries)] = factor
+            add_where(boosts, ids, self._snapshot.equal(field.number, factor), cast(float, factor))
         return boosts
 
 
@@ -478,15 +472,6 @@ CONDITIONS: Final[dict[str, Callable[[FullText, Call, Matches | None, bool], Mat
     "proximity": FullText._proximity,
     "moreLikeThis": FullText._more_like_this,
 }
-
-
-def among(found: Matches, entries: np.ndarray[Any, np.dtype[np.uint64]]) -> np.ndarray[Any, np.dtype[np.bool_]]:
-    """Whether each of the entries is in the set."""
-    members = np.frombuffer(memoryview(found), dtype=np.uint64)
-    if not len(members):
-        return np.zeros(len(entries), dtype=np.bool_)
-    places = np.minimum(np.searchsorted(members, entries), len(members) - 1)
-    return np.asarray(members[places] == entries)
 
 
 def _is_pattern(piece: str) -> bool:

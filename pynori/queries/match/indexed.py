@@ -5,13 +5,13 @@ An `IndexView` is a snapshot of an index with what a query must know of it. `Ind
 
 from __future__ import annotations
 
+import math
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-import numpy as np
 from pynori_core.index import page_of
 
 from pynori.limits import QUERY_ROWS_BATCH
@@ -194,6 +194,6 @@ class IndexedQuery:
                 row.entry = entry
                 if scores is not None:
                     row.score = float(scores[number])
-                if distances is not None and np.isfinite(distances[number]):
+                if distances is not None and math.isfinite(distances[number]):
                     row.distance = float(distances[number])
                 yield row

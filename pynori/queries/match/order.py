@@ -7,10 +7,11 @@ Without `order by`, entries come by score if the query has one, else in the orde
 
 from __future__ import annotations
 
+import math
+from array import array
 from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
-import numpy as np
 from pynori_core.base import xxh3_64_of
 from pynori_core.index import (
     ORDER_BY_DIGITS,
@@ -19,12 +20,12 @@ from pynori_core.index import (
     ORDER_KEYS_MAX,
     ORDER_NULLS_HIGH,
     Matches,
-    Ordered,
 )
+from pynori_core.scoring import fill_randomly, order_by_columns, scale_column
 
 from pynori.errors import LimitExceeded, SorterDoesNotExist
 from pynori.limits import QUERY_SORT_VALUES_MAX, QUERY_SORTED_STEP
-from pynori.queries.match.entries import Column, Ids
+from pynori.queries.match.entries import Column, Ids, column_of, filled
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.places import Places
@@ -33,7 +34,6 @@ from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Order, OrderKind, Path, is_call, is_id
 
 if TYPE_CHECKING:
-    from numpy.typing import NDArray
     from pynori_core.index import IndexSnapshot, SortKey
 
 # Takes the name of a registered sorter and values; gives the positions of the values in its order.
@@ -77,24 +77,12 @@ class Orderer:
             scores = self._words.scores(matches)
             if scores is None:
                 return matches[skip : skip + take]
-            return self._by_columns(matches, [-scores], skip, take)
+            return order_by_columns(matches, (_best_first(scores),), skip, take)
         if keys is not None:
             return matches[skip : skip + take]
-        return self._by_columns(matches, [self._column(each, matches) for each in orders], skip, take)
+        return order_by_columns(matches, tuple(self._column(each, matches) for each in orders), skip, take)
 
     # ---- columns
-
-    def _by_columns(self, matches: Matches, columns: Sequence[Column], skip: int, take: int) -> Ids:
-        """Sort by the first column, then by the others. Entries that are equal in all columns keep their order."""
-        ids = np.frombuffer(memoryview(matches), dtype=np.uint64)
-        if len(columns) == 1 and skip + take < len(ids) // 8:
-            # Only the entries that can reach the page: those not above the value that stands at its end.
-            end = np.partition(columns[0], skip + take - 1)[skip + take - 1] if skip + take else -np.inf
-            candidates = np.flatnonzero(columns[0] <= end)
-            positions = candidates[np.argsort(columns[0][candidates], kind="stable")]
-        else:
-            positions = np.lexsort(tuple(reversed(columns))) if len(ids) else np.arange(0)
-        return Ordered.of(ids[positions[skip : skip + take]])
 
     def _column(self, order: Order, matches: Matches) -> Column:
         """One number for each entry, ascending in the order that the query asks for."""
@@ -105,35 +93,36 @@ class Orderer:
 
     def _ranks(self, expression: Path | Call, order: Order, matches: Matches) -> Column:
         key = _key_of(order, self._names, self._snapshot)
-        return np.zeros(len(matches)) if key is None else np.asarray(self._snapshot.ranks(matches, key))
+        return filled(len(matches)) if key is None else self._snapshot.ranks(matches, key)
 
     def _score(self, call: Call, order: Order, matches: Matches) -> Column:
         scores = self._words.scores(matches)
-        found = np.zeros(len(matches)) if scores is None else scores
+        found = filled(len(matches)) if scores is None else scores
         # The best comes first unless the opposite is said.
-        return found if order.descending else -found
+        return found if order.descending else _best_first(found)
 
     def _distance(self, call: Call, order: Order, matches: Matches) -> Column:
         distances = self._places.distances(call, matches)
         # An entry without a place stands where null does.
         nulls = order.nulls or ("last" if order.descending else "first")
-        missing = -np.inf if nulls == "first" else np.inf
-        return np.where(np.isinf(distances), missing, -distances if order.descending else distances)
+        scale_column(distances, -1 if order.descending else 1, -math.inf if nulls == "first" else math.inf)
+        return distances
 
     def _custom(self, call: Call, order: Order, matches: Matches) -> Column:
         """`custom(field, 'sorter')`: a registered sorter orders the field's values. A missing value is null."""
         name = self._values.text(call.arguments[1], "the name of the sorter")
         field = self._names.find_of(call.arguments[0])
         values, codes = self._coded(matches, None if field is None else field.number, order.descending)
-        ranks = np.empty(len(values))
-        ranks[list(self._sort(name, values))] = np.arange(len(values)) * (-1 if order.descending else 1)
+        ranks = [0.0] * len(values)
+        for rank, position in enumerate(self._sort(name, values)):
+            ranks[position] = -rank if order.descending else rank
         if order.nulls is not None and None in values:
-            ranks[values.index(None)] = -np.inf if order.nulls == "first" else np.inf
-        return ranks[codes]
+            ranks[values.index(None)] = -math.inf if order.nulls == "first" else math.inf
+        return column_of(map(ranks.__getitem__, codes))
 
-    def _coded(self, matches: Matches, field: int | None, highest: bool) -> tuple[list[Scalar], NDArray[np.int64]]:
+    def _coded(self, matches: Matches, field: int | None, highest: bool) -> tuple[list[Scalar], Sequence[int]]:
         """The different values of a field, and for each entry the position of its lowest or highest one among them."""
-        codes = np.zeros(len(matches), dtype=np.int64)
+        codes = array("q", (0,)) * len(matches)
         if field is None:
             return [None], codes
         known: dict[tuple[Scalar, bool], int] = {}  # True equals 1 as a key of a dictionary
@@ -148,8 +137,9 @@ class Orderer:
 
     def _random(self, call: Call, order: Order, matches: Matches) -> Column:
         seed = self._values.text(call.arguments[0], "the seed of random()") if call.arguments else self._random_seed()
-        generator = np.random.Generator(np.random.PCG64(xxh3_64_of(seed.encode())))
-        return generator.random(len(matches))
+        column = filled(len(matches))
+        fill_randomly(column, xxh3_64_of(seed.encode()))
+        return column
 
 
 # What answers each function of `order by` that is no field of a grouping.
@@ -160,6 +150,11 @@ COLUMNS: Final[dict[str, Callable[[Orderer, Call, Order, Matches], Column]]] = {
     "id": Orderer._ranks,
     "custom": Orderer._custom,
 }
+
+
+def _best_first(scores: Column) -> Column:
+    scale_column(scores, -1, -math.inf)
+    return scores
 
 
 def place_order(orders: Sequence[Order]) -> Call | None:

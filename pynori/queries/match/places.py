@@ -6,17 +6,19 @@ in cells on its border are compared exactly: points natively by their coordinate
 
 from __future__ import annotations
 
+import math
 from array import array
 from collections.abc import Callable, Iterable, Sequence
+from itertools import compress, repeat
 from typing import TYPE_CHECKING, Any, Final
 
-import numpy as np
 from pynori_core import spatial as engine
 from pynori_core.index import Matches
+from pynori_core.scoring import scale_column
 
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import SPATIAL_SHAPES_STEP
-from pynori.queries.match.entries import NOTHING, Column, Ids
+from pynori.queries.match.entries import NOTHING, Column, Ids, column_of, filled
 from pynori.queries.match.names import IndexNames
 from pynori.queries.plan.requirements import spatial_name
 from pynori.queries.values import Values
@@ -79,10 +81,10 @@ class Places:
         place = center(self._shape(call.arguments[1], options))
         step = self._step(call.arguments[2]) if len(call.arguments) == 3 else 0.0
         if field is None:
-            return np.full(len(ids), np.inf)
+            return filled(len(ids), math.inf)
         found = _Field(self._snapshot, field, options).distances(place, ids)
-        found = np.floor(found / step) * step if step > 0 else found
-        return np.where(np.isnan(found), np.inf, found)
+        scale_column(found, 1, math.inf, step)
+        return found
 
     # ---- reading the query
 
@@ -197,8 +199,7 @@ class _Field:
             return NOTHING
         xs = self._snapshot.numbers(entries, self._x)
         ys = self._snapshot.numbers(entries, self._y)
-        mask = np.frombuffer(points_within(shape, xs, ys), dtype=np.bool_)
-        return Matches.of(np.frombuffer(memoryview(entries), dtype=np.uint64)[mask])
+        return Matches.of(compress(memoryview(entries), points_within(shape, xs, ys)))
 
     def _shapes_relating(self, entries: Matches, relation: Relation, shape: Shape) -> Matches:
         found = {entry for entry, other in self._shapes_of(entries) if relates(other, relation, shape)}
@@ -214,9 +215,9 @@ class _Field:
                     yield from ((entry, each) for each in stored_places(list(map(str, pieces)), self._options))
 
     def distances(self, place: tuple[float, float], ids: Ids) -> Column:
-        """To the nearest place of each entry, in the field's units; NaN for an entry without a place."""
+        """To the nearest place of each entry, in the field's units; inf for an entry without a place."""
         x, y = place
-        found: Column = np.full(len(ids), np.nan)
+        found = filled(len(ids), math.inf)
         if self._x is not None and self._y is not None:
             xs, ys = self._snapshot.numbers(ids, self._x), self._snapshot.numbers(ids, self._y)
             found = self._measured(xs, ys, x, y)
@@ -225,13 +226,14 @@ class _Field:
             entries, *columns = zip(*middles, strict=True)
             positions = {entry: position for position, entry in enumerate(ids)}
             away = self._measured(array("d", columns[0]), array("d", columns[1]), x, y)
-            np.fmin.at(found, [positions[entry] for entry in entries], away)
+            for entry, distance in zip(entries, away, strict=True):
+                found[positions[entry]] = min(found[positions[entry]], distance)
         return found
 
     def _measured(self, xs: Any, ys: Any, x: float, y: float) -> Column:
-        if not self._options.geographic:
-            away: Column = np.hypot(np.asarray(xs) - x, np.asarray(ys) - y)
-            return away
-        kilometres: Column = np.array(engine.distances(ys, xs, y, x))
-        kilometres *= self._options.units.from_km(1.0)
-        return kilometres
+        if self._options.geographic:
+            away, unit = engine.distances(ys, xs, y, x), self._options.units.from_km(1.0)
+        else:
+            away, unit = column_of(map(math.dist, zip(xs, ys, strict=True), repeat((x, y)))), 1.0
+        scale_column(away, unit, math.inf)
+        return away

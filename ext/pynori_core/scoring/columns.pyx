@@ -1,0 +1,113 @@
+"""Columns: buffers with one double for each entry of a set or an order. They are added up, scaled and sorted by."""
+
+from cpython.buffer cimport PyBuffer_IsContiguous
+from cpython.bytearray cimport PyByteArray_AS_STRING
+from cpython.memoryview cimport PyMemoryView_GET_BUFFER
+from libc.math cimport floor, isfinite
+from libc.string cimport strcmp
+
+from pynori_core.index cimport IdList, Matches, ids_add, ids_find, ids_init, ids_of, ids_reserve, ordered_take
+
+cdef enum:
+    UNLOCKED_FROM = 4096               # entries; fewer are sorted sooner than the interpreter's lock comes back
+
+
+def add_column(memoryview total not None, memoryview part not None, memoryview factors=None):
+    cdef size_t index, count = len(total)
+    cdef double* out = doubles_of(total, count, True)
+    cdef const double* values = doubles_of(part, count, False)
+    cdef const double* times = doubles_of(factors, count, False)
+    for index in range(count):
+        out[index] += values[index] * times[index] if times != NULL else values[index]
+
+
+def add_where(memoryview total not None, ids, Matches found not None, double weight, memoryview factors=None):
+    cdef const uint64_t* entries = NULL
+    cdef size_t count = 0, index = 0, at
+    ids_of(ids, &entries, &count)
+    cdef double* out = doubles_of(total, count, True)
+    cdef const double* times = doubles_of(factors, count, False)
+    if isinstance(ids, Matches) and found.count <= count:  # both ascend, so the cost follows the smaller one
+        for at in range(found.count):
+            if index < count and entries[index] < found.ids[at]:
+                index += ids_find(entries + index, count - index, found.ids[at])
+            if index < count and entries[index] == found.ids[at]:
+                out[index] += weight * times[index] if times != NULL else weight
+                index += 1
+        return
+    for index in range(count):
+        at = ids_find(found.ids, found.count, entries[index])
+        if at < found.count and found.ids[at] == entries[index]:
+            out[index] += weight * times[index] if times != NULL else weight
+
+
+def scale_column(memoryview column not None, double factor, double missing, double step=0):
+    cdef size_t index, count = len(column)
+    cdef double* values = doubles_of(column, count, True)
+    for index in range(count):
+        if not isfinite(values[index]):
+            values[index] = missing
+        elif step > 0:
+            values[index] = floor(values[index] * factor / step) * step
+        else:
+            values[index] *= factor
+
+
+def fill_randomly(memoryview column not None, uint64_t seed):
+    cdef size_t index, count = len(column)
+    cdef double* values = doubles_of(column, count, True)
+    cdef uint64_t mixed
+    for index in range(count):         # SplitMix64
+        seed += 0x9E3779B97F4A7C15ULL
+        mixed = (seed ^ (seed >> 30)) * 0xBF58476D1CE4E5B9ULL
+        mixed = (mixed ^ (mixed >> 27)) * 0x94D049BB133111EBULL
+        values[index] = <double>((mixed ^ (mixed >> 31)) >> 11)
+
+
+def order_by_columns(Matches matches not None, tuple columns not None, size_t skip, size_t take):
+    cdef size_t index, count = matches.count
+    cdef size_t end = skip + min(take, count - skip) if skip < count else 0
+    cdef bytearray pointers = bytearray(len(columns) * sizeof(double*))
+    cdef bytearray items = bytearray(end * sizeof(Ranked))
+    cdef const double** keys = <const double**>PyByteArray_AS_STRING(pointers)
+    cdef Best best = Best(<Ranked*>PyByteArray_AS_STRING(items), 0, end, keys + 1, len(columns) - 1)
+    cdef IdList page
+    if not columns:
+        raise ValueError("an order needs a column")
+    for index in range(<size_t>len(columns)):
+        keys[index] = doubles_of(<memoryview?>columns[index], count, False)
+    ids_init(&page)
+    if end > skip:
+        if count < UNLOCKED_FROM:
+            order_select(&best, keys[0], count)
+        else:
+            with nogil:
+                order_select(&best, keys[0], count)
+        if not ids_reserve(&page, end - skip):
+            raise MemoryError()
+        for index in range(skip, end):
+            ids_add(&page, matches.ids[best.items[index].tag])
+    return ordered_take(&page, NULL, -1)
+
+
+cdef void order_select(Best* best, const double* keys, size_t count) noexcept nogil:
+    cdef size_t index
+    cdef Ranked item
+    for index in range(count):
+        item.key, item.tag = keys[index], index
+        if best_wants(best, item):
+            best_add(best, item)
+    best_sort(best)
+
+
+cdef double* doubles_of(memoryview column, size_t count, bint writes) except? NULL:
+    """The numbers of a column of `count` entries; NULL for None."""
+    cdef Py_buffer* view
+    if column is None:
+        return NULL
+    view = PyMemoryView_GET_BUFFER(column)
+    if column.nbytes != count * sizeof(double) or strcmp(view.format, b"d") or not PyBuffer_IsContiguous(view, c'C'):
+        raise ValueError("a column has one double for each entry")
+    if writes and view.readonly:
+        raise ValueError("the column is read-only")
+    return <double*>view.buf
