@@ -1,11 +1,12 @@
-"""Full-text search beside SQLite's FTS5 in one run: building over the same texts, and the ten best of each question.
+"""Full-text search beside tantivy and SQLite's FTS5 in one run: building, and the ten best of each question.
 
     python bench/bench_fulltext.py [--texts 100000]
 
 Texts are runs of 10 to 60 words out of the comments and docstrings of Python's standard library. Questions are rare and
-common words, two and three words by `or` and `and`, phrases and beginnings. Both sides rank by BM25 and give ids. Ours
-is asked as the server asks: from the query's text to the ids of the page, with the number of all matches. Prints
-microseconds a question and the ratio to FTS5 (below 1: faster).
+common words, two and three words by `or` and `and`, phrases and beginnings. All sides rank by BM25 and give the numbers
+of ten entries. Pynori starts from the text of the search and counts all matches. tantivy gets ready queries over one
+segment in memory, without stop words as ours, and is measured with and without that count. Prints microseconds a
+question, and our rate as a multiple of tantivy's with the count.
 """
 
 from __future__ import annotations
@@ -19,28 +20,23 @@ import sys
 import sysconfig
 import time
 from collections import Counter
-from collections.abc import Callable
-from datetime import UTC, datetime
+from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import TypeVar
 
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "ext"), str(ROOT)]
 
+import tantivy  # noqa: E402
 from pynori_core import text as engine  # noqa: E402
-from pynori_core.documents import DocumentSnapshot, DocumentStore  # noqa: E402
-from pynori_core.index import IndexSnapshot, IndexStore, NativeAnalyzer  # noqa: E402
+from pynori_core.index import IndexSnapshot, IndexStore, NativeAnalyzer, best_of  # noqa: E402
 
-from pynori.queries.match.indexed import IndexedQuery, IndexView  # noqa: E402
-from pynori.queries.plan.planner import plan  # noqa: E402
-from pynori.queries.request import QueryRequest  # noqa: E402
-from pynori.queries.values import Values  # noqa: E402
-from pynori.rql.parser import parse  # noqa: E402
 from pynori.runtime import codecs  # noqa: E402, F401
 from pynori.text.analyzers import STANDARD  # noqa: E402
 
-SECONDS = 0.4  # that one kind of question is asked, on each side
-KINDS = ("rare word", "common word", "two, or", "three, or", "two, and", "phrase", "beginning", "rare and common")
+Built = TypeVar("Built")
+SECONDS = 0.1  # that one kind of question is asked, on each side
 
 
 def made_texts(count: int) -> list[str]:
@@ -97,42 +93,56 @@ def built_by_sqlite(texts: list[str]) -> sqlite3.Connection:
     return connection
 
 
-class Ours:
-    """Questions as the server runs them, without HTTP and without documents."""
-
-    def __init__(self, snapshot: IndexSnapshot, documents: DocumentSnapshot) -> None:
-        self.view = IndexView("I", snapshot, True, False, None, lambda name: STANDARD)
-        self.documents = documents
-
-    def ask(self, words: list[str], how: str) -> tuple[int, list[str]]:
-        text = {"phrase": f'"{" ".join(words)}"', "prefix": f"{words[0]}*"}.get(how, " ".join(words))
-        operator = ", and" if how == "and" else ""
-        parameters: dict[str, Any] = {"p": text}
-        request = QueryRequest(f"from Texts where search(text, $p{operator}) limit 10", parameters)
-        values = Values(parameters, datetime(2026, 1, 1, tzinfo=UTC))
-        planned = plan(parse(request.text), request, values)
-        query = IndexedQuery(planned, self.view, self.documents, values, lambda pattern, texts: [], once=True)
-        found = query.found(planned.page)
-        return found.total, [row.id for row in found.rows]
+def built_by_tantivy(texts: list[str]) -> tantivy.Index:
+    index = tantivy.Index(tantivy.SchemaBuilder().add_text_field("text", tokenizer_name="words").build())
+    steps = tantivy.TextAnalyzerBuilder(tantivy.Tokenizer.simple()).filter(tantivy.Filter.lowercase())
+    index.register_tokenizer("words", steps.filter(tantivy.Filter.custom_stopword(list(engine.stop_words))).build())
+    writer = index.writer(heap_size=1 << 30, num_threads=1)
+    for text in texts:
+        writer.add_document(tantivy.Document(text=text))
+    writer.commit()
+    writer.wait_merging_threads()
+    index.reload()
+    return index
 
 
-def ask_sqlite(connection: sqlite3.Connection, words: list[str], how: str) -> list[int]:
-    text = {"phrase": f'"{" ".join(words)}"', "prefix": f"{words[0]}*"}.get(how, f" {how.upper()} ".join(words))
-    rows = connection.execute("select rowid from texts where texts match ? order by rank limit 10", (text,))
-    return [row[0] for row in rows]
+def text_of(words: list[str], how: str, between: str) -> str:
+    return {"phrase": f'"{" ".join(words)}"', "prefix": f"{words[0]}*"}.get(how, between.join(words))
 
 
-def microseconds(ask: Callable[[list[str], str], object], questions: list[tuple[list[str], str]]) -> float:
-    for words, how in questions[:3]:
-        ask(words, how)
-    rounds = []
+def ask(snapshot: IndexSnapshot, text: str, every: bool) -> int:
+    best = best_of(snapshot, 1, STANDARD.native or 0, text, every, 0, 10)
+    assert best is not None
+    return best.total or 0
+
+
+def tantivy_query(index: tantivy.Index, words: list[str], how: str) -> tantivy.Query:
+    if how == "prefix":
+        return tantivy.Query.regex_query(index.schema, "text", f"{words[0]}.*")
+    return index.parse_query(text_of(words, how, f" {how.upper()} "), ["text"])
+
+
+def ask_sqlite(connection: sqlite3.Connection, words: list[str], how: str) -> list[tuple[int]]:
+    text = text_of(words, how, f" {how.upper()} ")
+    return connection.execute("select rowid from texts where texts match ? order by rank limit 10", (text,)).fetchall()
+
+
+def microseconds(questions: Sequence[Callable[[], object]]) -> float:
+    rounds: list[float] = []
     end = time.perf_counter() + SECONDS
     while time.perf_counter() < end or not rounds:
         begin = time.perf_counter()
-        for words, how in questions:
-            ask(words, how)
+        for question in questions:
+            question()
         rounds.append((time.perf_counter() - begin) / len(questions))
     return statistics.median(rounds) * 1e6
+
+
+def timed(name: str, build: Callable[[list[str]], Built], texts: list[str]) -> Built:
+    begin = time.perf_counter()
+    made = build(texts)
+    print(f"building, {name}: {time.perf_counter() - begin:.2f} s")
+    return made
 
 
 def main() -> None:
@@ -145,27 +155,21 @@ def main() -> None:
     begin = time.perf_counter()
     analyzed = sum(engine.count(text.encode(), STANDARD.native or 0) for text in texts)
     print(f"cutting alone: {size / (time.perf_counter() - begin) / 1e6:.0f} MB/s, {analyzed} terms")
-    begin = time.perf_counter()
-    store = built(texts)
-    ours_built = time.perf_counter() - begin
-    begin = time.perf_counter()
-    connection = built_by_sqlite(texts)
-    theirs_built = time.perf_counter() - begin
-    ratio = ours_built / theirs_built
-    print(f"building: ours {ours_built:.2f} s, FTS5 {theirs_built:.2f} s, ratio {ratio:.2f}")
-    documents = DocumentStore.create("", bytes(16), "A", in_memory=True)
-    reading = DocumentSnapshot(documents)
-    questions = asked(texts)
-    print(f"{'question':18}{'matches':>9}{'ours us':>10}{'FTS5 us':>10}{'ratio':>8}")
+    store = timed("Pynori", built, texts)
+    index = timed("tantivy", built_by_tantivy, texts)
+    connection = timed("FTS5", built_by_sqlite, texts)
+    search = index.searcher().search
+    heads = ("matches", "tantivy's", "Pynori us", "tantivy us", "no count", "FTS5 us", "rate")
+    print(f"{'question':16}" + "".join(f"{head:>11}" for head in heads))
     with store.read() as snapshot:
-        ours = Ours(snapshot, reading)
-        for kind in KINDS:
-            matches = statistics.mean(ours.ask(words, how)[0] for words, how in questions[kind])
-            mine = microseconds(ours.ask, questions[kind])
-            theirs = microseconds(lambda words, how: ask_sqlite(connection, words, how), questions[kind])
-            print(f"{kind:18}{matches:9.0f}{mine:10.0f}{theirs:10.0f}{mine / theirs:8.2f}")
-    reading.close()
-    documents.close()
+        for kind, questions in asked(texts).items():
+            ours = [partial(ask, snapshot, text_of(words, how, " "), how == "and") for words, how in questions]
+            theirs = [partial(search, tantivy_query(index, *each), 10) for each in questions]
+            uncounted = [partial(each, count=False) for each in theirs]
+            sqlite = [partial(ask_sqlite, connection, *each) for each in questions]
+            matches = statistics.mean(each() for each in ours), statistics.mean(each().count for each in theirs)
+            times = [microseconds(side) for side in (ours, theirs, uncounted, sqlite)]
+            print(f"{kind:16}" + "".join(f"{each:11.1f}" for each in (*matches, *times, times[1] / times[0])))
     store.close()
 
 

@@ -77,7 +77,7 @@ def documents() -> dict[str, dict[str, Any]]:
     for i in range(60):
         lines = [{"Product": f"P{(i + k) % 4}", "Price": i % 20 + k / 4} for k in range(i % 3 + 1)]
         made[f"orders/{i}"] = {
-            "Company": f"companies/{i % 20}", "Note": f"{WORDS[i % 10]} {i}", "Lines": lines,
+            "Company": f"companies/{i % 20}", "Note": f"{WORDS[i % 10]} order {i}", "Lines": lines,
             "At": f"2024-05-{1 + i % 28:02}T06:00:00{('', 'Z', '+03:00')[i % 3]}", "Took": f"{i}.00:30:00",
             "@metadata": {"@collection": "Orders"},
         }  # fmt: skip

@@ -140,6 +140,17 @@ def page_of(
     keys entries come in the order of their ids.
     """
 
+# ---- best
+
+def best_of(
+    snapshot: IndexSnapshot, field: int, analyzer: int, text: str, every: bool, skip: int, limit: int
+) -> Ordered | None:
+    """The best entries for the text of a `search()`, with their scores and the number of all that match.
+
+    analyzer: one of the engine's. every: each piece of the text must be there. Returns None unless the field is a text
+    field and the text is a few words, phrases and beginnings.
+    """
+
 # ---- program
 
 @final

@@ -1,5 +1,6 @@
 """Gather documents for an index; sort byte strings."""
 
+from libc.stdint cimport UINT16_MAX, uint16_t
 from libc.stdlib cimport free, qsort, realloc
 from libc.string cimport memcmp, memcpy, memset
 
@@ -263,7 +264,8 @@ cdef bint text_payloads(IndexBatch* batch, size_t start, size_t end, Payload** p
             size += varint_write(bytes + size, each[index].position - position)
             position = each[index].position
         payloads[0].positions = bytes
-        payloads[0].size = <uint32_t>size
+        payloads[0].size = <uint16_t>size
+        payloads[0].length_min = <uint16_t>min(end - start, <size_t>UINT16_MAX)
         payloads[0].frequency = <uint32_t>(last - first)
         payloads[0] += 1
         hash[0] = hash64(each[first].data, each[first].size, hash[0])

@@ -471,6 +471,7 @@ cdef int change_note(Flush* flush, uint32_t field, const uint8_t* term, size_t s
     else:
         change.change.payload.positions = NO_POSITIONS
         change.change.payload.size = 1
+        change.change.payload.length_min = 0
         change.change.payload.frequency = 1
     change.next = NONE
     group = &flush.groups[place]
@@ -643,11 +644,26 @@ cdef int term_apply(Flush* flush, uint32_t field, const uint8_t* term, size_t si
             end += 1
         code = list_merge(&flush.old, flush.sorted + done, end - done, &flush.merged)
         if code == OK:
+            if flush.merged.with_payload and flush.merged.count >= BOUNDED_IDS_MIN:
+                lengths_complete(flush, field)
             code = blocks_write(flush, key, prefix, found, old_first)
         if code != OK:
             return code
         done = end
     return OK
+
+
+cdef void lengths_complete(Flush* flush, uint32_t field) noexcept nogil:
+    """Look up the lengths that flush.merged lacks for its bounds: those of entries whose block had none."""
+    cdef const uint8_t* lengths = NULL
+    cdef uint64_t group = <uint64_t>-1
+    cdef Payload* payload
+    cdef size_t index
+    flush.trees.state.format = INDEX_FORMAT
+    for index in range(flush.merged.count):
+        payload = &flush.merged.payloads[index]
+        if payload.length_min == 0:
+            payload.length_min = length_read(flush.trees, field, flush.merged.ids[index], &group, &lengths)
 
 
 cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found, uint64_t* first,

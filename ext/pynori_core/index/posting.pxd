@@ -15,6 +15,7 @@ cdef enum BlockEncoding:               # low bits of a value's first byte. A val
     BLOCK_RUN = 1                      # u16 count: so many ids in a row
     BLOCK_BITS = 2                     # u16 count, words of 64 bits: which ids from the first on
     BLOCK_ONE = 3                      # one id; only with payload
+    BLOCK_BOUNDS = 64                  # flag, only with payload: BlockBounds before the ids
     BLOCK_PAYLOAD = 128                # flag: u16 size of the ids before them; frequencies and positions behind them
 
 cdef enum:
@@ -24,10 +25,17 @@ cdef enum:
     BLOCK_BITS_MAX = 8192
     BLOCK_BYTES_MAX = 2000             # where a block with payload ends; one id alone may have more
     POSITIONS_MAX = 1000               # kept of one token in one entry; the frequency counts all
+    FREQUENCY_CLASSES = 4              # 1, 2, 3, and more
+    BOUNDED_IDS_MIN = 16               # a block with fewer ids is not worth its bounds
+
+cdef packed struct BlockBounds:        # what limits the scores of a block's entries
+    uint16_t lengths_min[4]            # FREQUENCY_CLASSES: no entry of the class has fewer tokens
+    uint32_t frequency_max
 
 cdef struct Payload:
     const uint8_t* positions           # varint distances of min(frequency, POSITIONS_MAX) positions
-    uint32_t size
+    uint16_t size
+    uint16_t length_min                # the entry has at least so many tokens in the field; 0: not known
     uint32_t frequency
 
 cdef struct PostingList:
@@ -45,11 +53,12 @@ cdef struct PostingChange:
 cdef struct Block:                     # one that was opened
     uint64_t first
     uint32_t count
-    uint32_t encoding                  # BlockEncoding without the flag
+    uint32_t encoding                  # BlockEncoding without the flags
     const uint8_t* ids
     size_t ids_size
     const uint8_t* payload             # NULL: none
     size_t payload_size
+    const BlockBounds* bounds          # NULL: none
 
 cdef void list_init(PostingList* list, bint with_payload) noexcept nogil
 cdef void list_release(PostingList* list) noexcept nogil
@@ -78,6 +87,10 @@ cdef size_t block_write(const PostingList* list, size_t start, bint spread, Outp
 
 # The positions of a payload into `out` (POSITIONS_MAX); their number.
 cdef uint32_t payload_positions(const Payload* payload, uint32_t* out) noexcept nogil
+
+
+cdef inline uint32_t frequency_class(uint32_t frequency) noexcept nogil:
+    return frequency - 1 if 0 < frequency < FREQUENCY_CLASSES else FREQUENCY_CLASSES - 1
 
 
 cdef inline size_t varint_write(uint8_t* target, uint64_t value) noexcept nogil:

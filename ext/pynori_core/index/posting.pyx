@@ -1,5 +1,6 @@
 """Write, read and merge blocks of entry ids."""
 
+from libc.stdint cimport UINT16_MAX
 from libc.stdlib cimport free, realloc
 from libc.string cimport memset
 
@@ -86,7 +87,7 @@ cdef uint32_t block_count(const uint8_t* value, uint64_t size) noexcept nogil:
 
 cdef int block_open(uint64_t first, const uint8_t* value, uint64_t size, Block* block) noexcept nogil:
     cdef const uint8_t* end = value + size
-    cdef bint with_payload
+    cdef bint with_payload, with_bounds
     block.first = first
     block.count = 1
     block.encoding = BLOCK_ONE
@@ -94,9 +95,11 @@ cdef int block_open(uint64_t first, const uint8_t* value, uint64_t size, Block* 
     block.ids_size = 0
     block.payload = NULL
     block.payload_size = 0
+    block.bounds = NULL
     if size == 0:
         return OK
-    block.encoding = value[0] & 127
+    with_bounds = value[0] == BLOCK_DELTAS | BLOCK_PAYLOAD | BLOCK_BOUNDS
+    block.encoding = BLOCK_DELTAS if with_bounds else value[0] & 127
     with_payload = value[0] & BLOCK_PAYLOAD
     value += 1
     if block.encoding == BLOCK_ONE:
@@ -113,10 +116,13 @@ cdef int block_open(uint64_t first, const uint8_t* value, uint64_t size, Block* 
         return E_CORRUPT
     block.ids_size = end - value
     if with_payload:
-        if end - value < 2:
+        if <size_t>(end - value) < 2 + with_bounds * sizeof(BlockBounds):
             return E_CORRUPT
         block.ids_size = load16(value)
         value += 2
+        if with_bounds:
+            block.bounds = <const BlockBounds*>value
+            value += sizeof(BlockBounds)
         if block.ids_size > <size_t>(end - value):
             return E_CORRUPT
         block.payload = value + block.ids_size
@@ -164,7 +170,7 @@ cdef int block_decode(const Block* block, uint64_t* out) noexcept nogil:
         if here < end and here[0] < 0x80:
             distance = here[0]
             here += 1
-        elif not varint_read(&here, end, &distance):
+        elif not varint_read(&here, end, &distance) or distance > ~id:
             return E_CORRUPT
         if unlikely(distance == 0):
             return E_CORRUPT
@@ -195,11 +201,11 @@ cdef int block_frequencies(const Block* block, uint32_t* out) noexcept nogil:
         for index in range(block.count):
             out[index] = 1
         return OK
+    if block.count <= block.payload_size and varints_size(here, end, block.count) == block.count:
+        for index in range(block.count):
+            out[index] = here[index]
+        return OK
     for index in range(block.count):
-        if here < end and here[0] < 0x80:
-            out[index] = here[0]
-            here += 1
-            continue
         if not varint_read(&here, end, &frequency):
             return E_CORRUPT
         out[index] = <uint32_t>frequency
@@ -209,6 +215,10 @@ cdef int block_frequencies(const Block* block, uint32_t* out) noexcept nogil:
 cdef inline size_t varints_size(const uint8_t* here, const uint8_t* end, uint32_t count) noexcept nogil:
     """Bytes of so many varints, or more than there are when they do not end in time."""
     cdef const uint8_t* start = here
+    cdef uint64_t ones = <uint64_t>0x0101010101010101
+    while count >= 8 and end - here >= 8:
+        count -= <uint32_t>((((~load64(here) >> 7) & ones) * ones) >> 56)      # the bytes that end a varint
+        here += 8
     while count and here < end:
         count -= here[0] < 0x80
         here += 1
@@ -239,12 +249,15 @@ cdef int block_list(const Block* block, PostingList* list) noexcept nogil:
                 return E_CORRUPT
             kept = <uint32_t>(frequency if frequency < POSITIONS_MAX else POSITIONS_MAX)
             size = varints_size(positions, end, kept)
-            if size > <size_t>(end - positions):
+            if size > <size_t>(end - positions) or size > UINT16_MAX:
                 return E_CORRUPT
             payload = &list.payloads[list.count + index]
             payload.positions = positions
-            payload.size = <uint32_t>size
+            payload.size = <uint16_t>size
             payload.frequency = <uint32_t>frequency
+            payload.length_min = 0
+            if block.bounds != NULL:
+                payload.length_min = block.bounds.lengths_min[frequency_class(payload.frequency)]
             positions += size
     list.count += block.count
     return OK
@@ -378,11 +391,13 @@ cdef size_t payload_write(const PostingList* list, size_t start, bint spread, Ou
     if end - start == 1:
         output_byte(out, BLOCK_ONE | BLOCK_PAYLOAD)
     else:
-        head_write(out, BLOCK_DELTAS | BLOCK_PAYLOAD, end - start)
+        head_write(out, BLOCK_DELTAS | BLOCK_PAYLOAD | (end - start >= BOUNDED_IDS_MIN) * BLOCK_BOUNDS, end - start)
         head = out.size
         if not output_reserve(out, 2):
             return end - start
         out.size += 2
+        if end - start >= BOUNDED_IDS_MIN:
+            bounds_write(list.payloads + start, end - start, out)
         ids = out.size
         deltas_write(list, start, end - start, out)
         if out.failure == OK:
@@ -394,3 +409,16 @@ cdef size_t payload_write(const PostingList* list, size_t start, bint spread, Ou
     for index in range(start, end):
         output_append(out, list.payloads[index].positions, list.payloads[index].size)
     return end - start
+
+
+cdef void bounds_write(const Payload* payloads, size_t count, Output* out) noexcept nogil:
+    cdef BlockBounds bounds
+    cdef uint32_t place
+    cdef size_t index
+    memset(&bounds, 0xFF, sizeof(bounds))
+    bounds.frequency_max = 0
+    for index in range(count):
+        place = frequency_class(payloads[index].frequency)
+        bounds.lengths_min[place] = min(bounds.lengths_min[place], payloads[index].length_min)
+        bounds.frequency_max = max(bounds.frequency_max, payloads[index].frequency)
+    output_append(out, &bounds, sizeof(bounds))

@@ -452,38 +452,38 @@ cdef class IndexSnapshot:
 
     def phrase(self, uint32_t field, tokens not None, *, uint32_t slop=0, Matches within=None):
         """Entries where the tokens stand as far from each other as in the query."""
-        cdef Matches found = within
-        cdef TokenList each
-        for token, _ in tokens:
-            found = self.equal(field, token, within=found)
-        if found is None:
-            raise ValueError("a phrase without tokens")
-        each = TokenList(self, field, [(token, 1.0, position) for token, position in tokens], PHRASE_TOKENS_MAX)
-        return run_phrase(self, field, each, slop, found)
+        cdef list listed = [(token, 1.0, position) for token, position in tokens]
+        if not listed:
+            if within is None:
+                raise ValueError("a phrase without tokens")
+            return within
+        return run_phrase(self, field, TokenList(self, field, listed, PHRASE_TOKENS_MAX), slop, within)
 
     def rank(self, uint32_t field, tokens not None, *, Matches within=None, uint64_t skip=0, uint64_t limit=UINT64_MAX,
              bint required=False):
         """The best entries by BM25 of (token, boost), highest score first, with scores."""
         cdef TokenList each = TokenList(self, field, [(token, boost, 0) for token, boost in tokens], TOKENS_MAX)
-        cdef const uint64_t* ids = within.ids if within is not None else NULL
-        cdef size_t count = within.count if within is not None else 0
+        cdef const uint64_t* ids = NULL
+        cdef size_t count = 0
         cdef double* scores = NULL
         cdef uint64_t total = 0
         cdef View view
         cdef IdList found
         cdef int code
-        if within is not None and count == 0:
-            return Ordered.of([])
+        self.field_flags(field)
+        if required and each.count:
+            for token, _ in tokens:
+                within = self.equal(field, token, within=within)
+        elif within is not None:
+            within = self.in_(field, [token for token, _ in tokens], within=within)
+        if within is not None:
+            ids, count = within.ids, within.count
         ids_init(&found)
         self.enter(&view)
         with nogil:
-            code = rank_entries(&view.trees, field, each.tokens, each.count, ids, count, required, skip, limit,
-                                &found, &scores, &total)
-        if code != OK:
-            ids_release(&found)
-            free(scores)
-        self.leave(&view, code)
-        return ordered_take(&found, scores, <int64_t>total)
+            code = rank_entries(&view.trees, field, each.tokens, each.count if within is None or count else 0, ids,
+                                count, skip, limit, &found, &scores, &total)
+        return take_ranked(self, &view, code, &found, scores, total)
 
     def scores(self, uint32_t field, tokens not None, ids not None, *, double average=0):
         """The BM25 scores of these entries, format "d"; 0 where no token matches."""
@@ -580,16 +580,28 @@ cdef class TokenList:
         free(self.tokens)
 
 
-cdef Matches run_phrase(IndexSnapshot snapshot, uint32_t field, TokenList tokens, uint32_t slop, Matches candidates):
+cdef Matches run_phrase(IndexSnapshot snapshot, uint32_t field, TokenList tokens, uint32_t slop, Matches within):
+    cdef const uint64_t* ids = within.ids if within is not None else NULL
+    cdef size_t count = within.count if within is not None else 0
     cdef View view
     cdef IdList found
     cdef int code
+    if within is not None and count == 0:
+        return within
     ids_init(&found)
     snapshot.enter(&view)
     with nogil:
-        code = rank_phrase(&view.trees, field, tokens.tokens, tokens.count, slop, candidates.ids, candidates.count,
-                           &found)
+        code = rank_phrase(&view.trees, field, tokens.tokens, tokens.count, slop, ids, count, &found)
     return take(snapshot, &view, code, &found)
+
+
+cdef Ordered take_ranked(IndexSnapshot snapshot, View* view, int code, IdList* found, double* scores, uint64_t total):
+    """Leave with the result of a ranking."""
+    if code != OK:
+        ids_release(found)
+        free(scores)
+    snapshot.leave(view, code)
+    return ordered_take(found, scores, <int64_t>total)
 
 
 # ---- running

@@ -15,8 +15,8 @@ from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, identifier_key
 from pynori_core.index cimport (
     BLOCK_RUN_MAX, FIELD_ALL, FIELD_SEVERAL, FIELD_TEXT, TERM_KEY_MAX, TERM_PRESENCE, TERM_ROOM, Block, Column,
     EntryView, FieldView, IdList, IndexTrees, block_count, block_decode, block_frequencies, block_open, column_open,
-    column_read, entries_decode, entry_field, entry_find, entry_open, field_name, field_term, ids_find, ids_init,
-    ids_release, length_read, term_key, term_object, term_prefix64, term_size, trees_open, trees_release,
+    column_read, entries_decode, entry_field, entry_find, entry_open, field_name, field_term, frequency_class, ids_find,
+    ids_init, ids_release, length_read, term_key, term_object, term_prefix64, term_size, trees_open, trees_release,
 )
 from pynori_core.reduce cimport GROUP_SIZE, GroupRecord, RowReference
 from pynori_core.storage cimport Environment, Transaction, Txn
@@ -271,6 +271,8 @@ cdef class IndexChecker:
         cdef list sums = self.in_blocks.setdefault(field, [0, 0, 0, 0])
         cdef bint presence = term[0] == TERM_PRESENCE
         cdef bint with_payload
+        cdef const uint8_t* lengths = NULL
+        cdef uint64_t group = <uint64_t>-1
         cdef uint64_t sum = 0
         cdef uint32_t index
         if field > self.trees.state.fields or (field == FIELD_ALL and not presence):
@@ -284,6 +286,11 @@ cdef class IndexChecker:
             sum += posting_hash(term, size, ids[index])
             if frequencies[index] == 0:
                 self.finding(f"X6 violated: frequency 0 in field {field}, entry {ids[index]}")
+            if block.bounds != NULL and (
+                    frequencies[index] > block.bounds.frequency_max
+                    or length_read(&self.trees, field, ids[index], &group, &lengths)
+                    < block.bounds.lengths_min[frequency_class(frequencies[index])]):
+                self.finding(f"X15 violated: entry {ids[index]} lies outside the bounds of a block of field {field}")
         sums[2 if presence else 1] += block.count
         sums[3 if presence else 0] = (sums[3 if presence else 0] + sum) & 0xFFFFFFFFFFFFFFFF
         return 0

@@ -12,7 +12,7 @@ from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from pynori_core.index import page_of
+from pynori_core.index import Ordered, page_of
 
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries.match.entries import Column, Ids
@@ -28,7 +28,7 @@ from pynori.queries.match.simple import conditions_of
 from pynori.queries.plan.grouping import key_path
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Order
+from pynori.rql.ast import Call, Order, is_call
 from pynori.spatial.options import SpatialOptions
 
 if TYPE_CHECKING:
@@ -117,7 +117,7 @@ class IndexedQuery:
             # Walking the field that orders them finds the page without a set of all entries.
             ids = self.orderer.page(None, orders, page.skip, page.take)
             return self._found(index.entry_count, ids)
-        found = self._found_at_once(orders, page)
+        found = self._found_best(orders, page) or self._found_at_once(orders, page)
         if found is not None:
             return found
         matches = self.matcher.where(query.where)
@@ -126,6 +126,17 @@ class IndexedQuery:
             return self._found(len(ordered), ordered[page.skip : page.skip + page.take])
         ids = self.orderer.page(matches, orders, page.skip, page.take)
         return self._found(len(matches), ids)
+
+    def _found_best(self, orders: Sequence[Order], page: Page) -> Found | None:
+        """As `found`, for a single search whose best entries come first."""
+        query = self.plan.query
+        if query.where is None or not is_call(query.where, "search") or self._is_fanned_out:
+            return None
+        by_score = all(is_call(each.expression, "score") and not each.descending for each in orders)
+        if not by_score or any(is_call(each, "highlight") for each in query.includes):
+            return None
+        best = self.words.best(query.where, page.skip, page.take)
+        return None if best is None else Found(best.total or 0, self._rows(best), None)
 
     def _found_at_once(self, orders: Sequence[Order], page: Page) -> Found | None:
         """As `found`, where one native call is enough."""
@@ -181,7 +192,8 @@ class IndexedQuery:
         index, reduced = self.view.snapshot, self.view.reduced
         for start in range(0, len(ids), QUERY_ROWS_BATCH):
             part = ids[start : start + QUERY_ROWS_BATCH]
-            scores = self.words.scores(part)
+            ranked = part.scores if isinstance(part, Ordered) else None
+            scores = self.words.scores(part) if ranked is None else ranked
             if reduced:
                 made = [Row(self.documents, "", json=json or b"{}") for json in index.stored(part)]
             else:
