@@ -71,6 +71,7 @@ DOCUMENTS_PER_REQUEST_MAX: Final = 100_000  # ids of one load
 MULTI_GET_REQUESTS_MAX: Final = 1_024  # requests within one request
 MULTI_GET_STREAM_SIZE_BYTES_MAX: Final = 4 * MIB  # of a streamed answer within another one; then it is passed on
 LISTED_DOCUMENTS_MAX: Final = 1_024  # documents in one piece of a streamed load or listing
+BULK_INSERT_TURN_MS: Final = 1  # after which a bulk insert lets the event loop do other work
 BULK_INSERT_END_WAIT_MS: Final = 25  # after the closing bracket, until the body has to end
 
 # ---- clients that watch a database
@@ -96,6 +97,7 @@ QUERY_NEIGHBOUR_MS: Final = 1_000  # for so long after a query of another databa
 QUERY_TURN_MS: Final = 250  # then the next one begins beside it
 QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one of its pieces to the next
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
+GIL_STEP_ITEMS: Final = 1_024  # of a long list, for one native call that keeps the GIL
 SWITCH_INTERVAL_MS: Final = 0.2  # the event loop waits so long for a thread that runs Python, several times a request
 LEFT_CLIENT_WAIT_MS: Final = 25  # between two looks for the client of a query, once it has stopped sending
 QUERY_SHORT_MS: Final = 1.0  # a query with a shorter mean time is answered without a thread
@@ -207,6 +209,8 @@ SCRIPT_SHORT_SOURCE_SIZE_MAX: Final = 4 * KIB  # characters of a program that ma
 SCRIPT_SHORT_INPUT_SIZE_MAX: Final = 64 * KIB  # characters that go into such a call
 SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX: Final = 4 * MIB  # its memory, so that no text grows long; 0.4 are the program's
 SCRIPT_SHORT_CALLS_MAX: Final = 64  # such calls one after the other; a child makes more
+SCRIPT_MANY_SIZE_BYTES: Final = 64 * KIB  # documents of plain calls that go into one call of the engine
+SCRIPT_MANY_PAUSE_BATCHES: Final = 7  # after calls that were not plain, so many batches go call by call
 SCRIPT_LOAD_ROUNDS_MAX: Final = 64  # repeats of one call, each with the documents for which the last one asked
 SCRIPT_LOADS_MAX: Final = 10_000  # documents that one call loads
 SCRIPT_LOADS_SIZE_BYTES_MAX: Final = 64 * MIB  # their size

@@ -10,7 +10,11 @@ import asyncio
 from collections import deque
 from collections.abc import AsyncIterator, Generator, Iterator
 
+from pynori_core.bulk import write_scan
+from pynori_core.documents import SnapshotScan
+
 from pynori.documents.database import Database
+from pynori.errors import with_our_errors
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse
 from pynori.limits import STREAM_CHUNK_SIZE_BYTES
@@ -95,16 +99,26 @@ class _Begun(AsyncIterator[bytes]):
 # ---------------------------------------------------------------- documents as pieces
 
 
-def prefix_stream(request: Request, database: Database) -> Iterator[bytes]:
-    """The documents that the query string asks for, one after the other in the order of their ids."""
-    return database.stream(
-        prefix=request.text("startswith") if "startswith" in request.query else None,
-        matches=request.text("matches"),
-        exclude=request.text("exclude"),
-        start_after=request.text("startafter"),
-        start=request.number("start", 0),
-        page_size=request.number("pagesize", PAGE_SIZE_MAX),
-    )
+def prefix_stream(request: Request, database: Database, between: bytes = b"") -> Iterator[bytes]:
+    """The documents that the query string asks for, in the order of their ids.
+
+    between: joins the documents of a piece; without it each document is a piece.
+    """
+    start, count = request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
+    if "startswith" not in request.query:
+        scan = with_our_errors(database.snapshot().recent)(start=start, count=count, ends_snapshot=True)
+    else:
+        scan = with_our_errors(database.snapshot().by_prefix)(
+            request.text("startswith"), matches=request.text("matches"), exclude=request.text("exclude"),
+            start_after=request.text("startafter"), start=start, count=count, ends_snapshot=True,
+        )  # fmt: skip
+    return _scanned(scan, between)
+
+
+def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:
+    with scan:
+        while made := write_scan(scan, STREAM_CHUNK_SIZE_BYTES if between else 1, between, b""):
+            yield made[len(between) :]
 
 
 def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:

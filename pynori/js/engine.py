@@ -57,6 +57,7 @@ NAMING_KINDS = ("patch", "project")  # their names become parameters; those of o
 
 RUN = "run"
 RUN_EXACT = "run_exact"  # numbers that JavaScript would change keep their text; slower
+RUN_MANY = "run_many"  # plain calls, a line each (many.py)
 RUN_FETCHING = "run_fetching"  # exact, and gets what it loads at once; only the end of its process stops it
 
 # ("loaded", id) or ("values", key) -> the JSON of a document or of a compare-exchange value, or null

@@ -590,6 +590,29 @@ function run(text, fetches) {
   return parts.join('');   // one flat string: sums of long strings are ropes, which Python cannot take
 }
 
+// Lines in: an `x` for each document that is to be exact, the arguments, the documents. Lines out: an empty one, then the
+// results, up to the first call that is not plain (many.py). Such a call throws, or looks for something in `call`.
+function run_many(text) {
+  const [marks, args, ...documents] = text.split('\n'), results = [''];
+  const exactly = marks && exactness();
+  let is_plain = true;
+  const refuse = () => { is_plain = false; throw new Error('the call is not plain'); };
+  call = { __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false };
+  try {
+    for (let place = 0; place < documents.length; place++) {
+      exact = marks[place] === 'x' ? { ...exactly, texts: new Map(), integers: new Map() } : null;
+      const self = read(documents[place]);
+      const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside: [] });
+      if (!is_plain) break;
+      results[place + 1] = answer.slice(answer.indexOf(':') + 1);
+      call.ids.clear();
+    }
+  } catch {
+    // The call is made again on its own, and tells its error then.
+  }
+  return results.join('\n');
+}
+
 // A script that cuts an emoji in two has half a surrogate pair, which is no text: U+FFFD goes out in its place. JSON has it
 // as an escape; an escaped backslash is matched too, so that none is looked for behind it.
 const HALF = /\\(?:\\|ud[89a-f][0-9a-f]{2})/g;
@@ -652,7 +675,8 @@ return function host(operation, text) {
   ends = now() + time_ms;
   given_up = false;
   try {
-    const answer = operation === 'define' ? define(text) : run(text, operation === 'run_fetching');
+    const answer = operation === 'define' ? define(text)
+      : operation === 'run_many' ? run_many(text) : run(text, operation === 'run_fetching');
     return given_up ? GIVEN_UP : readable(answer);
   } catch (error) {
     return given_up ? GIVEN_UP : readable(failure(error));

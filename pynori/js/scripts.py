@@ -8,9 +8,11 @@ repeated in a child, and its program goes to a child from then on. A child can b
 from __future__ import annotations
 
 import asyncio
+import math
 from collections import OrderedDict
 from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextvars import copy_context
 from functools import partial
 from typing import Any
 
@@ -26,6 +28,7 @@ from pynori.limits import (
     SCRIPT_SHORT_INPUT_SIZE_MAX,
     SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX,
     SCRIPT_THREADS_MAX,
+    SCRIPT_WORKERS_MAX,
 )
 from pynori.runtime.jobs import Job
 
@@ -76,6 +79,17 @@ class Scripts:
         if asyncio._get_running_loop() is not None:
             raise ScriptWouldBlock
         return self.workers.run(program, calls)
+
+    def run_side_by_side(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
+        """As `run`, in all the children that one owner may have."""
+        if asyncio._get_running_loop() is not None:
+            raise ScriptWouldBlock
+        share = max(1, math.ceil(len(calls) / SCRIPT_WORKERS_MAX))
+        others = [
+            self._threads.submit(copy_context().run, self.workers.run, program, calls[start : start + share])
+            for start in range(share, len(calls), share)
+        ]
+        return self.workers.run(program, calls[:share]) + [answer for each in others for answer in each.result()]
 
     def run_fetching(self, program: Program, text: str, fetch: Fetch) -> bytes | JavaScriptError:
         """As in FetchingRunner. Raises ScriptWouldBlock on the event loop."""

@@ -8,14 +8,16 @@ Memory holds one batch, and the details if the client asked for them.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import islice
 from typing import TYPE_CHECKING, Any, Protocol
 
+from pynori.documents.mass_patch import MassPatch, PatchedPart
 from pynori.documents.patch import PatchCommand, PatchResult, PatchScript
-from pynori.errors import InvalidQuery, JavaScriptParseError, OperationFailed, QuerySyntaxError
+from pynori.errors import Conflict, InvalidQuery, JavaScriptParseError, OperationFailed, QuerySyntaxError
 from pynori.limits import BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
 from pynori.queries.json_text import encode
 from pynori.queries.service import Prepared
@@ -120,8 +122,14 @@ def deletion(database: Database) -> Work:
     return work
 
 
-def patching(database: Database, query: Query, parameters: Mapping[str, Any]) -> Work:
-    """Run the query's `update` script over documents. Raises InvalidQuery when it has none."""
+def patching(
+    database: Database, query: Query, parameters: Mapping[str, Any], threads: QueryThreads | None = None,
+    details: bool = True,
+) -> Work:  # fmt: skip
+    """Run the query's `update` script over documents. Raises InvalidQuery when it has none.
+
+    threads: in which many documents are patched at once. details: the work returns its entries.
+    """
     if query.update is None:
         raise QuerySyntaxError("a patch by query needs an update clause: from ... update { script }")
     functions = tuple(each.script for each in query.declarations if isinstance(each, FunctionDeclaration))
@@ -133,10 +141,22 @@ def patching(database: Database, query: Query, parameters: Mapping[str, Any]) ->
     paths = tuple(path.without(alias).text for path in starts)
     kind = DETAILS_CLASS.format("Patch")
     script = PatchScript(query.update.text, encode(parameters), functions, names, paths)
+    mass = MassPatch(database, script)
+
+    async def write(part: PatchedPart, job: jobs.Job | None) -> Sequence[object]:
+        if part.batch is not None:
+            with suppress(Conflict):  # another write came between
+                written = await database.submit(part.batch)
+                return part.results(written) if details else ()
+        return await database.patches.submit([PatchCommand(id, script) for id in part.ids], job)
 
     async def work(ids: list[str], job: jobs.Job | None) -> list[dict[str, Any]]:
+        results: list[object] = []
         try:
-            results = await database.patches.submit([PatchCommand(id, script) for id in ids], job)
+            while ids:
+                part = await threads.run(partial(mass.prepare, ids), job) if threads else PatchedPart(ids)
+                results += await write(part, job)
+                ids = ids[len(part.ids) :]
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the update clause contains an invalid script: {error}") from error
         return [

@@ -15,6 +15,7 @@ import msgspec
 from pynori.errors import InvalidQuery, JavaScriptError, JavaScriptParseError, SorterDoesNotExist
 from pynori.js.bridge import Input, Load, call_all, document_input
 from pynori.js.engine import Program
+from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
 from pynori.queries.json_text import encode
 from pynori.rql.ast import FunctionDeclaration, Query
@@ -64,7 +65,9 @@ class QueryScripts:
     def runner(self, text: str, *further: str) -> Expression:
         """An expression to run over rows. further: the name of a value that comes with each row."""
         program = Program("project", (text, *self._declared), (*self._names, *further), self._realm)
-        return Expression(program, encode(self._parameters), self)
+        arguments = encode(self._parameters)
+        plain = PlainCalls(self._process, program, arguments) if len(program.names) == 1 else None
+        return Expression(program, arguments, self, plain)
 
     def find(self, pattern: str, texts: Sequence[str]) -> Sequence[bool]:
         """Tells of each text whether the regular expression is found in it. Raises JavaScriptError."""
@@ -119,13 +122,25 @@ class QueryScripts:
 class Expression:
     """One expression, ready to run over rows."""
 
-    __slots__ = ("_arguments", "_program", "_scripts")
+    __slots__ = ("_arguments", "_plain", "_program", "_scripts")
 
-    def __init__(self, program: Program, arguments: bytes, scripts: QueryScripts) -> None:
+    def __init__(
+        self, program: Program, arguments: bytes, scripts: QueryScripts, plain: PlainCalls | None = None
+    ) -> None:
+        self._plain = plain
         self._program = program
         self._arguments = arguments
         self._scripts = scripts
 
     def run(self, rows: Sequence[Row], further: Sequence[bytes] = ()) -> list[bytes]:
         """The JSON that it gives for each row. further: as in QueryScripts.run."""
-        return self._scripts.run(self._program, self._arguments, rows, further) if rows else []
+        if not rows:
+            return []
+        if self._plain is None or rows[0].is_group:
+            return self._scripts.run(self._program, self._arguments, rows, further)
+        results = self._plain.run([row.json or b"{}" for row in rows])
+        if all(results):
+            return results
+        left = [row for row, result in zip(rows, results, strict=True) if not result]
+        made = iter(self._scripts.run(self._program, self._arguments, left))
+        return [result or next(made) for result in results]

@@ -10,6 +10,8 @@ from itertools import islice
 from typing import Any
 
 import msgspec
+from pynori_core.base import JsonError
+from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Database
 from pynori.documents.patch import DeleteCommand
@@ -18,10 +20,12 @@ from pynori.errors import BadRequest, InvalidArgument, InvalidJson, LimitExceede
 from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Put, Step, check_kinds
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
+from pynori.http.plain_batches import OPENING, plain_answer, plain_batch
 from pynori.http.request import Request
-from pynori.http.response import Deferred, Reply, Response, encode_json
-from pynori.limits import BATCH_COMMANDS_MAX, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.http.response import Deferred, Reply, Response
+from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries.timespan import timespan_ms
+from pynori.runtime import gil
 from pynori.server.open_database import OpenDatabase
 from pynori.text.filters import lower
 
@@ -50,43 +54,76 @@ decode_names = msgspec.json.Decoder(NameList).decode
 def post(request: Request) -> Reply:
     """Run several commands as one transaction: all of them, or none."""
     database = request.open_database().database
+    if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
+        return post_long_body(request, database)
+    if (plain := plain_batch(request.body)) is not None:
+        return post_planned(request, lambda: Deferred(database.submit(plain), plain_answer))
     batch = parse(request.body)
     commands = batch.commands
     if batch.transaction_mode == "ClusterWide":
         return cluster_batches.post(request, commands)
-    if any(isinstance(command, Put) and command.needs_identity for command in commands):
+    if identified(commands):
         return post_identities(request, database, commands)
-    if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
+    if any(map(deletes_prefix, commands)):
         return post_large(Waits.of(request), database, commands)
+    return post_planned(request, lambda: execute(database, commands))
+
+
+def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
     if WAIT_FOR_INDEXES in request.query or WAIT_FOR_REPLICAS in request.query:
-        waits = Waits.of(request)
-        return post_waiting(waits, execute(database, commands))
-    return execute(database, commands)
+        return post_waiting(Waits.of(request), submit())
+    return submit()
+
+
+async def post_long_body(request: Request, database: Database) -> Response:
+    """A batch that is read in a thread."""
+    waits = Waits.of(request)
+    if (plain := await asyncio.to_thread(plain_batch, request.body)) is not None:
+        return await post_waiting(waits, Deferred(database.submit(plain), plain_answer))
+    batch = await asyncio.to_thread(parse, request.body)
+    if batch.transaction_mode == "ClusterWide":
+        return await cluster_batches.post(request, batch.commands)
+    if await asyncio.to_thread(identified, batch.commands):
+        response = await post_identities(request, database, batch.commands)
+    else:
+        response = await post_large(waits, database, batch.commands)
+    await asyncio.to_thread(gil.drop, batch.commands)
+    return response
 
 
 async def post_large(waits: Waits, database: Database, commands: list[AnyCommand]) -> Response:
-    """A batch whose commands and answer are made in a thread."""
+    """A batch whose commands are made in a thread."""
     submit = await asyncio.to_thread(plan, database, commands)
-    deferred = submit()
-    results = await deferred.future
-    await waits.run(results)
-    return await asyncio.to_thread(deferred.render, results)
+    return await post_waiting(waits, submit())
+
+
+def identified(commands: Sequence[AnyCommand]) -> list[Put]:
+    """The puts whose ids need a number."""
+    return [command for command in commands if isinstance(command, Put) and command.needs_identity]
 
 
 async def post_identities(request: Request, database: Database, commands: list[AnyCommand]) -> Response:
     """A batch that needs numbers from the cluster before it can be written."""
-    puts = [command for command in commands if isinstance(command, Put) and command.needs_identity]
-    names = [str(put.id) for put in puts]
     waits = Waits.of(request)
-    beside = {key(command.id) for command in commands if command.id and not command.id.endswith(IDENTITY_SUFFIX)}
+    is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands))
 
-    async def write(ids: Sequence[str]) -> Deferred:
+    def survey() -> tuple[list[Put], list[str], set[bytes]]:
+        puts = identified(commands)
+        beside = {key(each.id) for each in commands if each.id and not each.id.endswith(IDENTITY_SUFFIX)}
+        return puts, [str(put.id) for put in puts], beside
+
+    def plan_with(ids: Sequence[str]) -> Callable[[], Deferred]:
         for put, id in zip(puts, ids, strict=True):
             put.id, put.change_vector = id, put.change_vector or ""
-        deferred = execute(database, commands)
+        return plan(database, commands)
+
+    async def write(ids: Sequence[str]) -> Deferred:
+        submit = await gil.run(is_long, lambda: plan_with(ids))
+        deferred = submit()
         await deferred.future
         return deferred
 
+    puts, names, beside = await gil.run(is_long, survey)
     return await post_waiting(waits, await write_identified(request, database, names, write, beside))
 
 
@@ -94,7 +131,11 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
     """Write the batch, then wait for the replicas and indexes that the request names."""
     results = await deferred.future
     await waits.run(results)
-    return deferred.render(results)
+    if len(results) <= GIL_STEP_ITEMS:
+        return deferred.render(results)
+    response = await asyncio.to_thread(deferred.render, results)
+    await asyncio.to_thread(gil.drop, results)
+    return response
 
 
 @dataclass(frozen=True, slots=True)
@@ -136,8 +177,12 @@ class Waits:
             await self.opened.replication.wait_for_replicas(
                 etag, self.replica_count, self.replicas_ms, throw=self.needs_replicas
             )
+        if self.indexes_ms is None:
+            return
         # What a patch has written says no collection: then every index is concerned.
-        known = {lower(getattr(result, "collection", "")) for result in results}
+        known = await gil.run(
+            len(results) > GIL_STEP_ITEMS, lambda: {lower(getattr(result, "collection", "")) for result in results}
+        )
         await self.for_indexes(etag, None if "" in known else known)
 
     async def for_indexes(self, etag: int, collections: set[str] | None) -> None:
@@ -215,18 +260,38 @@ def steps_of(database: Database, command: AnyCommand, before: Iterable[AnyComman
 
 def single_answers(commands: Sequence[AnyCommand], results: Sequence[Any]) -> Response:
     """results: one for each of the commands."""
-    return batch_answer([command.answer(result) for command, result in zip(commands, results, strict=True)])
+    return batch_answer(command.answer(result) for command, result in zip(commands, results, strict=True))
 
 
-def batch_answer(shapes: list[dict[str, Any]]) -> Response:
-    return Response(201, encode_json({"Results": shapes}))
+def batch_answer(shapes: Iterable[dict[str, Any]]) -> Response:
+    return Response(201, b"".join((b'{"Results":', gil.encoded(shapes), b"}")))
+
+
+def decode_in_steps(body: bytes) -> CommandList | None:
+    """A long body, some commands at a time. None: it is short, wrong, or does not begin with its commands."""
+    opening = OPENING.match(body)
+    if opening is None or len(body) <= LOOP_BODY_SIZE_BYTES_MAX:
+        return None
+    framer, done = ArrayFramer(), opening.end()
+    commands: list[AnyCommand] = []
+    try:
+        for start in range(done, len(body), STREAM_CHUNK_SIZE_BYTES):
+            if end := framer.scan(body[start : start + STREAM_CHUNK_SIZE_BYTES]):
+                text = body[done : start + end].lstrip()
+                commands += decode_batch(b"".join((b'{"Commands":[', text[1:], b"]}"))).commands
+                done = start + end
+        if b'"Commands"' in body[done:]:
+            return None
+        return CommandList(commands, decode_batch(b'{"Commands":[' + body[done:]).transaction_mode)
+    except (JsonError, msgspec.DecodeError):
+        return None
 
 
 def parse(body: bytes) -> CommandList:
     """The batch in a body. Raises: InvalidJson, InvalidArgument, BadRequest, LimitExceeded."""
     try:
         try:
-            batch = decode_batch(body)
+            batch = decode_in_steps(body) or decode_batch(body)
         except msgspec.ValidationError:
             check_kinds(decode_names(body).commands)
             raise

@@ -10,9 +10,11 @@ The answer to a success has no body at all; clients take any body for a failure.
 from __future__ import annotations
 
 import asyncio
+from itertools import groupby
 from typing import Any
 
 import msgspec
+from pynori_core.bulk import add_commands
 from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import CommandResult, Database
@@ -28,7 +30,7 @@ from pynori.errors import (
 )
 from pynori.http.body import BodyBroken, BodyStream
 from pynori.http.commands import BulkCommand, Named, Put, check_kinds
-from pynori.http.handlers.identities import resolve_identity
+from pynori.http.handlers.identities import resolve_identities
 from pynori.http.intake import claim_of
 from pynori.http.request import Request
 from pynori.http.response import Response
@@ -37,9 +39,11 @@ from pynori.limits import (
     BULK_INSERT_COMMIT_COMMANDS,
     BULK_INSERT_COMMIT_SIZE_BYTES,
     BULK_INSERT_END_WAIT_MS,
+    BULK_INSERT_TURN_MS,
     DOCUMENT_SIZE_BYTES_MAX,
     LOOP_BODY_SIZE_BYTES_MAX,
 )
+from pynori.runtime import gil
 from pynori.server.operations import Operation
 
 COMMAND_OVERHEAD_BYTES = 4096  # of a command beside its document: id, type, change vector
@@ -103,6 +107,7 @@ class Insert:
         self.batch_count = 0
         self.committed = 0
         self.skipped = 0
+        self.turn_end_ms = 0.0
 
     async def run(self, stream: BodyStream) -> None:
         while not self.framer.ended:
@@ -123,9 +128,26 @@ class Insert:
         if self.pieces_size > BULK_INSERT_COMMIT_SIZE_BYTES:
             await self.commit()  # so large a document needs a batch of its own
         is_large = self.pieces_size > LOOP_BODY_SIZE_BYTES_MAX  # the first command, which began in earlier pieces
-        for command in self.cut(data):
-            await self.add(command, is_large)
-            is_large = False
+        text = self.cut_text(data)
+        if not self.keeps_ids:
+            text = text[await gil.run(is_large, lambda: add_commands(self.batch, text, 0)) :]
+            await self.commit_if_full()
+        for are_unnamed, run in groupby(commands_behind(text), lacks_number):
+            for commands in gil.in_steps(run):
+                if are_unnamed:
+                    await self.identify(*commands)
+                for command in commands:
+                    await self.add(command, is_large)
+                    is_large = False
+                await self.give_way()
+        await self.give_way()
+
+    async def give_way(self) -> None:
+        """Let other connections have their turn when this one has had its time."""
+        clock = self.request.server.clock
+        if clock.monotonic_ms() > self.turn_end_ms:
+            await asyncio.sleep(0)
+            self.turn_end_ms = clock.monotonic_ms() + BULK_INSERT_TURN_MS
 
     async def keep_budget(self) -> None:
         """Claim what is in memory. Where room is short, all whole commands are written first. Raises: Overloaded."""
@@ -148,6 +170,10 @@ class Insert:
 
     def cut(self, data: bytes) -> list[BulkCommand]:
         """The commands that are complete with this piece."""
+        return commands_behind(self.cut_text(data))
+
+    def cut_text(self, data: bytes) -> bytes:
+        """Their text, from the bracket or comma before the first one on."""
         end = self.framer.scan(data)
         if not end:
             if not self.framer.between:
@@ -159,7 +185,7 @@ class Insert:
                 self.pieces.append(data)
             else:
                 self.pieces = [data]
-            return []
+            return b""
         self.pieces.append(data[:end])
         text = b"".join(self.pieces)
         self.pieces = [] if self.framer.ended else [data[end:]]
@@ -168,11 +194,9 @@ class Insert:
         expected, self.first = (b"[" if self.first else b","), False
         if not text.startswith(expected):
             raise BulkInsertProtocolViolation("commands must be separated by one comma")
-        return read_commands(b"".join((b"[", memoryview(text)[1:], b"]")))
+        return text
 
     async def add(self, command: BulkCommand, is_large: bool = False) -> None:
-        if isinstance(command, Put) and command.needs_identity:
-            await self.identify(command)
         if self.skip_unchanged and command.id and self.is_unchanged(command, command.id):
             self.skipped += 1
             return
@@ -182,18 +206,22 @@ class Insert:
             command.add(self.batch)
         if self.keeps_ids and command.id:
             self.batch_ids.add(key(command.id))
+        await self.commit_if_full()
+
+    async def commit_if_full(self) -> None:
         if len(self.batch) >= BULK_INSERT_COMMIT_COMMANDS or self.batch.size_bytes >= BULK_INSERT_COMMIT_SIZE_BYTES:
             await self.commit()
 
-    async def identify(self, command: Put) -> None:
-        """Put a free number in the place of the id's `|`. Whoever stores that document first makes the insert fail."""
+    async def identify(self, *commands: BulkCommand) -> None:
+        """Put a free number in the place of each `|`. Whoever stores that document first makes the insert fail."""
         if not self.keeps_ids:
             await self.commit()
             await self.confirm()  # from here on, an id is in the database or in one of the two sets
             self.keeps_ids = True
         beside = self.batch_ids | self.under_way_ids
-        command.id = await resolve_identity(self.request, self.database, str(command.id), beside)
-        command.change_vector = command.change_vector or ""
+        ids = await resolve_identities(self.request, self.database, [str(each.id) for each in commands], beside)
+        for command, id in zip(commands, ids, strict=True):
+            command.id, command.change_vector = id, command.change_vector or ""
 
     def is_unchanged(self, command: BulkCommand, id: str) -> bool:
         """Whether the stored document says the same, and nothing on its way will change it."""
@@ -235,6 +263,15 @@ class Insert:
             "CountersProcessed": 0,
             "TimeSeriesProcessed": 0,
         }
+
+
+def lacks_number(command: BulkCommand) -> bool:
+    return isinstance(command, Put) and command.needs_identity
+
+
+def commands_behind(text: bytes) -> list[BulkCommand]:
+    """The commands behind the bracket or comma with which a text begins. Raises: as `read_commands`."""
+    return read_commands(b"".join((b"[", memoryview(text)[1:], b"]"))) if text else []
 
 
 def read_commands(text: bytes) -> list[BulkCommand]:

@@ -7,7 +7,9 @@ write was faster, it takes the next number.
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Container, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from functools import partial
 from hashlib import sha256
 from typing import TypeVar
 
@@ -18,6 +20,8 @@ from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.http.request import REQUEST_ID, Request
 from pynori.http.response import Response, json_response
+from pynori.runtime import gil
+from pynori.text.filters import lower
 
 IDENTITY_SUFFIX = "|"
 Result = TypeVar("Result")
@@ -56,6 +60,49 @@ async def resolve_identity(request: Request, database: Database, id: str, beside
             return resolved
 
 
+async def resolve_identities(
+    request: Request, database: Database, names: Sequence[str], beside: Container[bytes] = ()
+) -> list[str]:
+    """The ids that `resolve_identity` gives one after the other. The cluster agrees on their numbers in ranges."""
+    separator = database.options.identity_parts_separator
+    counts = await _sized(len(names), lambda: Counter(name for name in names))  # a generator lets other threads run
+    spellings: dict[str, list[str]] = {}
+    for name in counts:
+        spellings.setdefault(lower(name), []).append(name)
+    numbers: dict[str, Iterator[int]] = {}
+    for alike in spellings.values():
+        taken = await _take_many(request, database, alike[0], sum(counts[name] for name in alike), beside)
+        numbers |= dict.fromkeys(alike, iter(taken))
+
+    def ids() -> list[str]:
+        return [f"{name.removesuffix(IDENTITY_SUFFIX)}{separator}{next(numbers[name])}" for name in names]
+
+    return await _sized(len(names), ids)
+
+
+async def _take_many(
+    request: Request, database: Database, name: str, count: int, beside: Container[bytes]
+) -> list[int]:
+    identities = request.server.state.identities
+    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
+    found: list[int] = []
+
+    def keep_free(numbers: range) -> None:
+        found.extend(one for one in numbers if key(id := f"{prefix}{one}") not in beside and not exists(database, id))
+
+    while wanted := min(count - len(found), limits.IDENTITY_COUNT_MAX):
+        first = await identities.take(request.database_name, name, wanted)
+        await _sized(wanted, partial(keep_free, range(first, first + wanted)))
+        if len(found) < count:  # a long row of documents is passed over at once
+            found.append(int((await resolve_identity(request, database, name, beside)).removeprefix(prefix)))
+    return found
+
+
+async def _sized(count: int, work: Callable[[], Result]) -> Result:
+    """Do the work for so many ids: for many in a thread."""
+    return await gil.run(count > limits.GIL_STEP_ITEMS, work)
+
+
 async def resolve_repeatably(
     request: Request, database: Database, name: str, place: int, beside: Container[bytes]
 ) -> str:
@@ -90,17 +137,17 @@ async def write_identified(
 
     `write` writes all or nothing, and expects that there is no document of these ids. beside: as in resolve_identity.
     """
-    ids = [await resolve_identity(request, database, name, beside) for name in names]
+    ids = await resolve_identities(request, database, names, beside)
     for _ in range(limits.IDENTITY_TRIES_MAX):
         try:
             return await write(ids)
         except ConcurrencyError:
-            taken = [exists(database, id) for id in ids]
-            if not any(taken):
+            taken = await _sized(len(ids), lambda: [place for place, id in enumerate(ids) if exists(database, id)])
+            if not taken:
                 raise
-        for place, name in enumerate(names):
-            if taken[place]:
-                ids[place] = await resolve_identity(request, database, name, beside)
+        others = await resolve_identities(request, database, [names[place] for place in taken], beside)
+        for place, id in zip(taken, others, strict=True):
+            ids[place] = id
     raise too_fast(names[0])
 
 

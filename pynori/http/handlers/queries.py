@@ -145,7 +145,8 @@ def patch_by_query(request: Request) -> Answer:
     if not isinstance(body, dict):
         raise InvalidArgument("the body must hold 'Query', the object of an index query")
     asked = replace(from_body(body), patches=True)
-    work = by_query.patching(request.open_database().database, parsed(asked), asked.parameters)
+    database, threads = request.open_database().database, request.server.query_threads
+    work = by_query.patching(database, parsed(asked), asked.parameters, threads, request.flag("details"))
     return start_by_query(request, asked, work, "UpdateByQuery")
 
 

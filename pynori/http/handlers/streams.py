@@ -13,7 +13,7 @@ def documents(request: Request) -> StreamResponse:
     form = request.text("format", "json").lower()
     if form not in ("json", "jsonl"):
         raise InvalidArgument(f"Query string value 'format' must be json or jsonl, but was '{form[:40]}'.")
-    chunks = prefix_stream(request, request.open_database().database)
+    chunks = prefix_stream(request, request.open_database().database, b"\n" if form == "jsonl" else b",")
     if form == "jsonl":
         return StreamResponse(as_lines(chunks), JSON_LINES)
     return StreamResponse(as_object(chunks))

@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any
 from pynori.queries.json_text import METADATA, RawObject, cut, decode, fields_of
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot, StoredDocument
+    from pynori_core.documents import DocumentSnapshot, SnapshotScan, StoredDocument
     from pynori_core.index import IndexSnapshot
 
     from pynori.queries.match.entries import Ids
@@ -95,6 +95,14 @@ class Row:
         found = self._snapshot.get(id)
         return None if found is None else fields_of(found.json)
 
+    def metadata_json(self) -> bytes | None:
+        """The JSON of the metadata. That of a document is its last property, and is found without parsing."""
+        parts = (self.json or b"").split(b'"@metadata":', 2)
+        if len(parts) == 2 and self.id:
+            return parts[1][:-1]
+        raw = self.fields.get(METADATA)
+        return None if raw is None else bytes(raw)
+
     def metadata(self) -> dict[str, Any]:
         """The document's metadata as values; {} for a group."""
         raw = self.fields.get(METADATA)
@@ -105,12 +113,17 @@ class Row:
 class Found:
     """What matching found: the number of all results, and the rows of the page.
 
-    entries: those of the rows, when an index has them and nothing but their documents matters.
+    entries: those of the rows, when an index has them and nothing but their documents matters. scan: what the rows
+    are made of, when they are all its documents; it is read in their place.
     """
 
-    __slots__ = ("entries", "rows", "total")
+    __slots__ = ("entries", "rows", "scan", "total")
 
-    def __init__(self, total: int, rows: Iterator[Row], entries: tuple[IndexSnapshot, Ids] | None = None) -> None:
+    def __init__(
+        self, total: int, rows: Iterator[Row], entries: tuple[IndexSnapshot, Ids] | None = None,
+        scan: SnapshotScan | None = None,
+    ) -> None:  # fmt: skip
+        self.scan = scan
         self.total = total
         self.rows = rows
         self.entries = entries

@@ -33,7 +33,7 @@ def without_index(plan: Plan, snapshot: DocumentSnapshot, page: Page) -> Found:
     if not total:
         return Found(0, iter(()))
     scan = snapshot.of_collection(plan.collection, start=page.skip, count=page.take)
-    return Found(total, (Row(snapshot, each.id, stored=each) for each in checked(scan)))
+    return Found(total, (Row(snapshot, each.id, stored=each) for each in checked(scan)), scan=scan)
 
 
 def everything(snapshot: DocumentSnapshot, page: Page) -> Found:

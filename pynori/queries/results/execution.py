@@ -26,7 +26,7 @@ from pynori.queries.results.highlights import Highlightings
 from pynori.queries.results.includes import Includes
 from pynori.queries.results.loading import load_documents
 from pynori.queries.results.projection import MetadataOnly, Projector, WholeDocuments
-from pynori.queries.results.whole import WholeResults
+from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
 from pynori.runtime.clock import Clock, wire_time
@@ -111,11 +111,13 @@ class Execution:
         if page.limited is not None:
             facts.capped = max(0, min(page.limited, found.total - page.skip))
 
-    def _whole_results(self, found: Found) -> WholeResults | None:
+    def _whole_results(self, found: Found) -> WholeResults | ScannedResults | None:
         """What writes results natively; None when they are no plain documents, or something else looks at them."""
         looked_at = self._includes.wanted or self._highlights is not None or self._explanations is not None
-        if found.entries is None or self._paged_late or looked_at or not isinstance(self._projector, WholeDocuments):
+        if self._paged_late or looked_at or not isinstance(self._projector, WholeDocuments):
             return None
+        if found.entries is None:
+            return None if found.scan is None else ScannedResults(found.scan)
         return WholeResults(*found.entries, self._snapshot, self._running)
 
     def close(self) -> None:
@@ -163,6 +165,8 @@ class Execution:
 
     def ids(self) -> Iterator[str]:
         """The id of each document of the page. Usable once. Only a filter reads the documents."""
+        if self._found.scan is not None and not self._paged_late:
+            return (head.id for head in iter(self._found.scan.next_head, None))
         return islice((row.id for row, passes in self._looked_at() if self._counted(passes)), self._page.take)
 
     def _made(self) -> Iterator[tuple[Row, bytes]]:
@@ -177,6 +181,9 @@ class Execution:
                 if not self._counted(passes):
                     continue
                 result = next(results)
+                if self._distinct is None and isinstance(result, bytes):
+                    yield row, result
+                    continue
                 several = result if isinstance(result, list) else [result]
                 self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
                 for one in several or [None]:

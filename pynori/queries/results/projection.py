@@ -77,13 +77,13 @@ class Sources:
 
     def metadata(self, row: Row) -> bytes:
         """The metadata of a projection: `@projection`, and its document's own."""
-        raw = None if self.distinct or row.is_group else row.fields.get(METADATA)
+        raw = None if self.distinct or row.is_group else row.metadata_json()
         if raw is None:
             return b'{"@projection":true}'
         more = b',"@projection":true'
         if row.score is not None:
             more += b',"@index-score":' + encode(row.score)
-        return bytes(raw)[:-1] + more + b"}"
+        return raw[:-1] + more + b"}"
 
 
 def projector_of(query: Query, sources: Sources) -> Projector:

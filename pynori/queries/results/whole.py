@@ -8,16 +8,20 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import TYPE_CHECKING
 
+from pynori_core.bulk import write_scan
 from pynori_core.index import write_documents
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES
+from pynori.runtime import jobs
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.documents import DocumentSnapshot, SnapshotScan
     from pynori_core.index import IndexSnapshot
 
     from pynori.queries.match.entries import Ids
     from pynori.queries.running import RunningQuery
+
+END_MARK = b"\0"  # JSON holds no zero byte
 
 
 class WholeResults:
@@ -37,9 +41,7 @@ class WholeResults:
     def pieces(self, before: bytes, behind: bytes, score: float | None = None) -> Iterator[bytes]:
         """Some results at a time, each between two texts. score: for the metadata of each."""
         if score is not None:
-            # JSON holds no zero byte, so that marks the ends; the metadata is the last property.
-            ending = b',"@index-score":%g}}%b' % (score, behind)
-            yield from (made.replace(b"}}\0", ending) for made in self.pieces(before, b"\0"))
+            yield from _scored(self.pieces(before, END_MARK), score, behind)
             return
         start = 0
         while start < len(self._ids):
@@ -51,3 +53,28 @@ class WholeResults:
             self.missing += missing
             if made:
                 yield made
+
+
+class ScannedResults:
+    """The documents of a scan, of which none is ever missing."""
+
+    __slots__ = ("_scan",)
+    missing = 0
+
+    def __init__(self, scan: SnapshotScan) -> None:
+        self._scan = scan
+
+    def pieces(self, before: bytes, behind: bytes, score: float | None = None) -> Iterator[bytes]:
+        """As in WholeResults."""
+        if score is not None:
+            yield from _scored(self.pieces(before, END_MARK), score, behind)
+            return
+        while made := write_scan(self._scan, QUERY_PIECES_SIZE_BYTES, before, behind):
+            yield made
+            jobs.check()
+
+
+def _scored(pieces: Iterator[bytes], score: float, behind: bytes) -> Iterator[bytes]:
+    """pieces: with END_MARK behind each document, whose last property is its metadata."""
+    ending = b',"@index-score":%g}}%b' % (score, behind)
+    return (made.replace(b"}}" + END_MARK, ending) for made in pieces)

@@ -1,0 +1,11 @@
+"""Many documents in one call, without the GIL: commands from JSON, scans to JSON, and simple scripts.
+
+One extension module, its parts from the bottom up: a part uses those above it in this list.
+"""
+
+include "commands.pyx"
+include "answers.pyx"
+include "scans.pyx"
+include "changes.pyx"
+include "script_values.pyx"
+include "script_steps.pyx"

@@ -1,0 +1,271 @@
+"""Runs a simple script as a tree of steps, which `pynori/js/simple.py` makes of its text.
+
+A step knows the common kinds of its operands. For all others, and wherever JavaScript throws, it gives the document up,
+and the caller hands that to the script engine. Steps have no loops.
+"""
+
+cimport cython
+from libc.math cimport ceil, copysign, fmod
+from libc.string cimport memchr
+
+from pynori_core.base cimport arena_init, arena_release, arena_reset
+
+cdef enum:
+    STEPS_MAX = 512                # of one script, and so the depth of `evaluate`
+    RUN_BYTES_MAX = 16777216       # memory for the values of one document; by as much the results of a call may grow
+
+# In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
+cdef enum Operation:
+    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_NOT, OP_MEMBER
+    OP_DELETE, OP_UPPER, OP_LOWER, OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
+    OP_ASSIGN, OP_PUSH, OP_ITEM, OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE
+    OP_REMAINDER
+
+OPERATIONS = (
+    "undefined scope json return ; if && || ?? ! . delete toUpperCase toLowerCase round floor ceil abs "
+    "= push [ === == + < <= - * / %"
+).split()
+
+cdef struct Step:
+    Operation operation
+    Span text                      # a name, escaped as in JSON, or the JSON of a constant
+    const Step* operands[3]
+
+
+@cython.final
+cdef class ScriptSteps:
+    """steps: (operation, text, positions of up to three earlier steps) each; the last one gives the result.
+
+    Any number of threads may run them. Raises ValueError.
+    """
+
+    cdef Step steps[STEPS_MAX]
+    cdef Step missing              # in the place of an operand: undefined
+    cdef list texts                # keeps those of the steps alive
+    cdef bint is_projection
+
+    def __cinit__(self, list steps not None, bint is_projection):
+        cdef Py_ssize_t index, place, operand
+        cdef bytes text
+        if not 0 < len(steps) <= STEPS_MAX:
+            raise ValueError("a simple script has 1 to 512 steps")
+        self.is_projection = is_projection
+        self.texts = []
+        for index in range(len(steps)):
+            operation, text, operands = <tuple?>steps[index]
+            self.texts.append(text)
+            self.steps[index].operation = <Operation><int>OPERATIONS.index(operation)
+            self.steps[index].text = Span(text, len(text))
+            for place in range(3):
+                operand = operands[place] if place < len(operands) else -1
+                if operand >= index:
+                    raise ValueError("an operand is an earlier step")
+                self.steps[index].operands[place] = &self.missing if operand < 0 else &self.steps[operand]
+
+    def run(self, bytes lines not None, bytes arguments not None):
+        """A line of JSON for each line, which is a document; an empty one where only the script engine can tell."""
+        cdef Span documents = Span(lines, len(lines))
+        cdef Span given = Span(arguments, len(arguments))
+        cdef const Step* root = &self.steps[len(self.texts) - 1]
+        cdef Output output
+        cdef Run run
+        run.is_projection = self.is_projection
+        arena_init(&run.arena, RUN_BYTES_MAX)
+        output_init(&output, 2 * documents.size + RUN_BYTES_MAX)
+        output_expect(&output, 2 * documents.size + 1)
+        try:
+            if documents.size + given.size < NOGIL_BYTES:
+                lines_run(&run, root, documents, given, &output)
+            else:
+                with nogil:
+                    lines_run(&run, root, documents, given, &output)
+            return output_bytes(&output) if output.failure == OK else b"\n" * lines.count(b"\n")
+        finally:
+            output_release(&output)
+            arena_release(&run.arena)
+
+
+cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, Output* output) noexcept nogil:
+    cdef bint are_plain = is_plain_json(arguments)
+    cdef const uint8_t* end
+    cdef Span line
+    while output.failure == OK:
+        end = <const uint8_t*>memchr(lines.data, c'\n', lines.size)
+        line = lines if end == NULL else Span(lines.data, end - lines.data)
+        if are_plain and is_plain_json(line):
+            line_run(run, root, line, arguments, output)
+        if end == NULL:
+            return
+        output_byte(output, c'\n')
+        lines = Span(end + 1, lines.size - line.size - 1)
+
+
+cdef void line_run(Run* run, const Step* root, Span document, Span arguments, Output* output) noexcept nogil:
+    cdef size_t start = output.size
+    cdef Container scope = Container(Span(document.data, 0), NULL, 0, 0)
+    cdef Value result
+    arena_reset(&run.arena)
+    run.given_up = run.has_returned = False
+    run.scope = Value(OBJECT, 0, Span(NULL, 0), &scope)
+    member_add(run, &scope, Span(<const uint8_t*>b"this", 4), document)
+    member_add(run, &scope, Span(<const uint8_t*>b"args", 4), arguments)
+    result = evaluate(run, root)
+    if not run.given_up:
+        value_write(run, output, result if run.is_projection else member_value(run, scope.members), 0)
+    if run.given_up:
+        output.size = start
+
+
+cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
+    cdef Operation operation = step.operation
+    cdef Value first
+    run.has_returned |= operation == OP_RETURN
+    if operation == OP_UNDEFINED or run.given_up or run.has_returned:
+        return scalar(UNDEFINED, 0)
+    if operation == OP_SCOPE:
+        return run.scope
+    if operation == OP_JSON:
+        return value_of(run, step.text)
+    first = evaluate(run, step.operands[0])
+    if operation >= OP_ASSIGN:
+        return of_two(run, step, first, evaluate(run, step.operands[1]))
+    if operation >= OP_NOT:
+        return of_one(run, step, first)
+    if operation == OP_IF:
+        return evaluate(run, step.operands[1 if is_true(first) else 2])
+    if operation == OP_OTHERWISE and first.kind > NULL_VALUE:
+        return first
+    if operation == (OP_OR if is_true(first) else OP_AND):
+        return first
+    return evaluate(run, step.operands[1])
+
+
+cdef bint is_true(Value value) noexcept nogil:
+    return value.kind >= ARRAY or value.text.size != 0 or fabs(value.number) > 0
+
+
+cdef bint is_ascii(Span text) noexcept nogil:
+    """Whether each byte is a character: none is beyond ASCII or escaped."""
+    cdef uint32_t high = 0
+    return scan_plain(text.data, text.data + text.size, &high) == text.size and high == 0
+
+
+cdef Value of_one(Run* run, const Step* step, Value value) noexcept nogil:
+    cdef Member* member
+    cdef double below = floor(value.number)
+    if step.operation == OP_NOT:
+        return scalar(BOOLEAN, not is_true(value))
+    if step.operation == OP_MEMBER:
+        return property_of(run, value, step.text)
+    if step.operation == OP_DELETE and value.kind == OBJECT:
+        member = member_find(opened(run, value), step.text)
+        if member != NULL:
+            member.value.kind = DELETED
+        return value
+    if step.operation in (OP_UPPER, OP_LOWER) and value.kind == STRING and is_ascii(value.text):
+        return other_case(run, value.text, c'a' if step.operation == OP_UPPER else c'A')
+    if step.operation < OP_ROUND or value.kind != NUMBER:
+        return give_up(run)
+    if step.operation == OP_ROUND:
+        return scalar(NUMBER, copysign(below + (value.number - below >= 0.5), value.number))
+    if step.operation == OP_ABS:
+        return scalar(NUMBER, fabs(value.number))
+    return scalar(NUMBER, below if step.operation == OP_FLOOR else ceil(value.number))
+
+
+cdef Value property_of(Run* run, Value value, Span name) noexcept nogil:
+    """Reads pass through null, as `null_safe.py` says."""
+    cdef bint is_length = spells(name, "length", 6)
+    if value.kind == OBJECT:
+        return member_value(run, member_find(opened(run, value), name))
+    if value.kind <= NULL_VALUE:
+        if not run.is_projection:
+            return scalar(UNDEFINED, 0)
+        return scalar(NUMBER if is_length and value.kind == UNDEFINED else NULL_VALUE, 0)
+    if is_length and value.kind == ARRAY:
+        return scalar(NUMBER, opened(run, value).count)
+    if is_length and value.kind == STRING:
+        return scalar(NUMBER, utf16_length(value.text))
+    return give_up(run)
+
+
+cdef size_t utf16_length(Span text) noexcept nogil:
+    cdef size_t index = 0
+    cdef size_t length = 0
+    while index < text.size:
+        length += ((text.data[index] & 0xC0) != 0x80) + (text.data[index] >= 0xF0)
+        index += 2 if text.data[index] == c'\\' else 1
+    return length
+
+
+cdef Value other_case(Run* run, Span text, uint8_t first_letter) noexcept nogil:
+    cdef uint8_t* made = <uint8_t*>take(run, text.size)
+    cdef size_t index
+    if made == NULL:
+        return give_up(run)
+    for index in range(text.size):
+        made[index] = text.data[index] ^ (0x20 if <uint8_t>(text.data[index] - first_letter) < 26 else 0)
+    return string(made, text.size)
+
+
+cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept nogil:
+    cdef Operation operation = step.operation
+    cdef int order
+    if operation == OP_ASSIGN or operation == OP_PUSH:
+        return with_member(run, step, left, right)
+    if operation == OP_ITEM:
+        if left.kind != ARRAY or right.kind != NUMBER or right.number != floor(right.number):
+            return give_up(run)
+        if not 0 <= right.number < opened(run, left).count:
+            return scalar(UNDEFINED, 0)
+        return member_value(run, &left.container.members[<size_t>right.number])
+    if operation == OP_EQUAL and left.kind != right.kind:
+        if left.kind > NULL_VALUE and right.kind > NULL_VALUE:
+            return give_up(run)
+        return scalar(BOOLEAN, left.kind <= NULL_VALUE and right.kind <= NULL_VALUE)
+    if operation == OP_EQUAL or operation == OP_SAME:
+        return scalar(BOOLEAN, left.kind == right.kind and left.number == right.number
+                      and left.container == right.container
+                      and spells(left.text, <const char*>right.text.data, right.text.size))
+    if operation == OP_ADD and (left.kind == STRING or right.kind == STRING):
+        return joined(run, spelling(run, left), spelling(run, right))
+    if operation <= OP_AT_MOST and left.kind == right.kind == STRING and is_ascii(left.text) and is_ascii(right.text):
+        order = memcmp(left.text.data, right.text.data, min(left.text.size, right.text.size))
+        return of_numbers(operation, order, 0) if order else of_numbers(operation, left.text.size, right.text.size)
+    if NULL_VALUE <= left.kind <= NUMBER and NULL_VALUE <= right.kind <= NUMBER:
+        return of_numbers(operation, left.number, right.number)
+    return give_up(run)
+
+
+cdef Value with_member(Run* run, const Step* step, Value owner, Value value) noexcept nogil:
+    """Sets a property of an object, or appends to an array; gives the owner."""
+    cdef Member* member = NULL
+    if owner.kind != (OBJECT if step.operation == OP_ASSIGN else ARRAY):
+        return give_up(run)
+    if owner.kind == OBJECT:
+        member = member_find(opened(run, owner), step.text)
+    if member == NULL:
+        member = member_add(run, opened(run, owner), step.text, Span(NULL, 0))
+    if member == NULL or member.value.kind == DELETED:  # which would come back at another place
+        return give_up(run)
+    member.value = value
+    return owner
+
+
+cdef Value joined(Run* run, Span left, Span right) noexcept nogil:
+    cdef uint8_t* made = <uint8_t*>take(run, left.size + right.size)
+    if made == NULL:
+        return give_up(run)
+    memcpy(made, left.data, left.size)
+    memcpy(made + left.size, right.data, right.size)
+    return string(made, left.size + right.size)
+
+
+cdef Value of_numbers(Operation operation, double left, double right) noexcept nogil:
+    if operation == OP_LESS or operation == OP_AT_MOST:
+        return scalar(BOOLEAN, left < right if operation == OP_LESS else left <= right)
+    if operation == OP_ADD or operation == OP_SUBTRACT:
+        return scalar(NUMBER, left + right if operation == OP_ADD else left - right)
+    if operation == OP_MULTIPLY or operation == OP_DIVIDE:
+        return scalar(NUMBER, left * right if operation == OP_MULTIPLY else left / right)
+    return scalar(NUMBER, fmod(left, right))

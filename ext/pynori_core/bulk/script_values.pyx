@@ -1,0 +1,305 @@
+"""JavaScript's values over JSON text: what a script does not touch stays text, and is copied out as it came.
+
+A container is cut into its members when a script first looks into it. Strings stay in their escaped form, which is
+unique in the texts that `is_plain_json` lets in. Whatever might differ from the script engine gives the run up.
+"""
+
+from libc.math cimport fabs, floor, signbit
+from libc.stdint cimport int64_t
+
+from pynori_core.base cimport Arena, arena_take
+
+cdef extern from "pynori_number.h":
+    size_t put_integer "pyn_put_integer"(int64_t value, uint8_t* target) noexcept nogil
+    size_t put_double "pyn_put_double"(double value, uint8_t* target) noexcept nogil
+    double text_double "pyn_text_double"(const uint8_t* text, size_t size, int* failed) noexcept nogil
+    double decimal_double "pyn_decimal_double"(int64_t mantissa, int scale) noexcept nogil
+
+cdef enum:
+    NUMBER_TEXT_MAX = 40
+    SHORT_NUMBER_MAX = 15          # characters; a double holds the digits of such a number
+    WRITE_DEPTH_MAX = 32           # of containers that a script has looked into; a circle ends here
+    MEMBERS_FIRST = 16
+
+cdef double GREAT = 9007199254740992.0  # from here on the engine keeps a number's text wherever the number goes
+
+cdef enum Kind:
+    UNREAD = 0                     # of a member alone: its text says all
+    DELETED                        # of a member alone
+    UNDEFINED
+    NULL_VALUE
+    BOOLEAN
+    NUMBER
+    STRING
+    ARRAY
+    OBJECT
+
+cdef struct Value:
+    Kind kind
+    double number                  # 0 or 1 of a boolean
+    Span text                      # of a string, without its quotes
+    Container* container
+
+cdef struct Member:
+    Span name
+    Span text                      # the JSON with which it came; empty: the script has added it
+    Value value
+
+cdef struct Container:
+    Span text                      # its JSON; empty once it is cut into members
+    Member* members
+    size_t count
+    size_t capacity
+
+cdef struct Run:                   # of a script over one document
+    Arena arena
+    Value scope                    # an object: `this`, `args` and the variables
+    bint is_projection
+    bint has_returned
+    bint given_up
+
+
+cdef inline Value scalar(Kind kind, double number) noexcept nogil:
+    return Value(kind, number, Span(NULL, 0), NULL)
+
+
+cdef inline Value string(const uint8_t* data, size_t size) noexcept nogil:
+    return Value(STRING, 0, Span(data, size), NULL)
+
+
+cdef Value give_up(Run* run) noexcept nogil:
+    run.given_up = True
+    return scalar(UNDEFINED, 0)
+
+
+cdef void* take(Run* run, size_t size) noexcept nogil:
+    cdef void* piece = arena_take(&run.arena, size, 8)
+    run.given_up |= piece == NULL
+    return piece
+
+
+# ---- reading
+
+cdef const uint8_t* string_end(const uint8_t* here, const uint8_t* end) noexcept nogil:
+    """Behind the string that opens at `here`. NULL: it has no end, or an escape that has another spelling too."""
+    cdef uint32_t high = 0
+    here += 1
+    while True:
+        here += scan_plain(here, end, &high)
+        if here < end and here[0] == c'"':
+            return here + 1
+        if end - here < 2 or here[1] == c'u' or here[1] == c'/':
+            return NULL
+        here += 2
+
+
+cdef const uint8_t* value_end(const uint8_t* here, const uint8_t* end) noexcept nogil:
+    """The comma or bracket behind the value at `here`, or the end."""
+    cdef size_t depth = 0
+    while here != NULL and here < end:
+        if here[0] == c'"':
+            here = string_end(here, end)
+            continue
+        if depth == 0 and here[0] in b",]}":
+            return here
+        if here[0] in b"[{":
+            depth += 1
+        elif here[0] in b"]}":
+            depth -= 1
+        here += 1
+    return end
+
+
+cdef double number_of(Span text) noexcept nogil:
+    cdef int64_t mantissa = 0
+    cdef int scale = 0
+    cdef int failed = 0
+    cdef double number
+    cdef size_t index
+    for index in range(text.size):
+        if text.size > SHORT_NUMBER_MAX or text.data[index] > c'9':
+            number = text_double(text.data, text.size, &failed)
+            return GREAT if failed else number
+        if text.data[index] == c'.':
+            scale = <int>(text.size - index - 1)
+        elif text.data[index] != c'-':
+            mantissa = mantissa * 10 + (text.data[index] - c'0')
+    number = decimal_double(mantissa, scale)
+    return -number if text.data[0] == c'-' else number
+
+
+cdef bint is_plain_json(Span text) noexcept nogil:
+    """Whether the engine gives this JSON back as it is. It moves names that are numbers to the front."""
+    cdef const uint8_t* here = text.data
+    cdef const uint8_t* end = here + text.size
+    cdef const uint8_t* start
+    while here < end:
+        start = here
+        if here[0] == c'"':
+            here = string_end(here, end)
+            if here == NULL or (here < end and here[0] == c':' and c'0' <= start[1] <= c'9'):
+                return False
+        elif c'0' <= here[0] <= c'9':
+            while here < end and here[0] in b"0123456789.eE+-":
+                here += 1
+            if number_of(Span(start, here - start)) >= GREAT:
+                return False
+        elif here[0] <= c' ':
+            return False
+        else:
+            here += 1
+    return True
+
+
+cdef Value value_of(Run* run, Span text) noexcept nogil:
+    cdef uint8_t first = text.data[0] if text.size else 0
+    cdef Value value = scalar(OBJECT if first == c'{' else ARRAY, 0)
+    if first == c'-' or c'0' <= first <= c'9':
+        return scalar(NUMBER, number_of(text))
+    if text.size < 2:
+        return give_up(run)
+    if first == c'"':
+        return string(text.data + 1, text.size - 2)
+    if first not in b"[{":
+        return scalar(NULL_VALUE if first == c'n' else BOOLEAN, first == c't')
+    value.container = <Container*>take(run, sizeof(Container))
+    if value.container == NULL:
+        return give_up(run)
+    value.container[0] = Container(text, NULL, 0, 0)
+    return value
+
+
+cdef Member* member_add(Run* run, Container* container, Span name, Span text) noexcept nogil:
+    """NULL: no memory."""
+    cdef Member* members
+    if container.count == container.capacity:
+        members = <Member*>take(run, (2 * container.count + MEMBERS_FIRST) * sizeof(Member))
+        if members == NULL:
+            return NULL
+        if container.count:
+            memcpy(members, container.members, container.count * sizeof(Member))
+        container.members = members
+        container.capacity = 2 * container.count + MEMBERS_FIRST
+    container.members[container.count] = Member(name, text, scalar(UNREAD, 0))
+    container.count += 1
+    return &container.members[container.count - 1]
+
+
+cdef Container* opened(Run* run, Value value) noexcept nogil:
+    """The container of an array or an object, cut into members."""
+    cdef Container* container = value.container
+    cdef const uint8_t* here = container.text.data + 1
+    cdef const uint8_t* end
+    cdef const uint8_t* behind
+    cdef Span name = Span(NULL, 0)
+    if container.text.size == 0:
+        return container
+    end = container.text.data + container.text.size - 1
+    container.text.size = 0
+    while here < end and not run.given_up:
+        if value.kind == OBJECT:
+            behind = string_end(here, end)
+            if behind == NULL or behind == end:
+                give_up(run)
+                break
+            name = Span(here + 1, behind - here - 2)
+            here = behind + 1
+        behind = value_end(here, end)
+        member_add(run, container, name, Span(here, behind - here))
+        here = behind + 1
+    return container
+
+
+cdef Member* member_find(Container* container, Span name) noexcept nogil:
+    cdef size_t index
+    for index in range(container.count):
+        if spells(container.members[index].name, <const char*>name.data, name.size):
+            return &container.members[index]
+    return NULL
+
+
+cdef Value member_value(Run* run, Member* member) noexcept nogil:
+    if member == NULL or member.value.kind == DELETED:
+        return scalar(UNDEFINED, 0)
+    if member.value.kind == UNREAD:
+        member.value = value_of(run, member.text)
+    return member.value
+
+
+# ---- writing
+
+cdef Span spelling(Run* run, Value value) noexcept nogil:
+    """`String(value)`, of no container, and of no number that needs an exponent."""
+    cdef const char* word = "true" if value.number else "false"
+    cdef uint8_t* digits
+    if value.kind == STRING:
+        return value.text
+    if value.kind == NUMBER and (value.number == 0 or 1e-5 <= fabs(value.number) < GREAT):
+        digits = <uint8_t*>take(run, NUMBER_TEXT_MAX)
+        if digits != NULL and value.number == floor(value.number):
+            return Span(digits, put_integer(<int64_t>value.number, digits))
+        if digits != NULL:
+            return Span(digits, put_double(value.number, digits))
+    elif value.kind <= NULL_VALUE:
+        word = "null" if value.kind == NULL_VALUE else "undefined"
+    elif value.kind != BOOLEAN:
+        give_up(run)
+    return Span(<const uint8_t*>word, strlen(word))
+
+
+cdef bint keeps_text(const Member* member) noexcept nogil:
+    """A number that stands where it stood keeps its spelling, such as 1.0."""
+    cdef double before
+    if member.value.kind != NUMBER or member.text.size == 0 or member.text.data[0] not in b"-0123456789":
+        return member.value.kind == UNREAD
+    before = number_of(member.text)
+    return before == member.value.number and (signbit(before) != 0) == (signbit(member.value.number) != 0)
+
+
+cdef void span_write(Output* output, Span text) noexcept nogil:
+    output_append(output, text.data, text.size)
+
+
+cdef void quoted_write(Output* output, Span text) noexcept nogil:
+    output_byte(output, c'"')
+    span_write(output, text)
+    output_byte(output, c'"')
+
+
+cdef void value_write(Run* run, Output* output, Value value, int depth) noexcept nogil:
+    if value.kind == STRING:
+        quoted_write(output, value.text)
+    elif value.kind == UNDEFINED:
+        word_write(output, "null")
+    elif value.kind < ARRAY:
+        span_write(output, spelling(run, value))
+    elif value.container.text.size:
+        span_write(output, value.container.text)
+    elif depth == WRITE_DEPTH_MAX:
+        give_up(run)
+    else:
+        output_byte(output, c'{' if value.kind == OBJECT else c'[')
+        members_write(run, output, value, depth + 1)
+        output_byte(output, c'}' if value.kind == OBJECT else c']')
+
+
+cdef void members_write(Run* run, Output* output, Value value, int depth) noexcept nogil:
+    cdef bint drops_undefined = value.kind == OBJECT and not run.is_projection
+    cdef size_t start = output.size
+    cdef size_t index
+    cdef Member* member
+    for index in range(value.container.count):
+        member = &value.container.members[index]
+        if run.given_up or output.failure != OK:
+            return
+        if member.value.kind == DELETED or (member.value.kind == UNDEFINED and drops_undefined):
+            continue
+        if output.size != start:
+            output_byte(output, c',')
+        if value.kind == OBJECT:
+            quoted_write(output, member.name)
+            output_byte(output, c':')
+        if keeps_text(member):
+            span_write(output, member.text)
+        else:
+            value_write(run, output, member.value, depth)

@@ -1,0 +1,116 @@
+"""Prepares the patches of many documents by one script in a thread, where they do not depend on each other.
+
+The result is a batch in which each put states the change vector that was read, and each loaded document has a check.
+Whatever is out of the ordinary gives no batch: a script that fails, writes, or loads one of the patched documents. The
+caller hands those documents to `prepare.py`, which patches them one over the other.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from pynori_core.base import EngineError
+from pynori_core.bulk import put_changed
+from pynori_core.documents import Batch, CommandResult, StoredDocument, guid
+
+from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript
+from pynori.documents.view import PreparedView, key
+from pynori.errors import JavaScriptError
+from pynori.js.bridge import NewIds, call_all, document_input
+from pynori.js.many import PlainCalls
+from pynori.limits import PREPARE_GROUP_SIZE_BYTES_MAX, SCRIPT_MANY_PAUSE_BATCHES, SCRIPT_SHORT_CALLS_MAX
+
+if TYPE_CHECKING:
+    from pynori.documents.database import Database
+
+
+@dataclass(slots=True)
+class PatchedPart:
+    """Some documents as they were read, and the batch that patches them; None: they go one by one."""
+
+    ids: Sequence[str]
+    documents: Sequence[StoredDocument | None] = ()
+    batch: Batch | None = None
+
+    def results(self, written: Sequence[CommandResult]) -> list[PatchResult]:
+        """Id, status and change vector of each document. written: the results of the batch."""
+        vectors = {each.id: each.change_vector for each in written if each.kind == "PUT"}
+        return [
+            PatchResult(id, DOCUMENT_DOES_NOT_EXIST) if read is None
+            else PatchResult(read.id, PATCHED, vectors[read.id]) if read.id in vectors
+            else PatchResult(read.id, NOT_MODIFIED, read.change_vector)
+            for id, read in zip(self.ids, self.documents, strict=True)
+        ]  # fmt: skip
+
+
+class MassPatch:
+    """One script over the documents of one database, part after part."""
+
+    def __init__(self, database: Database, script: PatchScript) -> None:
+        self._database = database
+        self._script = script
+        self._program = script.program(database.name)
+        self._plain = PlainCalls(database.scripts, self._program, script.arguments)
+        self._pause = 0  # parts for which no batch is tried, since the last try was in vain
+
+    def prepare(self, ids: Sequence[str]) -> PatchedPart:
+        """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents. Blocks."""
+        try:
+            documents = self._read(ids)
+        except EngineError:
+            return PatchedPart(ids)
+        batch = None
+        if self._pause:
+            self._pause -= 1
+        elif (batch := self._batch(tuple(filter(None, documents)))) is None:
+            self._pause = SCRIPT_MANY_PAUSE_BATCHES
+        return PatchedPart(ids[: len(documents)], documents, batch)
+
+    def _read(self, ids: Sequence[str]) -> list[StoredDocument | None]:
+        documents = []
+        size_bytes = 0
+        with closing(self._database.snapshot()) as snapshot:
+            for id in ids:
+                documents.append(found := snapshot.get(id, conflict_raises=True))
+                size_bytes += 0 if found is None else len(found.json)
+                if size_bytes > PREPARE_GROUP_SIZE_BYTES_MAX:
+                    break
+        return documents
+
+    def _batch(self, documents: tuple[StoredDocument, ...]) -> Batch | None:
+        texts = [b""] * len(documents) if self._script.paths else self._plain.run([each.json for each in documents])
+        view = PreparedView(self._database)
+        if not self._complete(documents, texts, view):
+            return None
+        if view.rested_on and any(key(each.id) in view.rested_on for each in documents):
+            return None
+        batch = Batch()
+        try:
+            for check in view.checks():
+                batch.check(check.id, check.change_vector)
+        except EngineError:
+            return None
+        return batch if put_changed(batch, documents, tuple(texts)) else None
+
+    def _complete(self, documents: Sequence[StoredDocument], texts: list[bytes], view: PreparedView) -> bool:
+        """Make the calls whose texts are empty. They go in growing groups, so that a failing script ends soon."""
+        database, script = self._database, self._script
+        new_ids = NewIds(1, database.node_tag, guid())
+        left = [place for place, text in enumerate(texts) if not text]
+        count = 1
+        while left:
+            group, left = left[:count], left[count:]
+            count = min(4 * count, 2 * SCRIPT_SHORT_CALLS_MAX)
+            inputs = [
+                document_input(documents[place].json, documents[place].id, script.arguments, (), script.paths, new_ids)
+                for place in group
+            ]
+            outcomes = call_all(database.scripts, self._program, inputs, view.load, database.value_of)
+            for place, outcome in zip(group, outcomes, strict=True):
+                if isinstance(outcome, JavaScriptError) or outcome.writes:
+                    return False
+                texts[place] = bytes(outcome.document)
+        return True

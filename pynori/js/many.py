@@ -1,0 +1,91 @@
+"""Runs a patch or a projection over many documents, as far as its calls are plain.
+
+A plain call needs its document and the arguments, gives a value, and does nothing else: it loads, writes and throws
+nothing. Such calls do not depend on each other. They run as native steps (simple.py), or else in child processes side
+by side, many in one call of the engine. The caller makes the remaining calls one by one (bridge.py).
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from pynori_core.encoding import has_fragile_number
+
+from pynori.errors import JavaScriptError
+from pynori.js.engine import RUN_MANY, Program, ProgramCall
+from pynori.js.scripts import Scripts
+from pynori.js.simple import steps_of
+from pynori.limits import (
+    SCRIPT_MANY_PAUSE_BATCHES,
+    SCRIPT_MANY_SIZE_BYTES,
+    SCRIPT_SHORT_CALLS_MAX,
+    SCRIPT_SHORT_INPUT_SIZE_MAX,
+)
+from pynori.runtime import jobs
+
+
+class PlainCalls:
+    """The calls of one program with the same arguments, batch after batch."""
+
+    def __init__(self, scripts: Scripts, program: Program, arguments: bytes) -> None:
+        self._scripts = scripts
+        self._program = program
+        self._arguments = arguments
+        self._steps = steps_of(program)
+        self._pause = 0  # batches for which the children are not asked, since calls were not plain
+
+    def run(self, documents: Sequence[bytes]) -> list[bytes]:
+        """The JSON that each call gives; b"" where it was not made. Raises ScriptWouldBlock on the event loop.
+
+        documents: JSON without line breaks.
+        """
+        if len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
+            return [b""] * len(documents)
+        results = self._run_steps(documents)
+        left = [place for place, result in enumerate(results) if not result]
+        if self._pause:
+            self._pause -= 1
+        elif len(left) > SCRIPT_SHORT_CALLS_MAX:
+            for place, result in zip(left, self._run_children([documents[place] for place in left]), strict=True):
+                results[place] = result
+            self._pause = 0 if all(results) else SCRIPT_MANY_PAUSE_BATCHES
+        return results
+
+    def _run_steps(self, documents: Sequence[bytes]) -> list[bytes]:
+        if self._steps is None:
+            return [b""] * len(documents)
+        results = []
+        for part in _parts(documents):
+            jobs.check()
+            results += self._steps.run(b"\n".join(part), self._arguments).split(b"\n")
+        return results
+
+    def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
+        parts = list(_parts(documents))
+        results = []
+        try:
+            answers = self._scripts.run_side_by_side(self._program, [self._call(part) for part in parts])
+        except JavaScriptError as error:
+            answers = [error] * len(parts)
+        for part, answer in zip(parts, answers, strict=True):
+            made = [] if isinstance(answer, JavaScriptError) else answer.split(b"\n")[1:]
+            results += made + [b""] * (len(part) - len(made))
+        return results
+
+    def _call(self, documents: Sequence[bytes]) -> ProgramCall:
+        """The lines that `run_many` in prelude.js takes."""
+        text = b"\n".join([self._arguments, *documents])
+        exact = b""
+        if has_fragile_number(text):
+            always = has_fragile_number(self._arguments)
+            exact = b"".join(b"x" if always or has_fragile_number(each) else b"-" for each in documents)
+        return ProgramCall(RUN_MANY, (b"%b\n%b" % (exact, text)).decode())
+
+
+def _parts(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+    """Runs of documents within SCRIPT_MANY_SIZE_BYTES; a larger document is alone."""
+    if len(documents) > 1 and sum(map(len, documents)) > SCRIPT_MANY_SIZE_BYTES:
+        yield from _parts(documents[: len(documents) // 2])
+        yield from _parts(documents[len(documents) // 2 :])
+    elif documents:
+        yield documents

@@ -1,0 +1,295 @@
+"""Compiles simple patches and projections to native steps (`pynori_core.bulk`), which need no script engine.
+
+A simple script reads, sets and deletes properties, appends to arrays, computes, compares, and decides by `if`. This
+module accepts only texts that are valid JavaScript and whose meaning it knows. Everything else is left to the engine,
+which also words all errors.
+"""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+from typing import Final
+
+from pynori_core.bulk import ScriptSteps
+
+from pynori.js.engine import NAMING_KINDS, Program
+from pynori.limits import SCRIPT_CONTEXTS_MAX, SCRIPT_SHORT_SOURCE_SIZE_MAX
+
+_TOKEN = re.compile(
+    r"((?:[ \t\r\n]|//[^\n\r\u2028\u2029\0]*)*)"
+    r"""('[^'\\\0-\x1f]*'|"[^"\\\0-\x1f]*"|[0-9][\w.$]*|[\w$]+|<!--|[=!]==?|[-+*/%<>]=|\+\+|--|&&|\|\||\?\?|.|\Z)""",
+    re.DOTALL,
+)
+_NAME = re.compile(r"[A-Za-z_][A-Za-z_0-9]*")
+_NUMBER = re.compile(r"(?:0|[1-9][0-9]*)(?:\.[0-9]+)?")
+_RESERVED = """
+    args arguments async await break case catch class const continue debugger default delete do else enum eval export
+    extends false finally for function get id if implements import in instanceof interface let Math new null of package
+    private protected public return set static super switch this throw true try typeof undefined var void while with
+    yield __held __listed
+"""
+_INHERITED = """
+    constructor hasOwnProperty isPrototypeOf propertyIsEnumerable toLocaleString toString valueOf __proto__
+    __defineGetter__ __defineSetter__ __lookupGetter__ __lookupSetter__
+"""
+RESERVED: Final = frozenset(_RESERVED.split())  # as names of variables and documents
+INHERITED: Final = frozenset(_INHERITED.split())  # by every object
+_LEVELS = ("?? ||", "&&", "== != === !==", "< <= > >=", "+ -", "* / %")
+PRECEDENCE: Final = {operator: level for level, each in enumerate(_LEVELS) for operator in each.split()}
+MATH: Final = ("round", "floor", "ceil", "abs")
+TEXT_METHODS: Final = ("toUpperCase", "toLowerCase")
+END: Final = ""
+
+
+class NotSimple(ValueError):
+    """The script needs the engine."""
+
+
+@lru_cache(SCRIPT_CONTEXTS_MAX)
+def steps_of(program: Program) -> ScriptSteps | None:
+    """The steps of a program; None when it is not simple."""
+    if program.kind not in NAMING_KINDS or len(program.sources) != 1 or len(program.names) > 1:
+        return None
+    if len(program.sources[0]) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
+        return None
+    try:
+        return _Compiler(program).compile()
+    except (ValueError, RecursionError):  # also for too many steps, and for half a surrogate pair
+        return None
+
+
+def require(condition: object) -> None:
+    if not condition:
+        raise NotSimple
+
+
+class _Compiler:
+    """A recursive descent. A method that reads a part of the text returns the position of its step."""
+
+    def __init__(self, program: Program) -> None:
+        program.sources[0].encode()
+        self._tokens: list[tuple[str, str]] = _TOKEN.findall(program.sources[0])  # (space before, token)
+        self._at = 0
+        self._is_projection = program.kind == "project"
+        self._steps: list[tuple[str, bytes, tuple[int, ...]]] = []
+        self._scope = self._step("scope")
+        self._this = self._member(self._scope, "this")
+        self._arguments = self._member(self._scope, "args")
+        self._names = {"this": self._this}
+        self._variables: set[int] = set()  # of the names, those that may be assigned to
+        for name in program.names:
+            self._names[self._new_name(name)] = self._this
+
+    def compile(self) -> ScriptSteps:
+        used = {token for _, token in self._tokens}
+        require("??" not in used or used.isdisjoint(("||", "&&")))  # side by side they are an error
+        start = self._step("undefined")
+        if "id" in used:  # kept aside, since the script may change the metadata
+            id = self._member(self._member(self._this, "@metadata"), "@id")
+            start = self._step("=", self._scope, self._step("??", id, self._json("null")), text="id")
+        self._step(";", start, self._expression() if self._is_projection else self._statements(END))
+        require(self._next == END)
+        return ScriptSteps(self._steps, self._is_projection)
+
+    # ---- tokens and steps
+
+    @property
+    def _next(self) -> str:
+        return self._tokens[self._at][1]
+
+    @property
+    def _begins_line(self) -> bool:
+        return not {"\n", "\r"}.isdisjoint(self._tokens[self._at][0])
+
+    def _take(self) -> str:
+        require(token := self._next)
+        self._at += 1
+        return token
+
+    def _takes(self, *tokens: str) -> str:
+        """The next token if it is one of these, else an empty text."""
+        return self._take() if self._next in tokens else ""
+
+    def _step(self, operation: str, *operands: int, text: str = "") -> int:
+        self._steps.append((operation, text.encode(), operands))
+        return len(self._steps) - 1
+
+    def _json(self, text: str) -> int:
+        return self._step("json", text=text)
+
+    def _member(self, owner: int, name: str) -> int:
+        return self._step(".", owner, text=_property(name))
+
+    def _new_name(self, name: str) -> str:
+        require(_NAME.fullmatch(name) and name not in RESERVED and name not in self._names)
+        return name
+
+    # ---- statements
+
+    def _statements(self, end: str) -> int:
+        """Only the outermost ones may declare, so a variable has no scope to leave."""
+        done = self._step("undefined")
+        while self._next != end:
+            declares = end == END and self._next in ("var", "let", "const")
+            done = self._step(";", done, self._ended(self._declaration()) if declares else self._statement())
+        return done
+
+    def _declaration(self) -> int:
+        keyword, name = self._take(), self._new_name(self._take())
+        require(self._takes("="))
+        made = self._step("=", self._scope, self._expression(), text=name)
+        self._names[name] = self._member(self._scope, name)
+        if keyword != "const":
+            self._variables.add(self._names[name])
+        return made
+
+    def _statement(self) -> int:
+        if self._takes(";"):
+            return self._step("undefined")
+        if self._takes("{"):
+            return self._closed(self._statements("}"), "}")
+        if self._takes("if"):
+            condition, then = self._in_parentheses(), self._statement()
+            return self._step("if", condition, then, *([self._statement()] if self._takes("else") else []))
+        if self._takes("return"):
+            return self._ended(self._step("return"))
+        if self._takes("delete"):
+            owner, name = self._target(self._chain())
+            require(owner != self._scope)
+            return self._ended(self._step("delete", owner, text=name))
+        return self._ended(self._change())
+
+    def _ended(self, statement: int) -> int:
+        require(self._takes(";") or self._next in ("}", END) or (self._begins_line and _NAME.fullmatch(self._next)))
+        return statement
+
+    def _change(self) -> int:
+        read = self._chain()
+        owner, name = self._target(read)
+        if name == "push" and self._next == "(":
+            return self._step("push", owner, self._in_parentheses())
+        if not self._begins_line and (operator := self._takes("++", "--")):
+            value = self._step("-", read, self._json("-1" if operator == "++" else "1"))  # `+` would join texts
+        elif operator := self._takes("+=", "-=", "*=", "/=", "%="):
+            value = self._step(operator[0], read, self._expression())
+        else:
+            require(self._takes("="))
+            value = self._expression()
+        return self._step("=", owner, value, text=name)
+
+    def _target(self, read: int) -> tuple[int, str]:
+        """The owner and the name of the property that a step reads."""
+        operation, name, operands = self._steps[read]
+        require(operation == "." and (operands[0] not in (self._scope, self._arguments) or read in self._variables))
+        return operands[0], name.decode()
+
+    # ---- expressions
+
+    def _closed(self, inside: int, token: str) -> int:
+        require(self._takes(token))
+        return inside
+
+    def _in_parentheses(self) -> int:
+        require(self._takes("("))
+        return self._closed(self._expression(), ")")
+
+    def _expression(self) -> int:
+        value = self._binary(0)
+        if self._takes("?"):
+            return self._step("if", value, self._closed(self._expression(), ":"), self._expression())
+        return value
+
+    def _binary(self, level: int) -> int:
+        left = self._operand()
+        while PRECEDENCE.get(self._next, -1) >= level:
+            operator = self._take()
+            right = self._binary(PRECEDENCE[operator] + 1)
+            if operator[0] == ">":
+                left = self._step("<" + operator[1:], right, left)
+            elif operator[0] == "!":
+                left = self._step("!", self._step("=" + operator[1:], left, right))
+            else:
+                left = self._step(operator, left, right)
+        return left
+
+    def _operand(self) -> int:
+        if self._takes("!"):
+            return self._step("!", self._operand())
+        if self._takes("-"):
+            return self._step("*", self._operand(), self._json("-1"))
+        if self._next == "(":
+            return self._in_parentheses()
+        if bracket := self._takes("{", "["):
+            return self._container("{}" if bracket == "{" else "[]")
+        if self._next in ("true", "false", "null") or _NUMBER.fullmatch(self._next):
+            return self._json(self._take())
+        if _is_string(self._next):
+            return self._json(f'"{_inside(self._take())}"')
+        if self._takes("undefined"):
+            return self._step("undefined")
+        return self._call_or_chain()
+
+    def _container(self, brackets: str) -> int:
+        made = self._json(brackets)
+        while not self._takes(brackets[1]):
+            if brackets == "[]":
+                made = self._step("push", made, self._expression())
+            else:
+                name = _inside(self._take()) if _is_string(self._next) else self._name()
+                require(self._takes(":"))
+                made = self._step("=", made, self._expression(), text=_property(name))
+            require(self._takes(",") or self._next == brackets[1])
+        return made
+
+    def _call_or_chain(self) -> int:
+        if self._takes("id"):
+            require(self._in_parentheses() == self._this)
+            return self._member(self._scope, "id")
+        if self._takes("Math"):
+            require(self._takes(".") and self._next in MATH)
+            return self._step(self._take(), self._in_parentheses())
+        read = self._chain()
+        if not self._takes("("):
+            return read
+        owner, method = self._target(read)
+        require(method in TEXT_METHODS)
+        return self._closed(self._step(method, owner), ")")
+
+    def _chain(self) -> int:
+        """A name, and the properties and items behind it."""
+        name = self._take()
+        if name[0] == "$" and _NAME.fullmatch(name[1:]):
+            read = self._member(self._arguments, name[1:])
+        elif name == "args" and self._next == ".":
+            read = self._arguments
+        else:
+            require(name in self._names)
+            read = self._names[name]
+        while access := self._takes(".", "["):
+            if access == ".":
+                read = self._member(read, self._name())
+            elif _is_string(self._next):
+                read = self._closed(self._member(read, _inside(self._take())), "]")
+            else:
+                read = self._closed(self._step("[", read, self._expression()), "]")
+        return read
+
+    def _name(self) -> str:
+        require(_NAME.fullmatch(self._next))
+        return self._take()
+
+
+def _is_string(token: str) -> bool:
+    return len(token) > 1 and token[0] in "'\""
+
+
+def _inside(token: str) -> str:
+    """What stands between the quotes of a string, as JSON spells it."""
+    return token[1:-1].replace('"', '\\"')
+
+
+def _property(name: str) -> str:
+    """A name that JavaScript treats like any other."""
+    require(name not in INHERITED and not name[:1].isdigit())
+    return name

@@ -1,0 +1,38 @@
+"""Works off long lists in steps. Native code keeps the GIL for a whole call, also in a thread."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Iterator
+from itertools import islice
+from typing import Any, TypeVar
+
+import msgspec
+
+from pynori.limits import GIL_STEP_ITEMS
+
+Item = TypeVar("Item")
+
+
+async def run(is_long: bool, work: Callable[[], Item]) -> Item:
+    """Do long work in a thread, and short work at once."""
+    return await asyncio.to_thread(work) if is_long else work()
+
+
+def in_steps(items: Iterable[Item]) -> Iterator[list[Item]]:
+    """The items in lists of GIL_STEP_ITEMS."""
+    rest = iter(items)
+    while step := list(islice(rest, GIL_STEP_ITEMS)):
+        yield step
+
+
+def encoded(items: Iterable[Any]) -> msgspec.Raw:
+    """The JSON of an array."""
+    inside = b",".join(msgspec.json.encode(step)[1:-1] for step in in_steps(items))
+    return msgspec.Raw(b"".join((b"[", inside, b"]")))
+
+
+def drop(items: list[Any]) -> None:
+    """Empty a list, and so free its items."""
+    while items:
+        del items[-GIL_STEP_ITEMS:]

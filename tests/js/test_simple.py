@@ -1,0 +1,148 @@
+"""Native steps and calls in batches give what the script engine gives call by call, byte for byte."""
+
+from __future__ import annotations
+
+import json
+import random
+import re
+from collections.abc import Iterator
+
+import pytest
+from pynori_core.encoding import Document
+
+from pynori.errors import JavaScriptError
+from pynori.js.bridge import call_all, document_input, load_nothing
+from pynori.js.engine import Program, ScriptEngine
+from pynori.js.many import PlainCalls
+from pynori.js.scripts import Scripts
+from pynori.js.simple import MATH, PRECEDENCE, TEXT_METHODS, steps_of
+
+NUMBERS = ["0", "1", "2", "7", "0.1", "1.0", "2.50", "0.5", "0.49999999999999994", "4503599627370497", "0.00001"]
+STORED_NUMBERS = [*NUMBERS, "-0", "-0.0", "-1", "-2.5", "-0.5", "1e2", "1E-7", "-2147483648", "0.30000000000000004"]
+TEXTS = ["", "a", "ab", "Zz", "1", 'q"', "é", "😀", "a\n\b\f\\", "},[:", "\u2028\x7f/"]
+ODD = ["9007199254740993", "1e300", '{"b":1,"2":2}', '"\\u0001"', '{"__proto__":{"n":1}}', '{"toJSON":1,"length":2}']
+PATHS = ["n", "n", "m", "m", "s", "t", "list", "part", "part.n", "any", "any.n", "none", "none.deep", "list[0]"]
+ARGUMENTS = b'{"n":1.50,"s":"x","part":{"n":2.0},"list":[1,null]}'
+ENGINE = ScriptEngine()
+
+
+class Dice(random.Random):
+    def stored(self, depth: int = 0) -> str:
+        kind = self.randrange(5 if depth < 2 else 3)
+        if kind == 3:
+            return f"[{','.join(self.stored(depth + 1) for _ in range(self.randrange(3)))}]"
+        if kind == 4:
+            return f'{{"n":{self.stored(depth + 1)}}}'
+        return self.choice([STORED_NUMBERS, [*map(json.dumps, TEXTS)], ["null", "true", "false", "{}"]][kind])
+
+    def document(self) -> bytes:
+        fields = {
+            "n": self.choice(STORED_NUMBERS), "m": repr(round(self.uniform(-99, 99), self.randrange(16))),
+            "s": json.dumps(self.choice(TEXTS)), "t": json.dumps(self.choice(TEXTS)), "list": f"[{self.stored()}]",
+            "part": f'{{"n":{self.stored()}}}', "any": self.choice(ODD) if self.random() < 0.1 else self.stored(),
+            "@metadata": '{"@id":"a/1"}',
+        }  # fmt: skip
+        text = ",".join(f'"{name}":{value}' for name, value in fields.items())
+        return Document.from_json(f"{{{text}}}".encode()).to_json()
+
+    def path(self) -> str:
+        return self.choice(["this.", "d."]) + self.choice(PATHS)
+
+    def expression(self, depth: int = 2) -> str:
+        if depth == 0 or self.random() < 0.2:
+            others = ["null", "true", "undefined", "''", "'a'", "'q\"'", "$n", "args.part", "$list", "$no", "id(d)"]
+            return self.choice([self.path(), self.path(), self.choice(NUMBERS), self.choice(others)])
+        one, two, path = self.expression(depth - 1), self.expression(depth - 1), self.path()
+        if self.random() < 0.5:
+            return f"{one} {self.choice(list(PRECEDENCE))} {two}"
+        return self.choice([
+            f"({one})", f"!{one}", f"- {one}", f"{path} ? {one} : {two}", f"[{one}, {two}]", f"d.list[{one}]",
+            f"{{n: {one}, '{self.choice('nx')}': {two}}}", f"Math.{self.choice(MATH)}({one})", f"{path}.length",
+            f"d.s.{self.choice(TEXT_METHODS)}()", f"{path}['length']",
+        ])  # fmt: skip
+
+    def statement(self) -> str:
+        path, value = self.path(), self.expression()
+        if self.random() < 0.15:
+            return f"if ({value}) {self.statement()} else {{ {self.statement()} }}"
+        return self.choice([
+            f"{path} = {value}", f"{path} = {value}", f"{path} {self.choice('+-*/%')}= {value}", f"{path}++",
+            f"{path}--", f"delete {path}", f"d.list.push({value})", f"d['@metadata']['@id'] = {value}",
+            f"{self.choice(['var', 'const'])} v = {path}; {self.choice(['v', 'v.n'])} = {value}; d.v = v",
+            f"if ({value}) return",
+        ]) + self.choice([";", "\n", " // a\n"])  # fmt: skip
+
+    def program(self) -> Program:
+        kind = self.choice(["patch", "project"])
+        text = self.statement() + self.statement() if kind == "patch" else f"{{a: {self.expression(3)}}}"
+        if self.random() < 0.3:  # a slip of the hand
+            tokens = re.findall(r"\w+|\W", text)
+            tokens[self.randrange(len(tokens))] = self.choice(["", "\n", self.choice(tokens)])
+            text = "".join(tokens)
+        return Program(kind, (text,), ("d",))
+
+
+def by_engine(program: Program, documents: list[bytes]) -> list[object]:
+    outcomes = call_all(ENGINE, program, [document_input(each, "a/1", ARGUMENTS) for each in documents], load_nothing)
+    return [each if isinstance(each, JavaScriptError) else bytes(each.document or each.value) for each in outcomes]
+
+
+def count_equal(program: Program, documents: list[bytes], results: list[bytes]) -> int:
+    for document, result, expected in zip(documents, results, by_engine(program, documents), strict=True):
+        assert result in (b"", expected), (program.sources[0], document)
+    return sum(map(bool, results))
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_random_scripts_give_the_results_of_the_engine(seed: int) -> None:
+    dice = Dice(seed)
+    compared = 0
+    for _ in range(200):
+        program, documents = dice.program(), [dice.document() for _ in range(12)]
+        if (steps := steps_of(program)) is not None:
+            compared += count_equal(program, documents, steps.run(b"\n".join(documents), ARGUMENTS).split(b"\n"))
+    assert compared > 400
+
+
+def test_computed_numbers_are_spelt_as_the_engine_spells_them() -> None:
+    dice = random.Random(1)
+    program = Program("project", ("[this.a / this.b, Math.round(this.a / this.b), this.a / 7 + '']",))
+    pairs = [(dice.getrandbits(dice.randrange(20, 54)), dice.choice([2, -2, 10]) ** (n % 9)) for n in range(2_000)]
+    documents = [b'{"a":%d,"b":%d}' % pair for pair in pairs]
+    assert count_equal(program, documents, steps_of(program).run(b"\n".join(documents), b"{}").split(b"\n")) > 1_900
+
+
+@pytest.mark.parametrize("source", [
+    "this.a = this", "this.a = [this.s, 1]; " + "this.a = [this.a, this.a];" * 30, "this.s += this.s;" * 60,
+])  # fmt: skip
+def test_steps_give_up_what_grows_without_end(source: str) -> None:
+    document = b'{"s":"%b"}' % (b"x" * 1_000)
+    assert steps_of(Program("patch", (source,))).run(document + b"\n" + document, b"{}") == b"\n"
+
+
+@pytest.mark.parametrize("source", [
+    "this.a = 010", "this.a = 1 <!--b", "this.a = this.toString", "this = 1", "args.n = 2", "this.a\n++\nthis.b",
+    "var id = 1", "if (1) var a = 1", "this.a = 1 ?? 2 || 3", "this.a = {1: 2}", "this.a = " + "(" * 2_000,
+    "this.a = '\ud800'", "this.a++;" * 200,
+], ids=lambda source: ascii(source[:24]))  # fmt: skip
+def test_a_doubtful_script_is_left_to_the_engine(source: str) -> None:
+    assert steps_of(Program("patch", (source,))) is None
+
+
+@pytest.fixture(scope="module")
+def scripts() -> Iterator[Scripts]:
+    yield (made := Scripts())
+    made.close()
+
+
+@pytest.mark.parametrize(("kind", "source", "count"), [
+    ("patch", "for (const each of [1, 2]) args.list.push(each); d.made = [args.list, id(d), d.s.slice(0, 1)]", 900),
+    ("project", "{a: d.none.map(x => x), b: d.any, c: d.n / 0}", 900),
+    ("patch", "try { put('b', {}) } catch {}", 0),
+    ("project", "{a: load('b')}", 0),
+    ("patch", "throw 1", 0),
+])  # fmt: skip
+def test_children_make_the_plain_calls_alone(scripts: Scripts, kind: str, source: str, count: int) -> None:
+    dice, program = Dice(4), Program(kind, (source,), ("d",))
+    documents = [dice.document() for _ in range(900)]
+    assert count_equal(program, documents, PlainCalls(scripts, program, ARGUMENTS).run(documents)) == count
