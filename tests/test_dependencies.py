@@ -13,7 +13,9 @@ import pytest
 ROOT = Path(__file__).resolve().parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # Modules whose package has another name.
-PACKAGES = {"prometheus_client": "prometheus-client", "quickjs": "quickjs-ng", "simdjson": "pysimdjson"}
+PACKAGES = {
+    "faiss": "faiss-cpu", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng", "simdjson": "pysimdjson",
+}  # fmt: skip
 STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
 
 

@@ -50,6 +50,9 @@ class Settings:
     memory_budget_megabytes: int | None = None
     database_idle_seconds: int = 900
     databases_loaded_max: int = 256
+    embedding_url: str | None = None
+    embedding_model: str | None = None
+    embedding_key_file: Path | None = None
 
 
 # ---------------------------------------------------------------- kinds of values
@@ -115,6 +118,14 @@ def _text(text: str) -> str:
     if not text or len(text) > 256 or not text.isprintable():
         raise ValueError(text)
     return text
+
+
+def _embedding_url(text: str) -> str:
+    scheme, _, rest = with_scheme(_text(text), "http").partition("://")
+    host, _, path = rest.partition("/")
+    if scheme not in ("http", "https") or not host or "@" in host or " " in rest:
+        raise ValueError(text)
+    return f"{scheme}://{host}/{'v1/embeddings' if path in ('', 'v1', 'v1/') else path}"
 
 
 def _path(text: str) -> Path:
@@ -404,5 +415,20 @@ OPTIONS: tuple[Option, ...] = (
         ("databases-loaded-max",),
         "With more databases loaded, the server unloads those that were used longest ago. A database that is in use "
         "stays, and one that replicates does not count.",
+    ),
+    Option(
+        "Embedding.Url",
+        "embedding_url",
+        Kind("a URL, or HOST:PORT for the path /v1/embeddings", _embedding_url),
+        ("embedding-url",),
+        "The service that turns texts into vectors. It gets the texts of every field that a query or an index embeds.",
+    ),
+    Option("Embedding.Model", "embedding_model", TEXT, ("embedding-model",), "The embedding service's model."),
+    Option(
+        "Embedding.KeyFile",
+        "embedding_key_file",
+        FOLDER,
+        ("embedding-key-file",),
+        "The file that holds the key for the embedding service.",
     ),
 )

@@ -57,6 +57,7 @@ from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.text.filters import lower
+from pynori.vectors.embedder import Embedder
 
 __all__ = [
     "Applied", "Batch", "CommandResult", "Database", "DatabaseOptions", "DatabaseStatistics", "DocumentStream",
@@ -78,6 +79,7 @@ class DatabaseOptions:
     scripts: Scripts | None = None  # of several databases; None: one's own
     # Gives the JSON under a key of a database's compare-exchange values; None: there is none.
     compare_exchange: Callable[[str, str], bytes | None] = lambda name, key: None
+    embedder: Embedder | None = None  # turns texts into vectors
 
 
 class Database:

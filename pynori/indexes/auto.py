@@ -2,7 +2,7 @@
 
 A query's needs make a definition. `covers` says whether an index serves a need, and `merged` makes the one index that
 serves two. `to_build` makes the definition for a new need, which covers all earlier ones of the same kind, too. So a
-collection ends with one automatic index, and one for each grouping.
+collection ends with one automatic index, one for each grouping, and one for each set of fields with vectors.
 
 An index keeps a field under its path. When texts are kept in a special way, that stands around the path: `Name`,
 `exact(Name)`, `search(Name)`. The index of a grouping keeps its keys under their paths, a sum under the path that is
@@ -11,24 +11,28 @@ summed, and the count under `Count`. Where such a name is taken, they are `sum(p
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from hashlib import blake2b
 from typing import Any
 
 from pynori.indexes.definition import AUTO_PREFIX
+from pynori.indexes.fields import VectorFieldOptions
 from pynori.limits import INDEX_GROUP_SUMS_MAX
 from pynori.text.filters import lower
+from pynori.vectors.values import EMBEDDINGS, TEXT
 
 ALL_DOCUMENTS = "@all_docs"
 COUNT_FIELD = "Count"
 NAME_CHARACTERS_MAX = 256
 AGGREGATIONS = ("None", "Sum", "Count", "Min", "Max", "Average")
+_VECTORS = re.compile(rf"vector\.search\((?:({'|'.join(map(re.escape, EMBEDDINGS))})\((.*)\)|(.*))\)", re.DOTALL)
 
 
 @dataclass(frozen=True, slots=True)
 class AutoField:
-    """One field. name: its path in documents, the text of a spatial call, or the name of an aggregation.
+    """One field. name: its path in documents, a spatial call or a vector search, or the name of an aggregation.
 
     plain: the index keeps numbers, and whole texts in lower case, for everything but exact() and search(). aggregation:
     what a grouping does with the values at `path`.
@@ -65,8 +69,18 @@ class AutoField:
         )
 
     @property
+    def vectors(self) -> tuple[str, VectorFieldOptions] | None:
+        """The path and the options of a field with vectors. Its name says both."""
+        match = None if self.plain else _VECTORS.fullmatch(self.name)
+        if match is None:
+            return None
+        return (match[2], VectorFieldOptions(*EMBEDDINGS[match[1]])) if match[1] else (match[3], VectorFieldOptions())
+
+    @property
     def part_of_name(self) -> str:
         """The field's part of the index's name."""
+        if self.vectors:
+            return _upper_first(self.name)
         if self.spatial:
             return _upper_first(self.name.replace(",", "|").replace(" ", ""))
         kinds = (
@@ -99,6 +113,7 @@ class AutoField:
             "GroupByArrayBehavior": "NotApplicable",
             "Suggestions": self.suggestions,
             "IsNameQuoted": False,
+            **({"Vector": {"SourceFieldName": self.vectors[0], **self.vectors[1].to_json()}} if self.vectors else {}),
         }
 
     @classmethod
@@ -199,8 +214,19 @@ class AutoIndexDefinition:
     def source_type(self) -> str:
         return "Documents"
 
+    @property
+    def vector_fields(self) -> dict[str, tuple[str, VectorFieldOptions]]:
+        return {name: each.vectors for name, each in self.fields.items() if not each.plain and each.vectors}
+
+    @property
+    def may_embed(self) -> bool:
+        """Whether its batches may wait for an embedding model."""
+        return any(options.source == TEXT for _, options in self.vector_fields.values())
+
     def same_kind(self, other: AutoIndexDefinition) -> bool:
-        """Whether one index could serve both."""
+        """Whether one index could serve both. A bad vector or a slow model must not reach other queries."""
+        if self.vector_fields != other.vector_fields:
+            return False
         return lower(self.collection) == lower(other.collection) and set(self.group_by) == set(other.group_by)
 
     def covers(self, other: AutoIndexDefinition) -> bool:

@@ -1,7 +1,7 @@
 """Feeds an automatic index with the values at paths of documents.
 
-The engine does so natively, unless a field holds places. Then the interpreter feeds all fields of the index, since a
-document is put as a whole.
+The engine does so natively, unless a field holds places or vectors. Then the interpreter feeds all fields of the
+index, since a document is put as a whole.
 """
 
 from __future__ import annotations
@@ -18,7 +18,8 @@ from pynori.indexes.auto import ALL_DOCUMENTS, AutoField, AutoIndexDefinition
 from pynori.indexes.entries import EntryWriter, native_field
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.fields import FieldOptions, SpatialFieldOptions
-from pynori.limits import INDEX_BATCH_SIZE_BYTES_MAX
+from pynori.limits import EMBEDDING_BATCH_DOCUMENTS_MAX, INDEX_BATCH_SIZE_BYTES_MAX, VECTOR_BATCH_DOCUMENTS_MAX
+from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
@@ -41,14 +42,18 @@ class AutoMapFeeder:
     reads_values = False
     references: References | None = None
 
-    def __init__(self, definition: AutoIndexDefinition) -> None:
+    def __init__(self, definition: AutoIndexDefinition, embedder: Embedder | None = None) -> None:
         everything = definition.collection.lower() == ALL_DOCUMENTS
         self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
         self._fields = [kept for each in definition.fields.values() for kept in kept_fields(each)]
         self._options = {name: options for name, _, options in self._fields}
         self._places = {each.name: each.spatial for each in definition.fields.values() if each.spatial}
         self._options.update(dict.fromkeys(self._places, PLACE))
-        self._native = not self._places  # its words are cut by an analyzer that the engine has
+        self._vectors = definition.vector_fields
+        self._options.update({name: FieldOptions(vector=options) for name, (_, options) in self._vectors.items()})
+        self._embedder = embedder
+        self._vectors_max = EMBEDDING_BATCH_DOCUMENTS_MAX if definition.may_embed else VECTOR_BATCH_DOCUMENTS_MAX
+        self._native = not (self._places or self._vectors)  # its words are cut by an analyzer that the engine has
         self.declared_fields: frozenset[str] | None = frozenset((*definition.fields, *self._options))
         self._paths: FieldPaths | None = None
         self._entries: EntryWriter | None = None
@@ -58,7 +63,7 @@ class AutoMapFeeder:
             numbers = [(native_field(writer, name, options), path) for name, path, options in self._fields]
             self._paths = FieldPaths([(number, path) for number, path in numbers if number is not None])
         else:
-            self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
+            self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN), self._embedder)
 
     def feed(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
@@ -70,6 +75,8 @@ class AutoMapFeeder:
             )  # fmt: skip
             return FeedResult.of(fed)
         result = FeedResult(since_etag)
+        if self._vectors:
+            documents_max = min(documents_max, self._vectors_max)
         return self._put(writer, each_document(documents, collection, since_etag, documents_max, result), result)
 
     def feed_ids(
@@ -87,7 +94,7 @@ class AutoMapFeeder:
         writer.put(id, [])
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
-        return FeedResult(0)
+        return FeedResult(0) if self._entries is None else self._entries.vectors.finish(FeedResult(0), "Map")
 
     def _put(self, writer: IndexWriter, found: Iterable[StoredDocument], result: FeedResult) -> FeedResult:
         entries = self._entries or EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
@@ -114,12 +121,25 @@ class AutoMapFeeder:
         for name, paths in self._places.items():
             place = [found.get(path, [None])[0] for path in paths]
             entry[name] = place if len(place) > 1 else place[0]
+        if self._vectors:
+            content = msgspec.json.decode(document.json)
+            entry.update({name: _values_at(content, path) for name, (path, _) in self._vectors.items()})
         return entry
+
+
+def _values_at(content: Any, path: str) -> list[Any]:
+    """What lies at a path, through all arrays on the way. Unlike FieldPaths it leaves the last arrays whole."""
+    found = [content]
+    for step in path.replace("[]", "").split("."):
+        while any(isinstance(each, list) for each in found):
+            found = [item for each in found for item in (each if isinstance(each, list) else [each])]
+        found = [each.get(step) for each in found if isinstance(each, dict)]
+    return found
 
 
 def kept_fields(each: AutoField) -> list[tuple[str, str, FieldOptions]]:
     """(name in the index, path in documents, options) of what is kept for a field."""
-    if each.spatial:
+    if each.spatial or each.vectors:
         return []
     kept = []
     if each.plain or each.suggestions or not (each.search or each.exact or each.highlighting):

@@ -221,7 +221,10 @@ class _Batch:
     def _finish(self, writer: IndexWriter) -> None:
         reduced = self._feeder.finish(writer, self._snapshot)
         self.progress.reduce_attempts += reduced.documents
-        self.progress.reduce_errors += reduced.failed
+        if reduced.documents:
+            self.progress.reduce_errors += reduced.failed
+        else:  # no group was reduced: these are documents whose vectors do not fit
+            self.progress.map_errors += reduced.failed
         self._note(reduced)
         self.progress.last_indexing = self._now
         self.progress.write(writer)

@@ -150,6 +150,12 @@ class IndexDefinition:
         """Documents, TimeSeries or Counters."""
         return source_of(self.maps[0])
 
+    @property
+    def may_embed(self) -> bool:
+        """Whether its batches may wait for an embedding model."""
+        creates = any("CreateVector" in text or "createVector" in text for text in (*self.maps, self.reduce or ""))
+        return creates or any(each.vector is not None for each in self.fields.values())
+
     def options_of(self, name: str) -> FieldOptions:
         """The options that hold for a field of the index, whatever the case of its name."""
         own = next((each for key, each in self.fields.items() if key.lower() == name.lower()), FieldOptions())

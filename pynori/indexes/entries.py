@@ -17,11 +17,14 @@ from pynori_core.expressions import Boosted, DynamicField, Point, Shape, WithOpt
 from pynori import limits
 from pynori.errors import InvalidArgument
 from pynori.indexes.fields import FieldOptions
+from pynori.indexes.vectors import VectorWriter
 from pynori.spatial.options import SpatialOptions, options_from
 from pynori.spatial.shapes import many
 from pynori.spatial.stored import SHAPE, X, Y, is_stored, stored_values
 from pynori.text.analyzers import STANDARD, Analyzer, find_analyzer
 from pynori.text.compose import analyzer_from
+from pynori.vectors.embedder import Embedder
+from pynori.vectors.values import is_created
 
 if TYPE_CHECKING:
     from pynori_core.index import FieldInput, IndexWriter
@@ -32,6 +35,7 @@ Field = tuple[str, Any, FieldOptions | None]
 # Behind a field's name: the field, of which no query speaks, that holds how many times an entry's value of it counts.
 BOOST = "#boost"
 CREATED = (DynamicField, WithOptions)  # what CreateField gives
+_NESTED = (dict, list)
 INTEGER_MIN, INTEGER_MAX = -(2**63), 2**63 - 1
 
 # Decimals are texts, so that all their digits come back.
@@ -50,7 +54,9 @@ def analyzer_of(name: str, options: FieldOptions) -> Analyzer | None:
 
 
 def native_field(writer: IndexWriter, name: str, options: FieldOptions) -> int | None:
-    """The number of a field that the engine can feed natively; None when its texts need the interpreter."""
+    """The number of a field that the engine can feed natively; None when its values need the interpreter."""
+    if options.vector is not None:
+        return None
     analyzer = analyzer_of(name, options)
     return None if analyzer is not None and analyzer.native is None else _field_of(writer, name, options)
 
@@ -65,7 +71,10 @@ def _field_of(writer: IndexWriter, name: str, options: FieldOptions) -> int:
 class EntryWriter:
     """Puts entries by the names of their fields into an index."""
 
-    def __init__(self, writer: IndexWriter, options_of: Callable[[str], FieldOptions]) -> None:
+    def __init__(
+        self, writer: IndexWriter, options_of: Callable[[str], FieldOptions], embedder: Embedder | None = None
+    ) -> None:
+        self.vectors = VectorWriter(writer, embedder)  # to be finished before the commit
         self._writer = writer
         self._options_of = options_of
         self._options: dict[str, FieldOptions] = {}
@@ -81,6 +90,7 @@ class EntryWriter:
             inputs.append(taken)
             stored.append(encode(kept) if kept else None)
         self._writer.put(document_id, inputs, stored if any(stored) else None)
+        self.vectors.placed(document_id, inputs)
 
     def put_fields(self, document_id: str, entries: Sequence[Sequence[Field]], *, keep_empty: bool = False) -> None:
         """As put, for fields that may bring options of their own, which win over those of the definition.
@@ -101,17 +111,20 @@ class EntryWriter:
                 stored.append(encode(kept) if kept else None)
         if inputs:
             self._writer.put(document_id, inputs, stored if any(stored) else None)
+            self.vectors.placed(document_id, inputs)
         else:
             self._writer.delete(document_id)
 
     def put_reduced(self, key: str, entry: Entry, json: bytes) -> None:
         """Replace the entry of a group; `json` is its document."""
-        self._writer.put(key, [self._entry(entry)[0]], [json])
+        inputs = [self._entry(entry)[0]]
+        self._writer.put(key, inputs, [json])
+        self.vectors.placed(key, inputs)
 
     def plain_number(self, name: str) -> int | None:
         """The number of a field that holds plain values; None when it is not indexed, or kept in another way."""
         options = self.options(name)
-        is_plain = options.is_indexed and options.spatial is None and not options.is_text
+        is_plain = options.is_indexed and options.spatial is None and options.vector is None and not options.is_text
         return self._number(name, options) if is_plain else None
 
     def put_reduced_row(self, key: str, row: bytes, fields: Sequence[tuple[bytes, int]], json: bytes) -> bool:
@@ -158,6 +171,9 @@ class EntryWriter:
                     factor *= boost
             value = plain
         options = self.options(name)
+        if options.vector is not None or (isinstance(value, _NESTED) and is_created(value)):
+            self.vectors.add(name, value, options.vector, taken)
+            return
         if factor != 1 and options.is_indexed:
             taken[self._boost(name)] = factor
         if options.is_stored:

@@ -25,8 +25,9 @@ IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode")
 
 def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Database) -> Feeder:
     """Raises: CompilationError when the definition cannot be used."""
+    embedder = database.options.embedder
     if isinstance(definition, AutoIndexDefinition):
-        return AutoReduceFeeder(definition) if definition.is_map_reduce else AutoMapFeeder(definition)
+        return AutoReduceFeeder(definition) if definition.is_map_reduce else AutoMapFeeder(definition, embedder)
     for name in definition.fields:
         # An analyzer that is not there is told when the definition comes, not when the first document does.
         analyzer_of(name, definition.options_of(name))
@@ -34,14 +35,14 @@ def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Dat
     runner = database.scripts
     maps = make_maps(definition, runner, database.value_of, database.id)
     if not definition.is_map_reduce:
-        return StaticMapFeeder(definition, maps)
+        return StaticMapFeeder(definition, maps, embedder)
     output = None
     if definition.output_collection is not None:
         pattern = None if definition.output_pattern is None else ReferencePattern(definition.output_pattern)
         output = OutputWriter(
             database, definition.output_collection, pattern, definition.output_pattern_collection
         )  # fmt: skip
-    return StaticReduceFeeder(definition, maps, make_reducer(definition, maps, runner, database.id), output)
+    return StaticReduceFeeder(definition, maps, make_reducer(definition, maps, runner, database.id), output, embedder)
 
 
 def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, Any]:

@@ -87,7 +87,7 @@ class Feeder(Protocol):
         ...
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
-        """Do what remains before the commit: reduce the groups that have changed."""
+        """Do what remains before the commit: reduce the groups that have changed, and write vectors."""
         ...
 
 

@@ -11,6 +11,8 @@ from dataclasses import dataclass, fields, replace
 from typing import Any
 
 from pynori.errors import CompilationError
+from pynori.limits import VECTOR_DIMENSIONS_MAX
+from pynori.vectors.values import BITS, SINGLE, TEXT
 
 ALL_FIELDS = "__all_fields"
 DOCUMENT_ID_FIELD = "id()"
@@ -69,6 +71,40 @@ class SpatialFieldOptions:
 
 
 @dataclass(frozen=True, slots=True)
+class VectorFieldOptions:
+    """What documents hold, and what the index stores of floats and texts. RavenDB's graph options are only kept."""
+
+    source: str = SINGLE
+    destination: str = SINGLE
+    dimensions: int | None = None
+    edges: int | None = None
+    candidates: int | None = None
+
+    @classmethod
+    def from_json(cls, given: Mapping[str, Any]) -> VectorFieldOptions:
+        values = {key.lower(): value for key, value in given.items()}
+        dimensions = values.get("dimensions")
+        if dimensions is not None and not (type(dimensions) is int and 1 <= dimensions <= VECTOR_DIMENSIONS_MAX):
+            raise ValueError(f"Dimensions must be a whole number, 1 to VECTOR_DIMENSIONS_MAX ({VECTOR_DIMENSIONS_MAX})")
+        return cls(
+            choice(values.get("sourceembeddingtype"), (*BITS, TEXT), SINGLE, "SourceEmbeddingType"),
+            choice(values.get("destinationembeddingtype"), tuple(BITS), SINGLE, "DestinationEmbeddingType"),
+            dimensions,
+            values.get("numberofedges"),
+            values.get("numberofcandidatesforindexing"),
+        )
+
+    def to_json(self) -> dict[str, Any]:
+        return {
+            "Dimensions": self.dimensions,
+            "SourceEmbeddingType": self.source,
+            "DestinationEmbeddingType": self.destination,
+            "NumberOfEdges": self.edges,
+            "NumberOfCandidatesForIndexing": self.candidates,
+        }
+
+
+@dataclass(frozen=True, slots=True)
 class FieldOptions:
     """Options of one field. None: not given, so `__all_fields` or the default holds."""
 
@@ -79,6 +115,7 @@ class FieldOptions:
     analyzer: str | None = None
     suggestions: bool | None = None
     analyzer_code: str | None = None  # of a registered analyzer; no part of the field's own options
+    vector: VectorFieldOptions | None = None
 
     @classmethod
     def from_json(cls, name: str, given: object) -> FieldOptions:
@@ -89,6 +126,7 @@ class FieldOptions:
             raise CompilationError(f"The options of field '{name}' must be an object", "Fields", name)
         values = {str(key).lower(): value for key, value in given.items()}
         spatial = values.get("spatial")
+        vector = values.get("vector")
         analyzer = values.get("analyzer")
         suggestions = values.get("suggestions")
         about = f"of field '{name}'"
@@ -100,6 +138,7 @@ class FieldOptions:
                 SpatialFieldOptions.from_json(spatial) if isinstance(spatial, Mapping) else None,
                 analyzer if isinstance(analyzer, str) and analyzer else None,
                 bool(suggestions) if suggestions is not None else None,
+                vector=VectorFieldOptions.from_json(vector) if isinstance(vector, Mapping) else None,
             )
         except (ValueError, TypeError) as error:
             raise CompilationError(str(error), "Fields", name) from None
@@ -112,6 +151,8 @@ class FieldOptions:
             "Spatial": None if self.spatial is None else self.spatial.to_json(),
             "Analyzer": self.analyzer,
             "Suggestions": self.suggestions,
+            # Only where it is given: the folder of an index is named by the hash of this.
+            **({} if self.vector is None else {"Vector": self.vector.to_json()}),
         }
 
     def over(self, general: FieldOptions) -> FieldOptions:

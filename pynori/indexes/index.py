@@ -36,6 +36,7 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori.documents.database import Database
     from pynori.runtime.clock import Clock
+    from pynori.vectors.embedder import Embedder
 
 
 @dataclass(frozen=True, slots=True)
@@ -173,6 +174,10 @@ class Index:
         if field.startswith("search("):
             return FieldOptions(indexing="Search")
         return FieldOptions(indexing="Exact") if field.startswith("exact(") else FieldOptions()
+
+    @property
+    def embedder(self) -> Embedder | None:
+        return self._database.options.embedder
 
     @property
     def declared_fields(self) -> frozenset[str] | None:

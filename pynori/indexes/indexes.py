@@ -15,7 +15,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from pynori import limits
-from pynori.errors import DatabaseClosed, IndexDoesNotExist, InvalidArgument, PynoriError, TimeoutExpired
+from pynori.errors import DatabaseClosed, IndexDoesNotExist, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.definition import LOCK_MODES, PRIORITIES, REPLACEMENT_PREFIX, IndexDefinition
 from pynori.indexes.feeders import content_of, make_feeder
@@ -32,6 +32,7 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.tasks import Tasks
 from pynori.text.filters import lower
+from pynori.vectors.embedder import NO_EMBEDDER
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
@@ -95,6 +96,8 @@ class Indexes:
 
     async def for_need(self, need: AutoIndexDefinition) -> Index:
         """The automatic index for a query. It is made when there is none, and may still be building."""
+        if self._database.options.embedder is None and need.may_embed:
+            raise InvalidQuery(NO_EMBEDDER)
         for _ in range(limits.INDEX_CREATE_TRIES_MAX):
             found = self.covering(need)
             if found is not None:

@@ -27,6 +27,7 @@ from pynori.indexes.reducers import Reducer
 from pynori.indexes.static_feeder import in_parts
 from pynori.limits import INDEX_ERROR_SIZE_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
 from pynori.text.filters import lower
+from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
@@ -60,8 +61,10 @@ class StaticReduceFeeder:
     references: References | None = None
 
     def __init__(
-        self, definition: IndexDefinition, maps: Maps, reducer: Reducer, output: OutputWriter | None = None
-    ) -> None:
+        self, definition: IndexDefinition, maps: Maps, reducer: Reducer, output: OutputWriter | None = None,
+        embedder: Embedder | None = None,
+    ) -> None:  # fmt: skip
+        self._embedder = embedder
         self._definition = definition
         self._maps = maps
         self._reducer = reducer
@@ -78,7 +81,7 @@ class StaticReduceFeeder:
 
     def start(self, writer: IndexWriter) -> None:
         self._groups = ReduceStore(writer)
-        self._entries = EntryWriter(writer, self._definition.options_of)
+        self._entries = EntryWriter(writer, self._definition.options_of, self._embedder)
         self._plain = None
         self._is_new = writer.meta(PROGRESS_KEY) is None
 
@@ -127,6 +130,7 @@ class StaticReduceFeeder:
         for group in sorted(self._groups.reduce(self._reducer.native or self._reducer.reduce), key=key_of):
             result.documents += 1
             self._group(writer, group, result)
+        self._entries.vectors.finish(result, "Reduce")
         if self._output is not None:
             if self._is_new:
                 self._output.remove_left()

@@ -17,6 +17,8 @@ from pynori import limits
 from pynori.errors import IndexNotCreated, InvalidArgument
 from pynori.indexes.setting_names import SETTING_NAMES
 
+_CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
+_SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
 # Whole numbers about the work of an index: least and most.
 _NUMBERS: Final[dict[str, tuple[int, int]]] = {
     "indexing.mapbatchsize": (1, limits.INDEX_BATCH_DOCUMENTS_MAX),
@@ -24,6 +26,7 @@ _NUMBERS: Final[dict[str, tuple[int, int]]] = {
     "indexing.throttling.timeintervalinms": (0, 3_600_000),
     "indexing.timetowaitbeforemarkingautoindexasidleinmin": (1, 525_600),
     "indexing.timetowaitbeforedeletingautoindexmarkedasidleinhrs": (1, 87_600),
+    _CANDIDATES: (1, limits.VECTOR_CANDIDATES_MAX),
 }
 INCLUDE_SCORE: Final = "indexing.corax.includedocumentscore"
 # Settings that decide what an index holds.
@@ -45,6 +48,7 @@ class WorkSettings:
     idle_ms: int = limits.INDEX_IDLE_MS
     idle_kept_ms: int = limits.INDEX_IDLE_KEPT_MS
     always_scores: bool = False  # results have a score also where the query ranks nothing
+    vector_defaults: tuple[float, int] = (0.0, limits.VECTOR_CANDIDATES_DEFAULT)  # least similarity, candidates
 
 
 def work_settings(
@@ -70,7 +74,13 @@ def work_settings(
         limits.INDEX_IDLE_MS if minutes is None else minutes * 60_000,
         limits.INDEX_IDLE_KEPT_MS if hours is None else hours * 3_600_000,
         engine == "lucene" or words.get(INCLUDE_SCORE) == "true",
+        (_share(words.get(_SIMILARITY, "")) or 0.0, found.get(_CANDIDATES, limits.VECTOR_CANDIDATES_DEFAULT)),
     )
+
+
+def _share(text: str) -> float | None:
+    """The value of a setting that is a number from 0 to 1."""
+    return float(text) if text.replace(".", "", 1).isdecimal() and float(text) <= 1 else None
 
 
 def _whole_number(key: str, value: object) -> int | None:
@@ -108,16 +118,22 @@ def _why_unusable(key: str, value: object) -> str:
 def check_configuration(index: str, configuration: Mapping[str, str]) -> None:
     """Refuse values of a definition that cannot be obeyed. Raises: InvalidArgument."""
     for key, value in configuration.items():
-        if _is_unusable(key, value):
-            raise InvalidArgument(f"Index '{index}': {_why_unusable(key, value)}")
-        allowed = _WORDS.get(key.lower())
-        if allowed is not None and not allowed[0](value.strip().lower()):
-            raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {allowed[1]}, but is '{value[:40]}'")
+        if key.lower() not in (_CANDIDATES, _SIMILARITY):  # a stored definition may hold any value for these
+            _check_value(index, key, value)
+
+
+def _check_value(index: str, key: str, value: str) -> None:
+    if _is_unusable(key, value):
+        raise InvalidArgument(f"Index '{index}': {_why_unusable(key, value)}")
+    allowed = _WORDS.get(key.lower())
+    if allowed is not None and not allowed[0](value.strip().lower()):
+        raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {allowed[1]}, but is '{value[:40]}'")
 
 
 def check_names(index: str, configuration: Mapping[str, str]) -> None:
-    """Refuse names that are no settings of an index. A stored definition may hold some. Raises: IndexNotCreated."""
-    for key in configuration:
+    """Refuse names and values that only a stored definition may hold. Raises: IndexNotCreated, InvalidArgument."""
+    for key, value in configuration.items():
+        _check_value(index, key, value)
         if key.lower() not in SETTING_NAMES:
             near = difflib.get_close_matches(key.lower(), SETTING_NAMES, 1, 0.8)
             meant = f"; did you mean {SETTING_NAMES[near[0]]}" if near else ""
@@ -144,6 +160,7 @@ def _is_keyword(value: str) -> bool:
 _WORDS: Final[dict[str, tuple[Callable[[str], bool], str]]] = {
     MISSING_AS_NULL: (_is_switch, "true or false"),
     EMPTY_ENTRIES: (_is_switch, "true or false"),
+    _SIMILARITY: (lambda value: not value or _share(value) is not None, "a number from 0 to 1, such as 0.75"),
     EXACT_ANALYZER: (_is_keyword, "KeywordAnalyzer: exact fields hold whole texts"),
     # Both engines of RavenDB name the same meaning of queries, which is the one here.
     "indexing.static.searchenginetype": (lambda value: value in ("lucene", "corax", "none", ""), "Corax or Lucene"),

@@ -18,6 +18,7 @@ from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.maps import Maps, feeding_program, followed
 from pynori.limits import INDEX_BATCH_SIZE_BYTES_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
 from pynori.text.filters import lower
+from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, StoredDocument
@@ -31,7 +32,8 @@ class StaticMapFeeder:
 
     references: References | None = None
 
-    def __init__(self, definition: IndexDefinition, maps: Maps) -> None:
+    def __init__(self, definition: IndexDefinition, maps: Maps, embedder: Embedder | None = None) -> None:
+        self._embedder = embedder
         self._definition = definition
         self._maps = maps
         self.collections = maps.collections
@@ -42,7 +44,7 @@ class StaticMapFeeder:
         self._native: dict[str, ExpressionFeed | None] = {}
 
     def start(self, writer: IndexWriter) -> None:
-        self._entries = EntryWriter(writer, self._definition.options_of)
+        self._entries = EntryWriter(writer, self._definition.options_of, self._embedder)
         self._native = {}
 
     def feed(
@@ -78,7 +80,7 @@ class StaticMapFeeder:
         writer.put(id, [])
 
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
-        return FeedResult(0)
+        return FeedResult(0) if self._entries is None else self._entries.vectors.finish(FeedResult(0), "Map")
 
     def _put(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, found: Iterable[StoredDocument],
@@ -110,7 +112,7 @@ class StaticMapFeeder:
 
     def _make_native(self, writer: IndexWriter, collection: str) -> ExpressionFeed | None:
         program = self._maps.native(collection)
-        if program is None or self._definition.keeps_empty:
+        if program is None or self._definition.keeps_empty or self._definition.may_embed:
             return None
         numbers: dict[str, int] = {}
         for name in program.fields:

@@ -54,7 +54,7 @@ class IndexThreads:
         self._numbers = itertools.count()
 
     def for_scripts(self, owner: str) -> IndexThreads:
-        """The threads of one database's JavaScript indexes, whose batches may wait for child processes for minutes."""
+        """The threads of one database's indexes whose batches may wait for child processes or a model for minutes."""
         return self._for_scripts.setdefault(owner, IndexThreads(self._script_executor))
 
     async def run(self, call: Callable[[], BatchOutcome], priority: str, job: Job | None = None) -> BatchOutcome:
@@ -197,7 +197,7 @@ class IndexWorker:
             _within_budget(index.settings), at.values_seen, before,
         )  # fmt: skip
         try:
-            if index.definition.type.startswith("JavaScript"):
+            if index.definition.type.startswith("JavaScript") or index.definition.may_embed:
                 threads = self._threads.for_scripts(self._job.owner)
                 outcome = await threads.run(call, index.definition.priority, self._job)
             else:

@@ -640,6 +640,7 @@ give('output', output);
 give('console', Object.freeze({ log: output }));
 give('createField', createField);
 give('createSpatialField', createSpatialField);
+give('createVector', value => ({ $vector: value ?? null }));
 give('boost', boost);
 give('attachmentsFor', listed('@attachments'));
 give('counterNamesFor', listed('@counters'));

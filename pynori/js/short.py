@@ -28,7 +28,7 @@ _CALLS = """
     id getMetadata load loadPath put del output log include createField createSpatialField boost lastModified archived
     attachmentsFor counterNamesFor timeSeriesNamesFor map groupBy aggregate startsWith endsWith
     cmpxchg compareDates convertJsTimeToTimeSpanString convertToTimeSpanString toStringWithFormat distance
-    scalarToRawString Raven_Min Raven_Max
+    createVector scalarToRawString Raven_Min Raven_Max
     push pop shift unshift slice splice concat join includes indexOf at
     filter forEach some every find findIndex reduce sort
     trim toLowerCase toUpperCase charAt substring substr toString

@@ -21,6 +21,7 @@ from pynori.linq import functions, library
 from pynori.linq.ast import Place
 from pynori.linq.parser import parse_at
 from pynori.linq.scope import Closure, Environment, Known, Option, Scope, Value
+from pynori.vectors.values import CREATED
 
 COUNT_FIELD: Final = "@count"  # of a partial result: how many mapped rows it stands for
 NATIVE: Final = Option("Native", "")  # the class of the engine's functions, which only the library can name
@@ -223,6 +224,8 @@ class CallLowering(Scope):
                 return tree.Mark("shape", shape, None, position)
             case "CreateSpatialField" | "SpatialGenerate", (latitude, longitude):
                 return tree.Mark("point", latitude, longitude, position)
+            case "CreateVector", (value,):
+                return tree.Record(((CREATED, value),), position)
             case "CreateField", (field, value, *options) if len(options) <= 2:
                 return self.with_options(tree.Mark("field", value, field, position), options, place)
             case "TryConvert", (value,) if type_argument in functions.CASTS:

@@ -20,6 +20,8 @@ _ROLES = {
     Argument.PLACE: Role.PLACE,
     Argument.DISTANT: Role.PLACE,
     Argument.SHAPE: Role.SHAPE,
+    Argument.VECTORS: Role.VECTORS,
+    Argument.QUESTION: Role.QUESTION,
 }
 _CONDITIONS = (Argument.CONDITION, Argument.EXACT, Argument.SOURCE)
 

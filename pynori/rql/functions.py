@@ -17,17 +17,20 @@ from typing import Final
 
 from pynori.errors import InvalidQuery
 from pynori.rql.ast import Call
+from pynori.vectors.values import EMBEDDINGS
 
 
 class Role(Enum):
     """What a call may be; the value completes "name() is not". The comment says who answers."""
 
-    CONDITION = "a condition"  # queries/match: matcher.py, fulltext.py, places.py
+    CONDITION = "a condition"  # queries/match: matcher.py, fulltext.py, places.py, vectors.py
     FILTER = "a condition of filter"  # rql/lower.py
     FIELD = "a field that can be compared"  # id(), and queries/plan/grouping.py
     VALUE = "a value that a field can be compared with"  # queries/values.py
     PLACE = "a place that a document holds"  # queries/plan/requirements.py
     SHAPE = "a shape"  # queries/match/places.py
+    VECTORS = "a way in which documents hold vectors"  # queries/plan/requirements.py
+    QUESTION = "something that vector.search() looks for"  # queries/match/vectors.py
     GROUP_KEY = "a key of group by"  # queries/plan/grouping.py
     GROUP_FIELD = "a key, a sum or a count of a group"  # queries/plan/grouping.py
     ORDER = "known in order by"  # queries/match/order.py
@@ -52,6 +55,8 @@ class Argument(Enum):
     PLACE = auto()  # a field with places, or the paths that one is made of
     DISTANT = auto()  # as PLACE; a field that holds no places orders nothing
     SHAPE = auto()
+    VECTORS = auto()  # a field with vectors, or with texts that become vectors
+    QUESTION = auto()  # the vectors, texts or documents to compare with
     FACET = auto()  # a field, a range, an aggregation or options
     OTHER = auto()  # for whoever answers the function
 
@@ -99,6 +104,11 @@ def _unkept(name: str, *roles: Role) -> Function:
     return Function(name, roles, (Argument.OTHER,), "any arguments", optional=1, repeats=True, kept=False)
 
 
+def _embedding(name: str) -> Function:
+    roles = (Role.VECTORS, Role.QUESTION) if name == "embedding.text" else (Role.VECTORS,)
+    return Function(name, roles, (Argument.OTHER,), "one argument, and no ai.task(): a node has one embedding model")
+
+
 _OF_GROUPS: Final = (Role.FIELD, Role.GROUP_FIELD, Role.ORDER)
 _OF_PLACES: Final = (Role.PLACE, Role.SHAPE)
 
@@ -121,6 +131,12 @@ _ROWS: Final = (
     _place_condition("spatial.contains"),
     _place_condition("spatial.disjoint"),
     _place_condition("spatial.intersects"),
+    _condition("vector.search", "a field, what to look for, the least similarity, and the number of candidates",
+               Argument.VECTORS, Argument.QUESTION, Argument.VALUE, Argument.VALUE, optional=2),
+    # Vectors
+    *map(_embedding, EMBEDDINGS),
+    Function("embedding.forDoc", (Role.QUESTION,), (Argument.VALUE,), "the id of a document"),
+    Function("embedding.Raw", (Role.QUESTION,), (Argument.VALUE,), "a vector"),
     # Places and shapes
     Function("spatial.point", _OF_PLACES, (Argument.OTHER, Argument.OTHER), "a latitude and a longitude"),
     Function("spatial.wkt", _OF_PLACES, (Argument.OTHER, Argument.OTHER), "a text and at most units", optional=1),
@@ -140,6 +156,7 @@ _ROWS: Final = (
     # Order
     Function("random", (Role.ORDER,), (Argument.VALUE,), "at most a seed", optional=1),
     Function("score", (Role.ORDER, Role.SELECT)),
+    Function("hybrid", (Role.ORDER,), (Argument.VALUE,), "at most the share of vectors, from 0 to 1", optional=1),
     Function("custom", (Role.ORDER,), (Argument.FIELD, Argument.VALUE), "a field and the name of a sorter"),
     Function("spatial.distance", (Role.ORDER,), (Argument.DISTANT, Argument.SHAPE, Argument.VALUE),
              "a field, a place, and at most what to round to", optional=1),

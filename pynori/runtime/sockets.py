@@ -91,6 +91,28 @@ def dial_blocking(address: Address, timeout_ms: int) -> socket.socket:
     return connected
 
 
+def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int) -> tuple[int, bytes]:
+    """Send JSON to a service of others, also over TLS, and block until it answers: the status, and the body cut off.
+
+    key: a bearer token, which follows no redirection. Raises: OSError.
+    """
+    from http.client import HTTPException
+    from urllib.error import HTTPError
+    from urllib.request import Request, urlopen
+
+    request = Request(url, json, {"Content-Type": "application/json"})
+    if key is not None:
+        request.add_unredirected_header("Authorization", f"Bearer {key}")
+    try:
+        with urlopen(request, timeout=timeout_ms / 1_000) as response:
+            return response.status, response.read(size_bytes_max)
+    except HTTPError as refusal:
+        with refusal:
+            return refusal.code, refusal.read(size_bytes_max)
+    except (HTTPException, ValueError) as error:
+        raise ConnectionError(repr(error)) from error
+
+
 def _not_reached(address: Address, error: OSError, timeout_ms: int) -> ConnectionError:
     if isinstance(error, TimeoutError):
         return ConnectionError(f"{address} did not answer within {timeout_ms / 1_000:g} s")

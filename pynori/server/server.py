@@ -36,6 +36,8 @@ from pynori.server.operations import Operations
 from pynori.server.scrubber import Scrubber
 from pynori.server.server_metrics import server_families
 from pynori.server.supervision import Supervision, run_expiry
+from pynori.vectors.embedder import Embedder
+from pynori.vectors.service import EmbeddingService
 
 
 class Server:
@@ -88,6 +90,7 @@ class Server:
             node_tag=state.node_tag,
             scripts=self.scripts,
             compare_exchange=state.compare_exchange.object_text,
+            embedder=_embedder(settings),
         )
         self.databases = Databases(None if directory is None else directory.databases, state, options, clock, rand)
         self.channels = {
@@ -193,3 +196,10 @@ class Server:
             self.scripts.close()
             if self.data_directory is not None:
                 self.data_directory.release()
+
+
+def _embedder(settings: Settings) -> Embedder | None:
+    if settings.embedding_url is None:
+        return None
+    service = EmbeddingService(settings.embedding_url, settings.embedding_model, settings.embedding_key_file)
+    return Embedder(service, settings.embedding_model or "", parallel=True)

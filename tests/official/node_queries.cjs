@@ -186,6 +186,20 @@ const scenarios = {
         await assert.rejects(store.maintenance.send(new raven.PutIndexesOperation(broken)), { name: "IndexCompilationException" });
     },
 
+    async vectors(store) {
+        const session = store.openSession();
+        for (const [id, tags] of Object.entries({ far: [-1, 0], near: [3, 1], same: [1, 0] })) {
+            await session.store(new Product({ tags }), id);
+        }
+        await session.saveChanges();
+        for (const field of [(f) => f.withEmbedding("tags"), (f) => f.withEmbedding("tags").targetQuantization("Int8")]) {
+            for (const value of [(v) => v.byEmbedding([1, 0]), (v) => v.forDocument("same")]) {
+                const found = await session.query(Product).vectorSearch(field, value, { similarity: 0.8 }).all();
+                assert.deepEqual(ids(found), ["same", "near"]);
+            }
+        }
+    },
+
     async words(store) {
         await new Products_ByName().execute(store);
         await fill(store);

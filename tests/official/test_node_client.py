@@ -44,6 +44,7 @@ QUERY_SCENARIOS = {
     "scripts": "Indexes in JavaScript: a map that loads, a map-reduce, their definitions, terms and statistics.",
     "sharp": "Indexes in C#: computed and spatial fields; what does not compile fails as such.",
     "words": "Suggestions, highlighting, explanations, timings, more like this.",
+    "vectors": "The nearest documents by a vector and by a document, as floats and quantised.",
     "facets": "Facets by term, by range, paged, and from a stored set-up.",
     "streams": "Query results as streams with their statistics, and lazy queries in one request.",
     "changes": "Patches and deletion by query, over an index and over a collection.",

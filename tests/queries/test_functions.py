@@ -8,6 +8,7 @@ import pytest
 
 from pynori.errors import InvalidQuery
 from pynori.rql.functions import FUNCTIONS, Argument, Function, Role, refused
+from pynori.vectors.values import EMBEDDINGS
 from tests.queries.conftest import Desk
 
 Run = Callable[[Callable[[Desk], Awaitable[None]]], None]
@@ -20,6 +21,8 @@ QUERIES = {
     Role.VALUE: "from Goods where Name = {}",
     Role.PLACE: "from Goods where spatial.within({}, 'POINT(1 1)')",
     Role.SHAPE: "from Goods where spatial.within(spatial.point(Price, Price), {})",
+    Role.VECTORS: "from index 'Goods' where vector.search({}, 'AACAPw==')",
+    Role.QUESTION: "from Goods where vector.search(Taste, {})",
     Role.GROUP_KEY: "from Goods group by {}",
     Role.GROUP_FIELD: "from Goods group by Name select {}",
     Role.ORDER: "from Goods group by Name order by {}",
@@ -42,7 +45,7 @@ ARGUMENTS = {
     "boost": "Name = 'tea', 2", "fuzzy": "Name = 'tee', 0.5", "proximity": "search(Body, 'hot tea'), 2",
     "search": "Body, 'tea'", "spatial.circle": "5, 1, 1", "custom": "Name, 'Sorter'", "highlight": "Body, 20, 1",
     "explanations": "", "suggest": "Name, 'tee'", "spatial.wkt": "Spot", "spatial.distance": "Name, 'POINT(1 1)'",
-    "getMetadata": "g",
+    "getMetadata": "g", "vector.search": "Taste, 'AACAPw=='", **dict.fromkeys(EMBEDDINGS, "Taste"),
 }  # fmt: skip
 SHAPES = {"spatial.wkt": "'POINT(1 1)'", "spatial.point": "1, 1"}
 
@@ -60,7 +63,7 @@ def test_each_function_is_answered_where_it_may_stand(desk: Run) -> None:
 
     async def test(desk: Desk) -> None:
         await desk.put("goods/1", "Goods", Name="Tea", Body="hot black tea", Price=1, Spot="POINT(1 1)")
-        await desk.define("Goods", "from g in docs.Goods select new { g.Name, g.Body, g.Price }",
+        await desk.define("Goods", "from g in docs.Goods select new { g.Name, g.Body, g.Price, g.Taste }",
                           Fields={"Body": {"Indexing": "Search"}})  # fmt: skip
         sorters = {"Sorters": [{"Name": "Sorter", "Code": "(one, other) => 0"}]}
         await desk.api.json("PUT", "/databases/db/admin/sorters", sorters, 201)

@@ -1,6 +1,6 @@
-from typing import Any, TypeAlias
+from typing import Any, TypeAlias, final
 
-from pynori_core.index import Matches, Ordered
+from pynori_core.index import IndexSnapshot, IndexWriter, Matches, Ordered
 
 # ---- columns
 
@@ -20,3 +20,38 @@ def scale_column(column: _Column, factor: float, missing: float, step: float = 0
 def fill_randomly(column: _Column, seed: int) -> None: ...
 def order_by_columns(matches: Matches, columns: tuple[_Column, ...], skip: int, take: int) -> Ordered:
     """A page of the entries, ascending by the first column, then by the others. Equal ones keep their order."""
+
+# ---- vectors
+
+@final
+class VectorSpace:
+    """Vectors of one length whose numbers have 32 bits, 8 bits or 1 bit. ValueError for one of another length."""
+
+    vector_size: int
+    sketch_size: int
+    def __init__(self, bits: int, dimensions: int) -> None: ...
+    def pack(self, floats: bytes) -> bytes:
+        """Floats of 32 bits as a vector of this space. ValueError when one is not finite."""
+
+    def sketch(self, vector: bytes, entry: int, serial: int, position: int) -> bytes: ...
+    def assign(self, sketches: bytes, centres: bytes) -> memoryview:
+        """For each sketch the index of the centre that is most like it."""
+
+    def centre(self, sketches: bytes) -> bytes:
+        """The sketch of their mean."""
+
+# ---- nearest
+
+def nearest(
+    snapshot: IndexSnapshot, field: int, space: VectorSpace, centres: bytes, vector: bytes, count: int,
+    likeness_min: float, within: Matches | None, sketches_max: int,
+) -> list[tuple[int, float]]:  # fmt: skip
+    """Up to `count` terms of the field with their likeness, the best first.
+
+    No further list is begun once `sketches_max` sketches were compared.
+    """
+
+def count_with_field(writer: IndexWriter, field: int) -> int:
+    """How many entries have the field, with all that was put so far."""
+
+def has_field(writer: IndexWriter, field: int, entry: int) -> bool: ...

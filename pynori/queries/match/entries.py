@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from array import array
-from collections.abc import Iterable
+from bisect import bisect_left
+from collections.abc import Iterable, Mapping
 from typing import Any, Final, TypeAlias
 
 from pynori_core.index import Matches, Ordered
@@ -25,3 +26,15 @@ def filled(count: int, number: float = 0.0) -> Column:
 
 def as_set(ids: Ids) -> Matches:
     return ids if isinstance(ids, Matches) else ids.matches()
+
+
+def add_scores(total: Column, ids: Ids, scores: Mapping[int, float]) -> None:
+    """Add to the number of each entry its score, if it has one."""
+    entries = memoryview(ids)
+    if isinstance(ids, Matches) and len(scores) < len(ids):
+        for entry, score in scores.items():
+            if entry in ids:
+                total[bisect_left(entries, entry)] += score
+    else:
+        for index, entry in enumerate(entries):
+            total[index] += scores.get(entry, 0.0)

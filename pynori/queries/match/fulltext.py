@@ -24,7 +24,7 @@ from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.indexes.entries import BOOST
 from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEARCH_TERMS_MAX, SEARCH_TERMS_STEP
 from pynori.queries.match import lucene
-from pynori.queries.match.entries import NOTHING, Column, Ids, as_set, column_of, filled
+from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
 from pynori.queries.match.more_like_this import Likeness
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions
@@ -71,6 +71,7 @@ class FullText:
         self._tokens: dict[int, dict[str, float]] = {}  # weight of each token by field number
         self._constants: list[tuple[Matches, float, int]] = []  # with their weight, and whose boosts count (field)
         self._likenesses: list[Likeness] = []
+        self.likes: list[dict[int, float]] = []  # for each search for vectors, the score by entry
         self._fitting: dict[tuple[int, str], Matches] = {}  # entries of patterns, by field number and pattern
         self._matches_left = SEARCH_MATCHES_MAX
         self.searched: dict[str, list[str]] = {}  # tokens and patterns by the path that the query names
@@ -92,12 +93,17 @@ class FullText:
 
     def weigh(self, match: Callable[[], Matches], factor: float) -> Matches:
         """Match a condition so that its entries count `factor` times, whether or not it is about words."""
-        before = len(self._constants), {number: dict(tokens) for number, tokens in self._tokens.items()}
+        before = len(self._constants), len(self.likes), {number: dict(each) for number, each in self._tokens.items()}
         with self.boosted(factor):
             found = match()
-            if before == (len(self._constants), self._tokens):
+            if before == (len(self._constants), len(self.likes), self._tokens):
                 self._add_constant(found)
         return found
+
+    def add_likeness(self, scores: dict[int, float]) -> None:
+        """Note what a search for vectors has found."""
+        if self._factor != 0:
+            self.likes.append({entry: score * self._factor for entry, score in scores.items()})
 
     # ---- conditions
 
@@ -443,12 +449,19 @@ class FullText:
     @property
     def ranks(self) -> bool:
         """Whether a match so far has a weight."""
-        return bool(self._tokens or self._constants or self._likenesses)
+        return bool(self._tokens or self._constants or self._likenesses or self.likes)
 
     def scores(self, ids: Ids) -> Column | None:
         """The score of each entry; None when no match has a weight."""
         if not self.ranks:
             return None
+        total = self.word_scores(ids)
+        for scores in self.likes:
+            add_scores(total, ids, scores)
+        return total
+
+    def word_scores(self, ids: Ids) -> Column:
+        """The score of each entry without the likeness of vectors."""
         total = filled(len(ids))
         for number, tokens in self._tokens.items():
             add_column(total, self._snapshot.scores(number, list(tokens.items()), ids), self._boosts(number, ids))

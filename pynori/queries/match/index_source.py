@@ -56,6 +56,8 @@ class OpenIndex:
             self._analyzer,
             self._spatial,
             self._is_stale,
+            index.embedder,
+            index.settings.vector_defaults,
         )
 
     def _analyzer(self, field: str) -> Analyzer:

@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from pynori_core.index import Ordered, page_of
 
-from pynori.limits import QUERY_ROWS_BATCH
+from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
 from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
@@ -25,6 +25,7 @@ from pynori.queries.match.patterns import Finder, RegularExpressions
 from pynori.queries.match.places import Places
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.match.simple import conditions_of
+from pynori.queries.match.vectors import Vectors
 from pynori.queries.plan.grouping import key_path
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
@@ -36,6 +37,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
     from pynori.text.analyzers import Analyzer
+    from pynori.vectors.embedder import Embedder
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,6 +56,8 @@ class IndexView:
     analyzer: Callable[[str], Analyzer]
     spatial: Callable[[str], SpatialOptions] = lambda name: SpatialOptions()
     is_stale: bool = False
+    embedder: Embedder | None = None
+    vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # as in Vectors
 
 
 class IndexedQuery:
@@ -102,7 +106,8 @@ class IndexedQuery:
     @cached_property
     def matcher(self) -> Matcher:
         index = self.view.snapshot
-        return Matcher(index, self.names, self.values, self.words, self._places, self._patterns)
+        vectors = Vectors(index, self.names, self.values, self.words, self.view.embedder, self.view.vector_defaults)
+        return Matcher(index, self.names, self.values, self.words, self._places, self._patterns, vectors)
 
     @cached_property
     def orderer(self) -> Orderer:

@@ -2,7 +2,7 @@
 
 Sets are native and sorted by entry id. Of conditions joined by `and` the rarest goes first, and each later one looks
 only within what is left. So the cost follows the smallest set. fulltext.py answers conditions about words, places.py
-those about places. This module knows fields and terms; ids.py knows ids.
+those about places, vectors.py those about vectors. This module knows fields and terms; ids.py knows ids.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions
 from pynori.queries.match.places import Places
+from pynori.queries.match.vectors import Vectors, searches_vectors
 from pynori.queries.match.written import checked_part, fitting_part, written_as
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import (
@@ -52,7 +53,7 @@ class Matcher:
 
     def __init__(
         self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText, places: Places,
-        patterns: RegularExpressions,
+        patterns: RegularExpressions, vectors: Vectors,
     ) -> None:  # fmt: skip
         self._snapshot = snapshot
         self._names = names
@@ -60,6 +61,7 @@ class Matcher:
         self._words = words
         self._places = places
         self._patterns = patterns
+        self._vectors = vectors
 
     def where(self, node: Expression | None) -> Matches:
         """All entries that fulfil the condition."""
@@ -94,6 +96,8 @@ class Matcher:
     # ---- and: the rarest first
 
     def _and(self, node: And, within: Matches | None, exact: bool) -> Matches:
+        if searches_vectors(node):
+            return self._and_vectors(node, within, exact)
         asked = [each for each in node.operands if not isinstance(each, Not)]
         refused = [each for each in node.operands if isinstance(each, Not)]
         found = within
@@ -106,6 +110,13 @@ class Matcher:
             with self._words.refused():
                 remaining = remaining.minus(self.match(negation.operand, remaining, exact))
         return remaining
+
+    def _and_vectors(self, node: And, within: Matches | None, exact: bool) -> Matches:
+        """Each search for vectors looks among all that the other conditions leave."""
+        others = tuple(each for each in node.operands if not searches_vectors(each))
+        searches = filter(searches_vectors, node.operands)
+        left = self._and(And(others), within, exact) if others else within
+        return Matches.intersect_all([self.match(each, left, exact) for each in searches])
 
     def _rarest_first(self, nodes: Sequence[Expression], exact: bool) -> Sequence[Expression]:
         if len(nodes) < 2:
@@ -242,6 +253,9 @@ class Matcher:
         factor = self._values.number(call.arguments[1], "the factor of boost()")
         return self._words.weigh(lambda: self.match(call.arguments[0], within, exact), factor)
 
+    def _nearest(self, call: Call, within: Matches | None, exact: bool) -> Matches:
+        return self._vectors.match(call, within, exact)
+
     def _exists(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         if is_id(call.arguments[0]):
             return self._everything(within)
@@ -306,6 +320,7 @@ CONDITIONS: Final[dict[str, Callable[[Matcher, Call, Matches | None, bool], Matc
     "startsWith": Matcher._starts_with,
     "endsWith": Matcher._ends_with,
     "regex": Matcher._regex,
+    "vector.search": Matcher._nearest,
 }
 
 

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING
 
 from pynori.errors import FieldNotIndexed, InvalidQuery
 from pynori.queries.plan.grouping import grouped_path
+from pynori.queries.plan.requirements import vector_name, vector_path
 from pynori.rql.ast import Expression, Path, Query, as_path
 
 if TYPE_CHECKING:
@@ -44,6 +45,13 @@ class IndexNames:
         if path is None:
             raise InvalidQuery(f"a field was expected at position {getattr(expression, 'position', 0)}")
         return self.find(path, exact=exact, search=search)
+
+    def find_vectors(self, expression: Expression) -> IndexField | None:
+        """The field that the first argument of vector.search() means."""
+        if self._auto:
+            return self.find(Path((vector_name(expression, self._alias),)))
+        # Clients wrap the name of a field in its type; the definition has decided that already.
+        return self.find(vector_path(expression))
 
     def find(self, path: Path, *, exact: bool = False, search: bool = False) -> IndexField | None:
         """The field, or None when no entry has it. Raises InvalidQuery when the index cannot have it."""

@@ -23,12 +23,13 @@ from pynori_core.index import (
 )
 from pynori_core.scoring import fill_randomly, order_by_columns, scale_column
 
-from pynori.errors import LimitExceeded, SorterDoesNotExist
+from pynori.errors import InvalidQuery, LimitExceeded, SorterDoesNotExist
 from pynori.limits import QUERY_SORT_VALUES_MAX, QUERY_SORTED_STEP
 from pynori.queries.match.entries import Column, Ids, column_of, filled
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.places import Places
+from pynori.queries.match.vectors import fused_ranks
 from pynori.queries.plan.grouping import GROUP_FIELDS
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Order, OrderKind, Path, is_call, is_id
@@ -101,6 +102,13 @@ class Orderer:
         # The best comes first unless the opposite is said.
         return found if order.descending else _best_first(found)
 
+    def _hybrid(self, call: Call, order: Order, matches: Matches) -> Column:
+        share = self._values.number(call.arguments[0], "the share of vectors in hybrid()") if call.arguments else 0.5
+        if not 0 <= share <= 1:
+            raise InvalidQuery(f"the share of vectors in hybrid() lies between 0 and 1, but was {share}")
+        fused = fused_ranks(self._words, matches, share)
+        return fused if order.descending else _best_first(fused)
+
     def _distance(self, call: Call, order: Order, matches: Matches) -> Column:
         distances = self._places.distances(call, matches)
         # An entry without a place stands where null does.
@@ -146,6 +154,7 @@ class Orderer:
 COLUMNS: Final[dict[str, Callable[[Orderer, Call, Order, Matches], Column]]] = {
     "random": Orderer._random,
     "score": Orderer._score,
+    "hybrid": Orderer._hybrid,
     "spatial.distance": Orderer._distance,
     "id": Orderer._ranks,
     "custom": Orderer._custom,

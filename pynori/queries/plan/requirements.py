@@ -112,6 +112,8 @@ class _Collector:
                 self.field(argument, suggestions=True)
             elif kind is Argument.PLACE or (kind is Argument.DISTANT and isinstance(argument, Call)):
                 self.place(argument)
+            elif kind is Argument.VECTORS:
+                self.fields.append(AutoField(vector_name(argument, self.alias), plain=False))
             elif kind is Argument.FACET:
                 self.facet(argument)
             elif kind is Argument.SOURCE:
@@ -162,3 +164,19 @@ def spatial_paths(call: Call, alias: str | None) -> tuple[str, ...]:
 def spatial_name(call: Call, alias: str | None) -> str:
     """The name of the index field for a spatial call."""
     return f"{call.name}({'|'.join(spatial_paths(call, alias))})"
+
+
+def vector_path(expression: Expression) -> Path:
+    """The path in the first argument of vector.search()."""
+    path = as_path(expression.arguments[0] if isinstance(expression, Call) else expression)
+    if path is None:
+        raise InvalidQuery("the first argument of vector.search() names a field")
+    return path
+
+
+def vector_name(expression: Expression, alias: str | None) -> str:
+    """The name of the index field for that argument."""
+    path = vector_path(expression).without(alias).text
+    if isinstance(expression, Call) and expression.name != "embedding.f32":
+        path = f"{expression.name}({path})"
+    return f"vector.search({path})"

@@ -1,0 +1,220 @@
+"""Finds the vectors of an index's field that are most like a question.
+
+It reads the lists of sketches, the one with the nearest centre first. Where a sketch says that its entry could be among
+the best so far, the entry's record is compared in full. So the result is exact for the lists that were read, and a
+sketch of a vector that was replaced or deleted costs a look and no more.
+"""
+
+from libc.stdio cimport snprintf
+from libc.string cimport memcmp
+
+from pynori_core.base cimport E_NOT_FOUND, OK, load64
+from pynori_core.index cimport (
+    EntryView, FieldView, IdBits, IndexSnapshot, IndexTrees, IndexWriter, View, bits_add, bits_has, bits_init,
+    bits_release, entry_find, entry_read, trees_corrupt, trees_in_time, trees_step,
+)
+from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_seek, cursor_value, tree_get
+
+cdef extern from * nogil:
+    void ask_memory "__builtin_prefetch"(const void* address) noexcept
+
+cdef enum:
+    KEY_ROOM = 48
+    RECORD_HEAD_SIZE = 12              # u64 term, u32 serial
+    RECORD_COST = 48                   # sketches that are read in the time of one record
+    TAKEN_PER_RESULT = 64              # places; about ln(entries) terms enter the heap for each that stays
+    AHEAD_SIZE = 2048                  # bytes of a block that are asked of memory before they are read
+
+cdef struct Search:
+    IndexTrees* trees
+    const Layout* layout
+    uint32_t field
+    const uint8_t* vector
+    const int16_t* question
+    double question_loss               # the most that its rounding changes an estimate
+    double likeness_min                # rises once the heap is full
+    const uint64_t* within             # NULL: all entries
+    size_t within_count
+    IdBits within_bits                 # no words: the ids are too far apart
+    uint64_t compared                  # sketches so far
+    Best best                          # keys: likeness, negated; tags: terms
+    uint64_t* taken                    # terms that have entered the heap, by their hash; 0: none
+    size_t taken_count
+    size_t taken_capacity
+
+
+def nearest(IndexSnapshot snapshot not None, uint32_t field, VectorSpace space not None, bytes centres not None,
+            bytes vector not None, uint32_t count, double likeness_min, Matches within, uint64_t sketches_max):
+    cdef size_t index, list_count = len(centres) // space.sketch_size
+    cdef bytearray question = bytearray(space.layout.codes_size * sizeof(int16_t))
+    cdef bytearray items = bytearray((count + list_count) * sizeof(Ranked))
+    cdef bytearray taken = bytearray(<size_t>count * TAKEN_PER_RESULT * sizeof(uint64_t))
+    cdef Best lists = Best(<Ranked*>PyByteArray_AS_STRING(items) + count, 0, list_count, NULL, 0)
+    cdef const uint8_t* middles = centres
+    cdef Search search
+    cdef View view
+    cdef int code
+    snapshot.field_flags(field)
+    if count == 0 or (within is not None and within.count == 0):
+        return []
+    memset(&search, 0, sizeof(Search))
+    search.trees, search.layout, search.field, search.likeness_min = &view.trees, &space.layout, field, likeness_min
+    search.vector = vector_of(search.layout, vector)
+    search.question = <int16_t*>PyByteArray_AS_STRING(question)
+    question_write(search.layout, space.layout.bits, search.vector, <int16_t*>search.question)
+    search.question_loss = sqrt(1 if space.layout.bits == 1 else space.layout.dimensions) / <double>QUESTION_CODE_MAX
+    search.best = Best(<Ranked*>PyByteArray_AS_STRING(items), 0, count, NULL, 0)
+    search.taken, search.taken_capacity = <uint64_t*>PyByteArray_AS_STRING(taken), <size_t>count * TAKEN_PER_RESULT
+    if within is not None:
+        search.within, search.within_count = within.ids, within.count
+    snapshot.enter(&view)
+    with nogil:
+        if search.within != NULL and search.within_count * RECORD_COST < view.trees.fields.records[field].entries:
+            code = search_records(&search)
+        else:
+            code = search_lists(&search, middles, &lists, sketches_max)
+        best_sort(&search.best)
+    snapshot.leave(&view, code)
+    return [(search.best.items[index].tag, -search.best.items[index].key) for index in range(search.best.count)]
+
+
+def count_with_field(IndexWriter writer not None, uint32_t field):
+    writer.live()
+    writer.flush()
+    return writer.trees.fields.records[field].entries if 0 < field < writer.trees.fields.count else 0
+
+
+def has_field(IndexWriter writer not None, uint32_t field, uint64_t entry):
+    writer.live()
+    writer.flush()
+    cdef int code = entry_check(&writer.trees, field, entry)
+    if code != E_NOT_FOUND:
+        writer.checked(code)
+    return code == OK
+
+
+cdef int entry_check(IndexTrees* trees, uint32_t field, uint64_t entry) noexcept nogil:
+    """E_NOT_FOUND: the entry is gone, or no longer has the field."""
+    cdef Cursor cursor
+    cdef EntryView record
+    cdef FieldView found
+    cursor_init(&cursor, &trees.entries)
+    cdef int code = entry_read(trees, &cursor, entry, &record)
+    return entry_find(&record, field, &found) if code == OK else code
+
+
+cdef int search_records(Search* search) noexcept nogil:
+    cdef size_t index = 0
+    cdef int code = OK
+    while code == OK and index < search.within_count:
+        code = search_record(search, search.within[index])
+        index += 1
+    return code
+
+
+cdef int search_lists(Search* search, const uint8_t* centres, Best* lists, uint64_t sketches_max) noexcept nogil:
+    cdef const Layout* layout = search.layout
+    cdef Ranked item
+    cdef size_t index
+    cdef int code = OK
+    for index in range(lists.capacity):
+        item.key, item.tag = -estimate(layout, search.question, <Sketch*>(centres + index * layout.sketch_size)), index
+        best_add(lists, item)
+    best_sort(lists)
+    if search.within != NULL:
+        if bits_init(&search.within_bits, search.within[0], search.within[search.within_count - 1]) == OK:
+            bits_add(&search.within_bits, search.within, search.within_count)
+    for index in range(lists.count):
+        code = search_list(search, <uint32_t>lists.items[index].tag)
+        if code != OK or search.compared >= sketches_max:
+            break
+    bits_release(&search.within_bits)
+    return code
+
+
+cdef int search_list(Search* search, uint32_t number) noexcept nogil:
+    cdef char key[KEY_ROOM]
+    cdef size_t size = snprintf(key, KEY_ROOM, b"mvectors/%u/list/%u/", search.field, number)
+    cdef Cursor cursor
+    cdef Value block
+    cursor_init(&cursor, &search.trees.meta)
+    cdef int code = cursor_seek(&cursor, key, size)
+    while code == OK and cursor.key_size > size and memcmp(cursor.key, key, size) == 0:
+        code = cursor_value(&cursor, &block) or search_block(search, &block) or cursor_next(&cursor)
+    return trees_in_time(search.trees) if code in (OK, E_NOT_FOUND) else code
+
+
+cdef int search_block(Search* search, const Value* block) noexcept nogil:
+    cdef size_t size = search.layout.sketch_size, offset = 0, asked = 0
+    cdef const Sketch* sketch
+    cdef int code = OK
+    if block.size % size:
+        return trees_corrupt(search.trees, b"a list of vectors ends within a sketch", 0)
+    while code == OK and offset < block.size:
+        sketch = <const Sketch*>(block.data + offset)
+        offset += size
+        while asked < min(offset + AHEAD_SIZE, block.size):
+            ask_memory(block.data + asked)
+            asked += 64
+        if search.within != NULL and not search_admits(search, sketch.entry):
+            continue
+        search.compared += 1
+        if estimate(search.layout, search.question, sketch) + sketch.loss + search.question_loss >= search.likeness_min:
+            code = search_record(search, sketch.entry)
+    return code
+
+
+cdef inline bint search_admits(const Search* search, uint64_t entry) noexcept nogil:
+    if search.within_bits.words != NULL:
+        return bits_has(&search.within_bits, entry)
+    cdef size_t at = ids_find(search.within, search.within_count, entry)
+    return at < search.within_count and search.within[at] == entry
+
+
+cdef int search_record(Search* search, uint64_t entry) noexcept nogil:
+    """Compare all vectors of an entry; the one that is most alike counts."""
+    cdef char key[KEY_ROOM]
+    cdef size_t size = snprintf(key, KEY_ROOM, b"mvectors/%u/record/%016llx", search.field, <unsigned long long>entry)
+    cdef size_t offset = RECORD_HEAD_SIZE
+    cdef Value record
+    cdef Ranked item
+    cdef int code = trees_step(search.trees) or tree_get(&search.trees.meta, key, size, &record)
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    if record.size <= offset or (record.size - offset) % search.layout.vector_size:
+        return trees_corrupt(search.trees, b"the record of vectors has a wrong size", entry)
+    item.key, item.tag = 2, load64(record.data)
+    cdef uint64_t* place = search_place(search, item.tag)
+    if place[0]:
+        return OK
+    while offset < record.size:
+        item.key = min(item.key, -likeness_of(search.layout, search.vector, record.data + offset))
+        offset += search.layout.vector_size
+    if -item.key < search.likeness_min or not best_wants(&search.best, item):
+        return OK
+    code = entry_check(search.trees, search.field, entry)
+    if code == OK:
+        search_take(search, item, place)
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef uint64_t* search_place(Search* search, uint64_t term) noexcept nogil:
+    """Where a term stands among those that were taken, or the free place for it."""
+    cdef size_t index = term % search.taken_capacity
+    while search.taken[index] and search.taken[index] != term:
+        index = (index + 1) % search.taken_capacity
+    return search.taken + index
+
+
+cdef void search_take(Search* search, Ranked item, uint64_t* place) noexcept nogil:
+    cdef size_t index
+    best_add(&search.best, item)
+    if search.best.count == search.best.capacity:
+        search.likeness_min = -search.best.items[0].key
+    place[0] = item.tag
+    search.taken_count += 1
+    if search.taken_count * 2 > search.taken_capacity:  # what has left the heap cannot come back
+        memset(search.taken, 0, search.taken_capacity * sizeof(uint64_t))
+        for index in range(search.best.count):
+            search_place(search, search.best.items[index].tag)[0] = search.best.items[index].tag
+        search.taken_count = search.best.count

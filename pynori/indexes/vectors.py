@@ -1,0 +1,142 @@
+"""Gathers the vectors of one commit of an index, and writes them at its end.
+
+In its entry a field with vectors has one term: the hash of its value. The vectors are written when the entries have
+their ids. Texts go to the embedder together then, and only those whose hash has changed.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+import msgspec
+from pynori_core.base import xxh3_64_of
+
+from pynori.indexes.feeding import FeedResult
+from pynori.indexes.fields import VectorFieldOptions
+from pynori.limits import VECTOR_ENTRY_VECTORS_MAX
+from pynori.vectors.embedder import Embedder, embedder_for
+from pynori.vectors.lists import ListWriter
+from pynori.vectors.stored import FIELDS_KEY, VectorField, vector_fields
+from pynori.vectors.values import BINARY, SINGLE, TEXT, Vector, items_of, read_vector
+
+if TYPE_CHECKING:
+    from pynori_core.index import FieldInput, IndexWriter
+
+
+class _Value(NamedTuple):
+    """What one entry has in one field."""
+
+    name: str
+    number: int
+    term: int
+    options: VectorFieldOptions
+    items: list[Vector | str]
+
+
+class VectorWriter:
+    """The caller calls `add` while it makes the entries of a document, `placed` when it has put them, then `finish`."""
+
+    def __init__(self, writer: IndexWriter, embedder: Embedder | None) -> None:
+        self._writer = writer
+        self._embedder = embedder
+        self._lists = {name: ListWriter(writer, field) for name, field in vector_fields(writer).items()}
+        self._added: dict[int, dict[object, _Value]] = {}  # of the document under way, by field and term
+        self._waiting: dict[str, list[list[_Value]]] = {}  # by document, for each of its entries
+
+    def add(self, name: str, value: Any, options: VectorFieldOptions | None, taken: dict[int, FieldInput]) -> None:
+        """Give an entry the term of a value. Without options, strings are texts. Raises: ValueError."""
+        given = list(items_of(value))
+        if not given:
+            return
+        options = options or VectorFieldOptions(TEXT if isinstance(given[0], str) else SINGLE)
+        number = self._writer.field(name)
+        added = self._added.setdefault(number, {})
+        earlier = added.get(taken.get(number)) if isinstance(taken.get(number), int) else None
+        items = [*(earlier.items if earlier else ()), *(_item(each, options.source) for each in given)]
+        if len(items) > VECTOR_ENTRY_VECTORS_MAX:
+            raise ValueError(f"'{name}' has more vectors than VECTOR_ENTRY_VECTORS_MAX ({VECTOR_ENTRY_VECTORS_MAX})")
+        term = taken[number] = xxh3_64_of(msgspec.msgpack.encode(items)) >> 1 or 1
+        added[term] = _Value(name, number, term, options, items)
+
+    def placed(self, document_id: str, entries: Sequence[Mapping[int, FieldInput]]) -> None:
+        """Note which entries of a document have the values that were added."""
+        if self._added:
+            self._waiting[document_id] = [list(self._values_in(entry)) for entry in entries]
+            self._added = {}
+        elif self._waiting:
+            self._waiting.pop(document_id, None)
+
+    def finish(self, result: FeedResult, action: str) -> FeedResult:
+        """Write what waits. A document whose vector does not fit leaves the index, and `result` says why.
+
+        Raises: OperationFailed when texts cannot be embedded now.
+        """
+        changed = {id: list(self._changed(id, entries)) for id, entries in self._waiting.items()}
+        embedded = self._embed([value for values in changed.values() for _, value in values])
+        for id, values in changed.items():
+            try:
+                for entry, value in values:
+                    vectors = [embedded[each] if isinstance(each, str) else each for each in value.items]
+                    packed = [self._packed(value, each) for each in vectors]
+                    self._lists[value.name].put(entry, value.term, packed)
+            except ValueError as error:
+                self._writer.put(id, [])
+                result.refuse(id, action, str(error))
+        for each in self._lists.values():
+            each.finish()
+        if self._lists:
+            fields = {name: each.field for name, each in self._lists.items()}
+            self._writer.set_meta(FIELDS_KEY, msgspec.json.encode(fields))
+        self._waiting, self._lists = {}, {}  # the feeder keeps this object until its next commit
+        return result
+
+    def _values_in(self, entry: Mapping[int, FieldInput]) -> Iterator[_Value]:
+        for number, added in self._added.items():
+            term = entry.get(number)
+            if isinstance(term, int) and term in added:
+                yield added[term]
+
+    def _changed(self, document_id: str, entries: list[list[_Value]]) -> Iterator[tuple[int, _Value]]:
+        # A document that was deleted again has no entries.
+        for entry, values in zip(self._writer.entries_of(document_id), entries, strict=False):
+            for value in values:
+                if value.name not in self._lists or not self._lists[value.name].holds(entry, value.term):
+                    yield entry, value
+
+    def _embed(self, values: list[_Value]) -> dict[str, Vector | ValueError]:
+        texts = dict.fromkeys(each for value in values for each in value.items if isinstance(each, str))
+        model = next((each.field.model for each in self._lists.values() if each.field.model), "")
+        return embedder_for(self._embedder, model).vectors(list(texts)) if texts else {}
+
+    def _packed(self, value: _Value, vector: Vector | ValueError) -> bytes:
+        if isinstance(vector, ValueError):
+            raise vector
+        if value.name not in self._lists:
+            self._lists[value.name] = ListWriter(self._writer, self._new_field(value, vector))
+        field = self._lists[value.name].field
+        if vector.dimensions != field.dimensions:
+            # RavenDB's words, which the tests of its clients look for.
+            raise ValueError(
+                f"Attempted to index embedding with {vector.dimensions} dimensions, but field {value.name} already "
+                f"contains indexed embedding with {field.dimensions} dimensions, or was explicitly configured for "
+                f"embeddings with {field.dimensions} dimensions."
+            )
+        return field.packed(vector)
+
+    def _new_field(self, value: _Value, vector: Vector) -> VectorField:
+        options = value.options
+        dimensions = options.dimensions or vector.dimensions
+        if vector.type == BINARY and len(vector.data) in (dimensions, -(-dimensions // 8)):
+            dimensions = vector.dimensions  # a definition may count bytes or bits
+        type = options.destination if vector.type == SINGLE else vector.type
+        model = self._embedder.model if self._embedder and options.source == TEXT else ""
+        return VectorField(value.number, options.source, type, dimensions, model)
+
+
+def _item(given: Any, source: str) -> Vector | str:
+    if source != TEXT:
+        return read_vector(given, source)
+    if not isinstance(given, str):
+        raise ValueError(f"a text was expected for the embedding model, but this is {repr(given)[:60]}")
+    return given

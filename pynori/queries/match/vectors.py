@@ -1,0 +1,140 @@
+"""`vector.search()` over one snapshot of an index, and the order that joins likeness and words.
+
+A search keeps the best few of what it is given, so matcher.py runs it after the other conditions of its `and`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Final
+
+from pynori_core.index import Matches
+from pynori_core.scoring import order_by_columns, scale_column
+
+from pynori import limits
+from pynori.errors import InvalidQuery, LimitExceeded
+from pynori.js.scripts import ScriptWouldBlock
+from pynori.queries.match.entries import NOTHING, Column, add_scores
+from pynori.queries.match.fulltext import FullText
+from pynori.queries.match.names import IndexNames
+from pynori.queries.values import Values
+from pynori.rql.ast import And, Call, Expression, Literal, Not, Or
+from pynori.vectors.embedder import Embedder, embedder_for
+from pynori.vectors.stored import VectorField, vector_fields
+from pynori.vectors.values import TEXT, Vector, items_of, read_vector
+
+if TYPE_CHECKING:
+    from pynori_core.index import IndexSnapshot
+
+SEARCH: Final = "vector.search"
+RANK_OFFSET: Final = 60  # the usual constant of reciprocal rank fusion
+_TIE_WEIGHT: Final = 1e-12  # of the words' score, which orders the entries behind the last rank
+
+
+class Vectors:
+    """The searches for vectors of one query. defaults: the similarity and the candidates where a call names none."""
+
+    def __init__(
+        self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText, embedder: Embedder | None,
+        defaults: tuple[float, int],
+    ) -> None:  # fmt: skip
+        self._snapshot = snapshot
+        self._names = names
+        self._values = values
+        self._words = words
+        self._embedder = embedder
+        self._defaults = defaults
+
+    def match(self, call: Call, within: Matches | None, exact: bool) -> Matches:
+        """The entries of `within` (None: of all) that are nearest to each of the call's vectors."""
+        target, question, similarity, candidates = (*call.arguments, Literal(None), Literal(None))[:4]
+        similarity_min, count = self._similarity(similarity), self._count(candidates)
+        found = self._names.find_vectors(target)
+        if found is None:
+            return NOTHING
+        field = vector_fields(self._snapshot).get(found.name)
+        if field is None:
+            if self._snapshot.terms(found.number, limit=1):
+                raise InvalidQuery(f"the field '{found.name}' has no vectors: its map must make it with CreateVector")
+            return NOTHING
+        scores: dict[int, float] = {}
+        for vector in self._questions(question, found.name, field):
+            for entry, score in field.search(self._snapshot, vector, count, similarity_min, within, exact).items():
+                scores[entry] = max(score, scores.get(entry, score))
+        self._words.add_likeness(scores)
+        return Matches.of(scores)
+
+    def _similarity(self, given: Expression) -> float:
+        if self._values.of(given) is None:
+            return self._defaults[0]
+        return self._values.number(given, f"the least similarity of {SEARCH}()")
+
+    def _count(self, given: Expression) -> int:
+        count = self._values.count(given, f"the number of candidates of {SEARCH}()")
+        count = min(self._defaults[1] if count is None else max(1, count), self._snapshot.entry_count)
+        if count > limits.VECTOR_CANDIDATES_MAX:
+            raise LimitExceeded(f"{SEARCH}() asks for more than VECTOR_CANDIDATES_MAX ({limits.VECTOR_CANDIDATES_MAX})")
+        return count
+
+    def _questions(self, question: Expression, name: str, field: VectorField) -> list[bytes]:
+        """The vectors that are searched for, as the field stores them."""
+        function = question.name if isinstance(question, Call) else None
+        items = list(items_of(self._values.of(question.arguments[0] if isinstance(question, Call) else question)))
+        if not items:
+            raise InvalidQuery(f"{SEARCH}() was given nothing to search for")
+        if len(items) > limits.VECTOR_ENTRY_VECTORS_MAX:
+            raise LimitExceeded(f"more vectors than VECTOR_ENTRY_VECTORS_MAX ({limits.VECTOR_ENTRY_VECTORS_MAX})")
+        try:
+            if function == "embedding.forDoc":
+                return self._of_documents(items, field)
+            embeds = function == "embedding.text" or (function is None and field.source == TEXT)
+            vectors = [self._vector(each, field, embeds) for each in items]
+            for each in vectors:
+                if each.dimensions != field.dimensions:
+                    raise ValueError(f"'{name}' has {field.dimensions} dimensions, but the vector {each.dimensions}")
+            return [field.packed(each) for each in vectors]
+        except ValueError as error:
+            raise InvalidQuery(f"{SEARCH}(): {error}") from None
+
+    def _of_documents(self, ids: list[Any], field: VectorField) -> list[bytes]:
+        if not all(isinstance(each, str) for each in ids):
+            raise ValueError("embedding.forDoc() takes the ids of documents")
+        entries = self._snapshot.exists(field.number, within=self._snapshot.documents_in(ids))
+        return [vector for entry in entries for vector in field.vectors_of(self._snapshot, entry)]
+
+    def _vector(self, item: Any, field: VectorField, embeds: bool) -> Vector:
+        if not (embeds and isinstance(item, str)):
+            return read_vector(item, field.source)
+        if asyncio._get_running_loop() is not None:
+            raise ScriptWouldBlock  # the query begins again in a thread
+        return embedder_for(self._embedder, field.model).question(item)
+
+
+def searches_vectors(node: Expression) -> bool:
+    """Whether a condition holds a search for vectors."""
+    if isinstance(node, Call):
+        return node.name == SEARCH or any(map(searches_vectors, node.arguments))
+    if isinstance(node, Not):
+        return searches_vectors(node.operand)
+    return isinstance(node, And | Or) and any(map(searches_vectors, node.operands))
+
+
+def fused_ranks(words: FullText, matches: Matches, vector_share: float) -> Column:
+    """Reciprocal rank fusion: an entry gets 1 / (60 + rank) for its words, and for each search that found it."""
+    column = words.word_scores(matches)
+    scale_column(column, -1, 0)
+    best = order_by_columns(matches, (column,), 0, limits.VECTOR_FUSED_RANKS_MAX).matches()
+    scale_column(column, -_TIE_WEIGHT, 0)
+    by_words = {entry: score for entry, score in zip(best, words.word_scores(best), strict=True) if score > 0}
+    for scores, share in ((by_words, 1 - vector_share), *((each, vector_share) for each in words.likes)):
+        add_scores(column, matches, {entry: share / (RANK_OFFSET + rank) for entry, rank in _ranked(scores)})
+    return column
+
+
+def _ranked(scores: Mapping[int, float]) -> Iterator[tuple[int, int]]:
+    """Each entry with its rank from 1; equal scores share one."""
+    ranks: dict[float, int] = {}
+    for rank, score in enumerate(sorted(scores.values(), reverse=True), 1):
+        ranks.setdefault(score, rank)
+    return ((entry, ranks[score]) for entry, score in scores.items())
