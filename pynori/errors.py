@@ -640,10 +640,18 @@ _FROM_ENGINE: dict[type[engine.EngineError], type[PynoriError]] = {
 }
 
 
+# By the number with which the command of an extension says why it is refused.
+REFUSALS: dict[int, type[PynoriError]] = {
+    1: DocumentDoesNotExist,
+}
+
+
 def from_engine(error: engine.EngineError) -> PynoriError:
     """The error that stands for one of the engine. It has the same message, and the engine's error as its cause."""
     if isinstance(error, engine.ConflictError):
         ours: PynoriError = DocumentConflict(str(error), error.document_id, error.offset)
+    elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
+        ours = REFUSALS[refusal](str(error))
     elif isinstance(error, engine.ConcurrencyError):
         ours = ConcurrencyError(
             str(error),

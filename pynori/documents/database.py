@@ -469,13 +469,15 @@ class Database:
     # ---- other instances
 
     @with_our_errors
-    def outgoing(self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "") -> Outgoing:
+    def outgoing(
+        self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *, plain: bool = False
+    ) -> Outgoing:
         """Items behind the etag `since` for an instance whose change vector is `skip`, from one snapshot. Blocks.
 
         Gives whole transactions, at least one, up to the bounds. It skips what the instance already has, and what the
-        instance makes itself: from the cluster-wide transaction `own` on.
+        instance makes itself: from the cluster-wide transaction `own` on. plain: it knows no extensions.
         """
-        return outgoing(self._store, since, skip, items_max, bytes_max, own)
+        return outgoing(self._store, since, skip, items_max, bytes_max, own, plain)
 
     def replicated_position(self, source: str) -> int:
         """The etag up to which the instance `source` has been replicated to here; 0: nothing yet."""

@@ -57,6 +57,7 @@ class IncomingLink:
         self._on_conflicts = on_conflicts
         self._on_end = on_end
         self._own = own if hello.get("knows_own") else ""
+        self._is_extended = bool(hello.get("knows_extensions"))
         self._came = asyncio.Event()
         self._is_lost = False
         self._receiver: Receiver | None = None
@@ -78,6 +79,8 @@ class IncomingLink:
             self._refuse(error.message)
             return
         self._receiver = Receiver(self.position)
+        if self._is_extended:
+            self.channel.send(messages.EXTENDED, b"")
         if self._own:
             self.channel.send(messages.OWN, messages.encode_own(self._own))
         self._accept()

@@ -4,6 +4,7 @@
     Accepted (2) position u64 | vector size u16 | vector
     Refused (3)  why, UTF-8
     Own (4)      vector of counters, ASCII
+    Extended (5) nothing
 
 All integers are little endian. `items` is a frame of the engine, which checks it when the batch is applied.
 """
@@ -19,7 +20,7 @@ from pynori_core.documents import parse_vector
 from pynori import limits
 from pynori.errors import InvalidArgument, from_engine
 
-BATCH, ACCEPTED, REFUSED, OWN = 1, 2, 3, 4
+BATCH, ACCEPTED, REFUSED, OWN, EXTENDED = 1, 2, 3, 4, 5
 _IS_END = 1  # flag of a batch that ends the sender's stream: a vector follows
 _BATCH = struct.Struct("<QBH")
 _ACCEPTED = struct.Struct("<QH")

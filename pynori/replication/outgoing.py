@@ -152,6 +152,7 @@ class OutgoingLink:
         kind = INTERNAL if destination.is_internal else EXTERNAL
         hello = {
             **self._hello(), "version": VERSION, "kind": kind, "database": destination.database, "knows_own": True,
+            "knows_extensions": True,
         }  # fmt: skip
         # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
         self._connection = connection = _Connection(self._changed)
@@ -220,8 +221,9 @@ class OutgoingLink:
 
     def _items(self, sender: Sender, items_max: int) -> Outgoing:
         return self._database.outgoing(
-            sender.position, sender.vector, items_max, limits.REPLICATION_BATCH_SIZE_BYTES_MAX, self._connection.own
-        )
+            sender.position, sender.vector, items_max, limits.REPLICATION_BATCH_SIZE_BYTES_MAX, self._connection.own,
+            plain=not self._connection.is_extended,
+        )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
         payload = messages.encode_batch(batch)
@@ -254,12 +256,13 @@ class OutgoingLink:
 class _Connection:
     """The messages of one connection that the link has not read yet."""
 
-    __slots__ = ("_changed", "lost", "own", "replies")
+    __slots__ = ("_changed", "is_extended", "lost", "own", "replies")
 
     def __init__(self, changed: asyncio.Event) -> None:
         self.replies: list[Accepted] = []
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
+        self.is_extended = False  # the receiver knows extensions
         self._changed = changed
 
     def take(self, kind: int, payload: bytes) -> None:
@@ -267,6 +270,8 @@ class _Connection:
             self.replies.append(messages.decode_accepted(payload))
         elif kind == messages.OWN:
             self.own = messages.decode_own(payload)
+        elif kind == messages.EXTENDED:
+            self.is_extended = True
         elif kind == messages.REFUSED:
             self.end(messages.decode_refused(payload))
         else:

@@ -122,7 +122,7 @@ def test_two_that_resolve_to_the_same_make_the_same(instances: list[Instance]) -
     before = a.store.last_etag, b.store.last_etag
     meet(a, b)
     assert (a.store.last_etag, b.store.last_etag) == before
-    assert a.get("users/1")["@metadata"]["@flags"] == "Resolved"
+    assert a.get("users/1")["@metadata"]["@flags"] == "HasRevisions, Resolved"
     a.put("users/1", "Users", Name="John")
     b.put("users/1", "Users", Name="Doe")
     meet(a, b)
@@ -227,7 +227,7 @@ def test_a_cluster_wide_transaction_wins(instances: list[Instance]) -> None:
     meet(b, a, c)
     for one in instances:
         assert one.get("x")["n"] == "cluster"
-        assert one.get("x")["@metadata"]["@flags"].startswith("FromClusterTransaction")
+        assert one.get("x")["@metadata"]["@flags"].count("FromClusterTransaction")
     newer = b.put("x", n="after")
     a.pull(b)
     a.cluster_put("x", 7, n="cluster")  # the same transaction, late on this instance

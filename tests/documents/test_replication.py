@@ -91,11 +91,11 @@ def test_conflicts_are_named_counted_and_resolved() -> None:
         with pytest.raises(ConcurrencyError):
             await a.resolve("users/1", merged, [versions[0].change_vector])
         result = await a.resolve("users/1", merged, [version.change_vector for version in versions])
-        assert result.flags == "Resolved"
+        assert result.flags == "HasRevisions, Resolved"
         await pull(b, a)
         for database in (a, b):
             found = database.get("users/1")
-            assert found is not None and found.flags == "Resolved" and found.change_vector == result.change_vector
+            assert found is not None and found.flags == result.flags and found.change_vector == result.change_vector
             assert json.loads(found.json)["Name"] == "John Doe" and database.conflict_count == 0
 
     with_two(body)

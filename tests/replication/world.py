@@ -116,7 +116,7 @@ class World:
                           or (each.target.tag, each.source.tag) in near]  # fmt: skip
         self.now = 0.0
         self.writes: list[tuple[str, Version]] = []  # acknowledged
-        self.rests_on: dict[tuple[str, Version], frozenset[Version]] = {}  # writes that are part of a version
+        self.rests_on: dict[tuple[str, str], frozenset[Version]] = {}  # by id and vector: the writes in a version
         self._events: list[tuple[float, int, Callable[[], None]]] = []
         self._order = itertools.count()
         self._numbers = itertools.count(1)
@@ -162,12 +162,12 @@ class World:
         for id in written:
             (version,) = after[id]
             self.writes.append((id, version))
-            self.rests_on[(id, version)] = self._sum(id, before.get(id, [])) | {version}
+            self.rests_on[(id, version[0])] = self._sum(id, before.get(id, [])) | {version}
         self._wake(instance)
 
     def _sum(self, id: str, versions: list[Version]) -> frozenset[Version]:
         """What versions rest on together."""
-        return frozenset().union(*(self.rests_on.get((id, version), frozenset()) for version in versions))
+        return frozenset().union(*(self.rests_on.get((id, version[0]), frozenset()) for version in versions))
 
     def _wake(self, instance: Instance) -> None:
         for link in self.links:
@@ -235,8 +235,8 @@ class World:
             after = link.target.versions()
             for id, came in versions_in(batch.items).items():
                 for version in after.get(id, []):
-                    if (id, version) not in self.rests_on:  # a rule made it of what was here and what came
-                        self.rests_on[(id, version)] = self._sum(id, before.get(id, []) + came)
+                    if (id, version[0]) not in self.rests_on:  # a rule made it of what was here and what came
+                        self.rests_on[(id, version[0])] = self._sum(id, before.get(id, []) + came)
         link.answers.append(Accepted(batch.position, link.target.store.change_vector))
         generation = link.generation
 
@@ -259,7 +259,7 @@ def wrong_in(world: World) -> list[str]:
                 found.append(f"{id}: A has {states[0].get(id)}, {instance.tag} has {state.get(id)}")
     for id, write in world.writes:
         versions = states[0].get(id, [])
-        if not any(write in world.rests_on[(id, version)] for version in versions):
+        if not any(write in world.rests_on[(id, version[0])] for version in versions):
             found.append(f"{id}: the acknowledged write {write} is part of none of {versions}")
     return found
 

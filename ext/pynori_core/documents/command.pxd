@@ -5,7 +5,7 @@ A batch is a buffer of records, each CommandHeader, then the expected entries, t
 the collection's name and its key, the expected vector's text, and the body, each right after the other; the record is
 padded to a multiple of 8. Everything that can be checked or computed without the database is done when a record is
 made. A result has the same form: ResultHeader, the id as stored, the name of the collection, the change vector's
-entries.
+entries, and the answer to a COMMAND_EXTEND.
 """
 
 cimport cython
@@ -31,6 +31,10 @@ cdef enum CommandKind:
     COMMAND_VERSION = 6                # what another instance has of an id; the source is its vector, an order precedes
     COMMAND_KNOWN = 7                  # the source entries are known here from now on; there is no id
     COMMAND_RESOLVE = 8                # end a conflict; an order precedes the body
+    COMMAND_EXTEND = 9                 # the body is an ExtensionOrder, and a payload that its kind understands
+
+cdef enum:
+    REFUSAL_NO_DOCUMENT = 1            # ErrorDetail.offset of a COMMAND_EXTEND: a key of pynori.errors.REFUSALS
 
 cdef enum Expected:
     EXPECT_ANY = 0                     # do not care
@@ -55,7 +59,11 @@ cdef packed struct CommandHeader:      # 40 bytes
     uint16_t collection_key_size       # lower-cased name, behind the name
     # Of a cluster-wide transaction: no entry of this database is added to the source; an AgreedOrder precedes the body.
     uint16_t exact
-    uint16_t from_index                # its row gets ITEM_FROM_INDEX
+    uint16_t flags                     # ItemFlags that its row gets
+
+cdef packed struct ExtensionOrder:
+    uint8_t kind                       # ItemKind
+    uint8_t refuses_first              # it refuses nothing after its first write, and needs no savepoint
 
 cdef packed struct PurgeOrder:
     uint64_t etag_max                  # tombstones up to it may go
@@ -67,7 +75,8 @@ cdef packed struct AgreedOrder:        # of an exact put or delete: before the d
 cdef packed struct VersionOrder:       # COMMAND_VERSION: before the document
     uint64_t last_modified             # ticks
     uint32_t flags                     # ItemFlag
-    uint32_t deleted                   # it is a deletion: there is no document
+    uint16_t kind                      # ItemKind
+    uint16_t name_size                 # of an extension, whose name precedes its body
 
 cdef packed struct ResolveOrder:       # COMMAND_RESOLVE: before vectors and document
     uint32_t versions                  # that must be there: for each a uint32_t, its entries' count, and the entries
@@ -121,6 +130,7 @@ cdef struct CommandParts:              # what a record is made of; texts are val
     size_t source_size
     bint exact                         # `source` is the new vector; `order` is an AgreedOrder
     bint from_index
+    uint16_t flags                     # ITEM_ARCHIVED, ITEM_REVERTED
     const uint8_t* collection          # of a put; as command_collection says
     size_t collection_size
     const uint8_t* order               # what precedes the body: AgreedOrder, ResolveOrder with its vectors, or NULL
@@ -169,6 +179,7 @@ cdef class Batch:
     cdef Output records                # taken over by the merger
     cdef readonly Py_ssize_t count
     cdef public bint from_index        # puts and deletes from now on are an index's results, and stay on this instance
+    cdef public uint16_t flags         # ITEM_ARCHIVED, ITEM_REVERTED: of puts and deletes from now on
     cdef size_t body_bytes
     cdef bint handed_over
     cdef int add(self, int kind, str id, str expected, str source, const AgreedOrder* agreed, const uint8_t* body,

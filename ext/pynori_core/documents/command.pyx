@@ -166,7 +166,7 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
         error_set(error, E_INVALID, b"what is exact must have a source change vector")
         return E_INVALID
     header.exact = <uint16_t>parts.exact
-    header.from_index = <uint16_t>parts.from_index
+    header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED) | (ITEM_FROM_INDEX if parts.from_index else 0)
     record_write(records, &header, expected_entries, source_entries, id, key, parts.collection, collection_key,
                  <const uint8_t*>parts.expected, parts.order, parts.order_size, parts.body)
     if records.failure != OK:
@@ -330,6 +330,24 @@ cdef class Batch:
         """
         self.add(COMMAND_CHECK, id, expected_change_vector, None, NULL, NULL, 0, NULL, 0)
 
+    def extend(self, uint8_t kind, str id not None, bytes payload not None, *, bint refuses_first=False,
+               bint grows=True):
+        """Change extensions of an id, as `payload` says in the kind's own format.
+
+        refuses_first: the command refuses nothing after its first write. grows: it is refused while the disk is full.
+        Raises: InvalidArgument, TooLarge; nothing is added then.
+        """
+        cdef ExtensionOrder order = ExtensionOrder(extension_kind(kind), refuses_first)
+        cdef ErrorDetail error
+        error_clear(&error)
+        self.check_room(<size_t>len(payload), &error)
+        if len(payload) > BATCH_BYTES_MAX:
+            error_set(&error, E_TOO_LARGE, b"a command has at most 64 MB (BATCH_SIZE_BYTES_MAX)")
+            raise_error(&error)
+        self.add_ordered(COMMAND_EXTEND, id, (<const char*>&order)[:sizeof(ExtensionOrder)] + payload, NULL)
+        if grows:
+            self.body_bytes += <size_t>len(payload)
+
     def set_position(self, str name not None, uint64_t position):
         """Note how far somebody outside has come, in the same transaction as what he brings.
 
@@ -482,6 +500,7 @@ cdef class Batch:
             parts.order = <const uint8_t*>agreed
             parts.order_size = sizeof(AgreedOrder)
         parts.from_index = self.from_index
+        parts.flags = self.flags
         parts.collection = collection
         parts.collection_size = collection_size
         parts.body = body
@@ -587,6 +606,13 @@ cdef class CommandResult:
         return self.header().deleted != 0
 
     @property
+    def payload(self) -> bytes:
+        """Of Batch.extend: the kind's answer. The other properties are those of the document afterwards."""
+        cdef const ResultHeader* header = self.header()
+        return self.record[sizeof(ResultHeader) + header.id_size + header.collection_size
+                           + header.vector_count * sizeof(VectorEntry):]
+
+    @property
     def purged(self) -> int:
         """Of a purge: how many tombstones and departures went."""
         return self.header().flags if self.header().kind == COMMAND_PURGE else 0
@@ -602,7 +628,7 @@ cdef class CommandResult:
 
 KIND_NAMES = {COMMAND_PUT: "PUT", COMMAND_DELETE: "DELETE", COMMAND_PURGE: "PURGE", COMMAND_CHECK: "CHECK",
               COMMAND_POSITION: "POSITION", COMMAND_VERSION: "VERSION", COMMAND_KNOWN: "KNOWN",
-              COMMAND_RESOLVE: "RESOLVE"}
+              COMMAND_RESOLVE: "RESOLVE", COMMAND_EXTEND: "EXTEND"}
 VERBS = {COMMAND_PUT: "Put", COMMAND_DELETE: "Delete", COMMAND_CHECK: "Check"}  # in the words of a refusal
 
 
@@ -658,11 +684,15 @@ cdef void command_blamed(const CommandFailure* failure, const uint8_t* commands,
 cdef object command_exception(const CommandFailure* failure, const uint8_t* commands, size_t size):
     cdef Command command
     exception = error_exception(&failure.detail)
-    if failure.code not in (E_CONCURRENCY, E_COLLECTION_MISMATCH, E_CONFLICT):
+    if failure.code not in (E_CONCURRENCY, E_COLLECTION_MISMATCH, E_CONFLICT, E_INVALID, E_TOO_LARGE):
         return exception
     command_blamed(failure, commands, &command)
     id = decode(command.id, command.header.id_size)
-    if failure.code == E_CONFLICT:
+    if command.header.kind == COMMAND_EXTEND:
+        exception.refusal = failure.detail.offset
+    elif failure.code == E_INVALID or failure.code == E_TOO_LARGE:
+        return exception
+    elif failure.code == E_CONFLICT:
         seen = vector_text(failure.actual, <int>failure.actual_count)
         exception.args = (f"Document {id} is in conflict, and {VERBS[command.header.kind]} was called with an expected "
                           f"change vector. Its versions have seen {seen}.",)

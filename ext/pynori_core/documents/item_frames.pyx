@@ -5,14 +5,14 @@ from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, E_VERSION, OK, Output, error_clear, error_set, min64, output_append,
-    output_init, output_release, raise_error,
+    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, Output, error_clear, error_set, min64,
+    output_append, output_init, output_release, raise_error,
 )
 from pynori_core.encoding cimport (
-    BLITTABLE_OBJECT, BLITTABLE_STRING, BlittableValue, blittable_get, blittable_root, blittable_string,
+    BLITTABLE_OBJECT, BLITTABLE_STRING, BlittableValue, Builder, blittable_get, blittable_root, blittable_string,
     blittable_validate,
 )
-from pynori_core.trees cimport SET_ALL, RowScan, scan_next, scan_start
+from pynori_core.trees cimport SET_ALL, IndexEntry, RowScan, scan_next, scan_start, table_find
 
 cdef extern from "pynori_scan.h":
     size_t utf8_valid "pyn_utf8_valid"(const uint8_t* text, size_t size) noexcept nogil
@@ -24,6 +24,8 @@ cdef extern from *:
     const uint64_t TICKS_MAX "PYN_TICKS_MAX"
 
 cdef const char* MAGIC = "PIF"
+cdef enum:
+    PLAIN_FRAME_ITEMS_MAX = 131072     # a receiver without extensions takes no more: a larger transaction is split
 
 
 # ---- writing
@@ -43,6 +45,8 @@ cdef struct Sender:                    # one call of `outgoing`
     uint64_t rows                      # looked at
     uint64_t last_etag                 # up to which everything is in the frame or skipped
     bint ended
+    bint plain                         # the receiver knows no extensions
+    bint extended                      # the frame needs FRAME_VERSION_EXTENDED
     # Where the user transaction began that is being written; what does not fit goes back to it.
     uint64_t user_txn
     uint64_t begin_size
@@ -51,32 +55,92 @@ cdef struct Sender:                    # one call of `outgoing`
     uint64_t begin_etag
 
 
-cdef int frame_write(Sender* sender, const Item* item, const VectorEntry* vector, int vector_count) noexcept nogil:
+cdef int frame_write(Sender* sender, const Item* item, uint8_t kind, uint32_t flags, const VectorEntry* vector,
+                     int vector_count) noexcept nogil:
     cdef Output* output = &sender.output
     cdef CollectionRecord record
     cdef FrameItem header
-    cdef const uint8_t* name
-    cdef size_t name_size
-    cdef int code = collection_read(&sender.snapshot.tables, item.header.collection, &record, &name, &name_size)
+    cdef const uint8_t* name = NULL
+    cdef size_t name_size = 0
+    cdef int code = OK
+    if item.header.collection or not kind_extends(kind):
+        code = collection_read(&sender.snapshot.tables, item.header.collection, &record, &name, &name_size)
     if code != OK:
         return E_CORRUPT if code == E_NOT_FOUND else code
+    if kind_extends(kind) or flags > ITEM_FLAGS_PLAIN:
+        sender.extended = True
     memset(&header, 0, sizeof(FrameItem))
-    header.kind = sole_kind(item.body_size)
+    header.kind = kind
     header.id_size = item.header.id_size
-    header.flags = item.header.flags
+    header.flags = flags
     header.vector_count = <uint16_t>vector_count
     header.collection_size = <uint16_t>name_size
+    header.name_size = <uint32_t>item.name_size
     header.body_size = <uint32_t>item.body_size
     header.last_modified = item.header.last_modified
     header.size = <uint32_t>(sizeof(FrameItem) + vector_count * sizeof(VectorEntry) + name_size + header.id_size
-                             + item.body_size)
+                             + item.name_size + item.body_size)
     output_append(output, &header, sizeof(FrameItem))
     output_append(output, vector, vector_count * sizeof(VectorEntry))
     output_append(output, name, name_size)
-    output_append(output, item.id, header.id_size)
+    output_append(output, item.id, header.id_size + item.name_size)
     output_append(output, item.body, item.body_size)
     sender.items += 1
     return output.failure
+
+
+cdef int send_item(Sender* sender, const Item* item, const VectorEntry* vector, int count) noexcept nogil:
+    cdef uint8_t kind = item.header.kind
+    cdef int code = OK
+    if not kind_extends(kind):
+        return send_version(sender, item[0], 0, vector, count)
+    if kind == ITEM_REVISION and item.body_size and not item.header.flags & ITEM_FLAGS_LATE:
+        code = send_interim(sender, item[0], vector, count)
+    return code if code != OK else frame_write(sender, item, kind, item.header.flags, vector, count)
+
+
+cdef int send_version(Sender* sender, Item item, uint32_t flags, const VectorEntry* vector, int count) noexcept nogil:
+    cdef Builder* builder = NULL
+    cdef int code = OK
+    flags |= item.header.flags & (ITEM_FLAGS_VERSION if sender.plain else ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS)
+    if item.header.flags & ITEM_FLAGS_LISTS and item.body_size:
+        builder = builder_borrow()
+        if builder == NULL:
+            return E_NO_MEMORY
+        code = document_relist(builder, item.body, item.body_size, NULL)
+        item.body = builder.data
+        item.body_size = builder.size
+    if code == OK:
+        code = frame_write(sender, &item, sole_kind(item.body_size), flags, vector, count)
+    if builder != NULL:
+        builder_return(builder)
+    return code
+
+
+cdef int send_interim(Sender* sender, Item revision, const VectorEntry* vector, int count) noexcept nogil:
+    """A version that a later transaction has replaced is sent from its revision, so its own transaction is whole."""
+    cdef DocumentTables* tables = &sender.snapshot.tables
+    cdef VectorEntry later[VECTOR_ENTRIES_MAX]
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef IndexEntry entry
+    cdef Item item
+    cdef int code = table_find(&tables.items, INDEX_ID, key,
+                               identifier_key(revision.id, min64(revision.header.id_size, ID_SIZE_MAX), key), &entry)
+    if code != OK or entry.row_id < revision.etag or made_by_cluster_there(sender, &revision, vector, count):
+        return OK if code == E_NOT_FOUND else code
+    code = snapshot_row(sender.snapshot, &entry, &item)
+    if code != OK or item.header.user_txn == revision.header.user_txn or vector_compare(
+            later, item_vector(tables, &item, later), vector, count) not in (VECTOR_NEWER, VECTOR_EQUAL):
+        return code
+    revision.name_size = 0
+    if revision.header.flags & ITEM_DELETE_REVISION:
+        revision.body_size = 0
+    return send_version(sender, revision, ITEM_INTERIM, vector, count)
+
+
+cdef bint made_by_cluster_there(const Sender* sender, const Item* item, const VectorEntry* vector,
+                                int count) noexcept nogil:
+    return item.header.flags & ITEM_FROM_CLUSTER and sender.own_count and made_there(sender, vector, count)
 
 
 cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* vector, int count) noexcept nogil:
@@ -89,9 +153,12 @@ cdef bint stays_here(const Sender* sender, const Item* item, const VectorEntry* 
     cdef uint8_t travels = kind_traits(item.header.kind).travels
     if item.header.flags & ITEM_FROM_INDEX:
         return True
-    if item.header.flags & ITEM_RESOLVED or travels != TRAVELS_ONCE:
+    if sender.plain and item.header.kind == ITEM_REVISION and item.header.flags & (
+            ITEM_CONFLICTED | ITEM_RESOLVED | ITEM_DELETE_REVISION):
+        return True                    # these come about unasked, and must not stop a link during an upgrade
+    if item.header.flags & ITEM_FLAGS_LATE or travels != TRAVELS_ONCE:
         return travels == TRAVELS_NEVER
-    if item.header.flags & ITEM_FROM_CLUSTER and sender.own_count and made_there(sender, vector, count):
+    if item.header.kind != ITEM_REVISION and made_by_cluster_there(sender, item, vector, count):
         return True
     return sender.skip_count > 0 and skipped(sender, vector, count)
 
@@ -136,6 +203,17 @@ cdef void send_undo_txn(Sender* sender) noexcept nogil:
     sender.last_etag = sender.begin_etag
 
 
+cdef int send_stop_plain(Sender* sender) noexcept nogil:
+    """A receiver that knows no extensions gets all before the first one, and the rest when it does."""
+    send_undo_txn(sender)
+    sender.extended = False
+    if sender.last_etag > sender.since:
+        return OK
+    error_set(&sender.snapshot.txn.error, E_VERSION, b"the receiver's version of Pynori has no revisions, attachments, "
+              b"counters and time series; replication to it goes on when it is upgraded")
+    return E_VERSION
+
+
 cdef int send_items(Sender* sender) noexcept nogil:
     """Whole user transactions, up to the bounds; the first one whatever its size."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
@@ -149,6 +227,8 @@ cdef int send_items(Sender* sender) noexcept nogil:
             code = item_decode(&sender.snapshot.txn, scan.row_id, &scan.row, &item)
         if code != OK:
             break
+        if sender.plain and sender.items == PLAIN_FRAME_ITEMS_MAX:
+            return OK
         if item.header.user_txn != sender.user_txn:
             if is_full(sender) or sender.rows >= OUTGOING_ROWS_MAX:
                 return OK
@@ -157,7 +237,9 @@ cdef int send_items(Sender* sender) noexcept nogil:
         if stays_here(sender, &item, vector, count):
             sender.skipped += 1
         else:
-            code = frame_write(sender, &item, vector, count)
+            code = send_item(sender, &item, vector, count)
+            if sender.plain and sender.extended:
+                return send_stop_plain(sender)
             if send_overflows(sender):
                 send_undo_txn(sender)
                 return OK
@@ -191,7 +273,7 @@ cdef int send(Sender* sender, VectorEntry* vector, int* vector_count) noexcept n
     if sender.ended:
         sender.last_etag = state.last_etag
     memcpy(header.magic, MAGIC, 3)
-    header.version = FRAME_VERSION
+    header.version = FRAME_VERSION_EXTENDED if sender.extended else FRAME_VERSION
     header.items = <uint32_t>sender.items
     header.size = sender.output.size
     if sender.output.failure != OK:
@@ -216,13 +298,14 @@ cdef class Outgoing:
 
 
 def outgoing(DocumentStore store not None, uint64_t since, str skip not None, uint64_t items_max, uint64_t bytes_max,
-             str own not None=""):
+             str own not None="", bint plain=False):
     """The items behind the etag `since` that a receiver does not have, whose change vector is `skip`.
 
     Whole user transactions, at least one and else at most `items_max` items and `bytes_max` bytes. `last_etag` is where
     to go on; `ended`: there was nothing behind it, and `vector` is what the database had seen then. own: entries of
-    the counters of cluster-wide transactions, from which on the receiver applies them by itself. Blocks without the
-    GIL. Raises: InvalidArgument, TooLarge (one transaction is larger than a frame may be), CorruptError.
+    the counters of cluster-wide transactions, from which on the receiver applies them by itself. plain: it knows no
+    extensions. Blocks without the GIL. Raises: InvalidArgument, TooLarge (one transaction is larger than a frame may
+    be), VersionError (an extension is next, and `plain`), CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
@@ -242,6 +325,7 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         error_set(&error, E_INVALID, b"what the receiver has is no change vector")
         raise_error(&error)
     sender.since = since
+    sender.plain = plain
     sender.items_max = min64(items_max, FRAME_ITEMS_MAX)
     sender.bytes_max = min64(bytes_max, FRAME_BYTES_MAX)
     sender.snapshot = &snapshot
@@ -282,8 +366,8 @@ cdef int frame_open(const uint8_t* frame, size_t size, uint32_t* items, ErrorDet
     if size < sizeof(FrameHeader) or memcmp(frame, MAGIC, 3):
         return refuse(error, E_INVALID, 0, b"it does not begin as one")
     memcpy(&header, frame, sizeof(FrameHeader))
-    if header.version != FRAME_VERSION:
-        return refuse(error, E_VERSION, 3, b"its version is not 1, the one that this build knows")
+    if header.version != FRAME_VERSION and header.version != FRAME_VERSION_EXTENDED:
+        return refuse(error, E_VERSION, 3, b"its version is not 1 or 2, which this build knows")
     if header.size != size or size > FRAME_BYTES_MAX:
         return refuse(error, E_INVALID, 8, b"its size is another one, or above FRAME_BYTES_MAX")
     if header.items > FRAME_ITEMS_MAX or header.items > size // sizeof(FrameItem):
@@ -297,24 +381,33 @@ cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, Version
     cdef size_t here = position[0]
     cdef FrameItem header
     cdef uint64_t told
+    cdef uint32_t known = ITEM_FLAGS_PLAIN
+    cdef bint extends = False
     if size - here < sizeof(FrameItem):
         return refuse(error, E_INVALID, here, b"an item is cut off")
     memcpy(&header, frame + here, sizeof(FrameItem))
+    if (<const FrameHeader*>frame).version == FRAME_VERSION_EXTENDED:
+        extends = kind_extends(header.kind) and KINDS[header.kind].travels != TRAVELS_NEVER
+        if header.kind == ITEM_REVISION:
+            known = ITEM_INTERIM - 1 - ITEM_FROM_INDEX
+        elif not extends:
+            known = ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS | ITEM_INTERIM
     told = sizeof(FrameItem) + header.vector_count * sizeof(VectorEntry)
-    told += <uint64_t>header.collection_size + header.id_size + header.body_size
+    told += <uint64_t>header.collection_size + header.id_size + header.name_size + header.body_size
     if told != header.size or header.size > size - here:
         return refuse(error, E_INVALID, here, b"the sizes of an item contradict each other")
-    if header.reserved or header.reserved2 or header.last_modified > TICKS_MAX:
+    if header.reserved or (header.name_size and not extends) or header.last_modified > TICKS_MAX:
         return refuse(error, E_INVALID, here, b"an item has a time or a field that cannot be")
-    if header.flags & ~<uint32_t>ITEM_FLAGS_KNOWN:
+    if header.flags & ~known:
         return refuse(error, E_VERSION, here, b"an item has flags that this build does not know")
-    if header.kind != sole_kind(header.body_size):
+    if header.kind != sole_kind(header.body_size) and not extends:
         return refuse(error, E_INVALID, here, b"an item is neither a document nor a deletion")
     position[0] = here + header.size
     memset(parts, 0, sizeof(VersionParts))
     parts.order.last_modified = header.last_modified
     parts.order.flags = header.flags
-    parts.order.deleted = header.body_size == 0
+    parts.order.kind = header.kind
+    parts.order.name_size = <uint16_t>header.name_size
     parts.vector = <const VectorEntry*>(frame + here + sizeof(FrameItem))
     parts.vector_count = header.vector_count
     parts.collection = <const uint8_t*>(parts.vector + header.vector_count)
@@ -322,21 +415,28 @@ cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, Version
     parts.id = parts.collection + header.collection_size
     parts.id_size = header.id_size
     parts.body = parts.id + header.id_size
-    parts.body_size = header.body_size
+    parts.body_size = <size_t>header.name_size + header.body_size
+    if extends and not extension_valid(header.kind, parts.body, header.name_size, parts.body + header.name_size,
+                                       header.body_size):
+        return refuse(error, E_INVALID, here, b"the name or the body of an extension is not one of its kind")
     return check_parts(parts, here, error)
 
 
 cdef int check_parts(const VersionParts* parts, size_t here, ErrorDetail* error) noexcept nogil:
+    cdef bint extends = kind_extends(parts.order.kind)
+    cdef bint is_document = not extends or (parts.order.kind == ITEM_REVISION and parts.body_size > REVISION_NAME_SIZE)
     cdef ErrorDetail found
     error_clear(&found)
     if not 0 < parts.vector_count < VECTOR_ENTRIES_MAX or not vector_valid(parts.vector, parts.vector_count):
         return refuse(error, E_INVALID, here, b"the change vector of an item is none")
-    if not 0 < parts.collection_size <= COLLECTION_NAME_SIZE_MAX or utf8_valid(
+    if not <size_t>is_document <= parts.collection_size <= COLLECTION_NAME_SIZE_MAX or utf8_valid(
             parts.collection, parts.collection_size) != parts.collection_size:
         return refuse(error, E_INVALID, here, b"the collection of an item is no name")
     if not 0 < parts.id_size <= ID_SIZE_MAX or utf8_valid(parts.id, parts.id_size) != parts.id_size \
             or identifier_check(parts.id, parts.id_size, &found) != OK:
         return refuse(error, E_INVALID, here, b"the id of an item is none")
+    if extends:
+        return OK
     if parts.body_size and blittable_validate(parts.body, parts.body_size, &found) != OK:
         return refuse(error, E_INVALID, here, b"the body of an item is no document")
     if parts.body_size and not states_collection(parts):

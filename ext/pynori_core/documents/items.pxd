@@ -92,8 +92,12 @@ cdef class StreamItem:
     cdef readonly str last_modified
     cdef readonly uint64_t etag
     cdef readonly uint64_t transaction
-    cdef uint32_t item_flags
+    cdef readonly uint32_t item_flags
     cdef readonly bytes json
+    cdef readonly bytes name       # of an extension
+    cdef readonly bytes body       # of an extension that is no JSON
+    cdef readonly size_t body_size  # as stored
+    cdef readonly bint deleted
 
 
 cdef StoredDocument stored_document(DocumentStore store, Snapshot* snapshot, const Item* item, ItemForm form)

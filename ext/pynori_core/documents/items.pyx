@@ -8,10 +8,9 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memset
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_CONFLICT, E_CORRUPT, E_INVALID, E_NO_MEMORY, E_NOT_FOUND, E_TOO_LARGE, OK, OUTPUT_BYTES_MAX,
-    atomic_add32, atomic_load32, atomic_load_pointer, atomic_store32, compare_swap_pointer, error_clear,
-    error_exception, error_set, fork_forget, fork_watch, hash64, output_clear, output_init, output_release, raise_error,
-    unlikely,
+    E_BUSY, E_CLOSED, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, OUTPUT_BYTES_MAX, atomic_add32,
+    atomic_load32, atomic_load_pointer, atomic_store32, compare_swap_pointer, error_clear, error_exception, error_set,
+    fork_forget, fork_watch, hash64, output_clear, output_init, output_release, raise_error, unlikely,
 )
 from pynori_core.encoding cimport MetadataOverlay, document_wrap, json_write_document
 from pynori_core.storage cimport (
@@ -437,19 +436,9 @@ cdef int snapshot_collections(Snapshot* snapshot, list found) except? -1:
     return code
 
 
-cdef int row_read(Snapshot* snapshot, const IndexEntry* entry, Value* row, Item* item) noexcept nogil:
-    cdef int code = table_row(&snapshot.tables.items, entry.row_id, entry.page, cover_offset(<const Cover*>entry.cover),
-                              row)
-    if code == E_NOT_FOUND:
-        error_set(&snapshot.txn.error, E_CORRUPT, b"index 'items.id' leads to row %llu, which is not there",
-                  <unsigned long long>entry.row_id)
-        return E_CORRUPT
-    return code if code != OK else item_decode(&snapshot.txn, entry.row_id, row, item)
-
-
 cdef int snapshot_row(Snapshot* snapshot, const IndexEntry* entry, Item* item) noexcept nogil:
     cdef Value row
-    return row_read(snapshot, entry, &row, item)
+    return entry_row(&snapshot.tables, entry, &row, item)
 
 
 cdef bint hinted(Snapshot* snapshot, const uint8_t* key, size_t key_size, uint64_t hash, Item* item) noexcept nogil:
@@ -492,7 +481,7 @@ cdef int snapshot_find(Snapshot* snapshot, const uint8_t* key, size_t key_size, 
     if code == OK and (<Cover*>entry.cover).kind != ITEM_DOCUMENT:
         return no_document(snapshot, &entry)
     if code == OK:
-        code = row_read(snapshot, &entry, &row, item)
+        code = entry_row(&snapshot.tables, &entry, &row, item)
     if code == OK and snapshot.hints != NULL:
         hint.row_id = entry.row_id
         hint.page = row.page
@@ -586,7 +575,7 @@ cdef class StoredDocument:
 @cython.final
 cdef class StreamItem:
     """An item of the item stream. `kind` is DOCUMENT, TOMBSTONE or CONFLICT, one of several versions; `json` is b"" for
-    a tombstone and for a version that is a deletion."""
+    a tombstone and for a version that is a deletion. An extension has a `name`, and `json` or a `body`."""
 
     @property
     def flags(self) -> str:
@@ -651,8 +640,12 @@ cdef StreamItem stream_item(DocumentStore store, Snapshot* snapshot, const Item*
     cdef char vector_text[VECTOR_TEXT_MAX]
     cdef size_t vector_size = 0
     cdef StreamItem made = StreamItem.__new__(StreamItem)
-    made.json = item_json(store, &snapshot.tables, item, form if item.body_size else FORM_NONE, vector_text,
-                          &vector_size)
+    cdef bint is_json = item.body_size != 0 and KINDS[item.header.kind].body != BODY_BYTES
+    made.json = item_json(store, &snapshot.tables, item, form if is_json else FORM_NONE, vector_text, &vector_size)
+    made.name = (<const char*>item.name)[:item.name_size]
+    made.body = b"" if is_json or form == FORM_NONE else (<const char*>item.body)[:item.body_size]
+    made.body_size = item.body_size
+    made.deleted = item.body_size == 0
     made.kind = STREAM_NAMES[item.header.kind]
     made.item_flags = item.header.flags
     made.id = decode(item.id, item.header.id_size)

@@ -5,11 +5,10 @@ kinds and another for the rest asks the table; a comparison with one kind stands
 number that the table does not have is damage: item_decode refuses such a row, and code that reads no more than the
 index entry asks kind_known.
 
-A new kind needs, beside its row in the table:
-- its count in DatabaseState, and in CollectionRecord if it belongs to collections; a new TABLES_FORMAT (tables.pxd);
-- if it travels, its own form in a frame, whose items are documents and deletions so far (item_frames.pxd);
-- what a C program sees of it among the changes (document_fill in capi.pyx);
-- its line in pynori/documents/TABLES.md.
+The kinds from ITEM_REVISION on are extensions (extensions.pxd). A new one needs, beside its row in the table:
+- its place in the arrays of DatabaseState, and so a new format (tables.pxd);
+- its hooks (writer/extension_writes.pyx), and its test of names and bodies (EXTENSION_VALID);
+- its line in pynori/documents/TABLES.md, and its section in EXTENSIONS.md.
 """
 
 from libc.stdint cimport uint8_t, uint64_t
@@ -20,9 +19,16 @@ cdef extern from *:
         ITEM_DOCUMENT = 1,
         ITEM_TOMBSTONE = 2,
         ITEM_CONFLICT = 3,             /* one of several versions; without a body it is a deletion */
+        ITEM_REVISION = 4,
+        ITEM_ATTACHMENT = 5,
+        ITEM_CONTENT = 6,
+        ITEM_COUNTER = 7,
+        ITEM_SERIES = 8,
+        ITEM_SEGMENT = 9,
+        ITEM_NOTE = 10,
         ITEM_KINDS                     /* what is below, and not 0, is a kind */
     };
-    enum KindBody { BODY_NEVER, BODY_ALWAYS, BODY_MAYBE };
+    enum KindBody { BODY_NEVER, BODY_ALWAYS, BODY_MAYBE, BODY_BYTES };
     enum KindTravel { TRAVELS_NEVER, TRAVELS_ONCE, TRAVELS_AGAIN };
 
     struct pyn_kind {
@@ -35,20 +41,35 @@ cdef extern from *:
         uint8_t state_count;
         uint8_t travels;
         uint8_t indexed;
+        uint8_t owned;
     };
 
     static const struct pyn_kind PYN_KINDS[ITEM_KINDS] = {
-        /*                  name         in streams   body         by coll., listed  counts  travels        indexed */
-        [0]              = {"unknown",   "UNKNOWN",   BODY_NEVER,  0, 0,             0, 0,   TRAVELS_NEVER, 0},
-        [ITEM_DOCUMENT]  = {"document",  "DOCUMENT",  BODY_ALWAYS, 1, 0,             0, 32,  TRAVELS_ONCE,  1},
-        [ITEM_TOMBSTONE] = {"tombstone", "TOMBSTONE", BODY_NEVER,  1, 1,             8, 40,  TRAVELS_ONCE,  0},
-        [ITEM_CONFLICT]  = {"version",   "CONFLICT",  BODY_MAYBE,  0, 1,             0, 56,  TRAVELS_AGAIN, 0},
+        /* name, in streams, body; by collection, listed; counts; travels; indexed, owned */
+        [0]               = {"unknown",     "UNKNOWN",    BODY_NEVER,  0, 0,  0, 0,   TRAVELS_NEVER, 0, 0},
+        [ITEM_DOCUMENT]   = {"document",    "DOCUMENT",   BODY_ALWAYS, 1, 0,  0, 32,  TRAVELS_ONCE,  1, 0},
+        [ITEM_TOMBSTONE]  = {"tombstone",   "TOMBSTONE",  BODY_NEVER,  1, 1,  8, 40,  TRAVELS_ONCE,  0, 0},
+        [ITEM_CONFLICT]   = {"version",     "CONFLICT",   BODY_MAYBE,  0, 1,  0, 56,  TRAVELS_AGAIN, 0, 0},
+        [ITEM_REVISION]   = {"revision",    "REVISION",   BODY_MAYBE,  0, 1,  0, 72,  TRAVELS_ONCE,  0, 1},
+        [ITEM_ATTACHMENT] = {"attachment",  "ATTACHMENT", BODY_BYTES,  0, 1,  0, 80,  TRAVELS_ONCE,  0, 1},
+        [ITEM_CONTENT]    = {"chunk",       "CONTENT",    BODY_BYTES,  0, 1,  0, 88,  TRAVELS_NEVER, 0, 0},
+        [ITEM_COUNTER]    = {"counter",     "COUNTER",    BODY_BYTES,  0, 1,  0, 96,  TRAVELS_ONCE,  0, 1},
+        [ITEM_SERIES]     = {"series_head", "SERIES",     BODY_BYTES,  0, 1,  0, 104, TRAVELS_ONCE,  0, 1},
+        [ITEM_SEGMENT]    = {"segment",     "SEGMENT",    BODY_BYTES,  0, 1,  0, 112, TRAVELS_ONCE,  0, 1},
+        [ITEM_NOTE]       = {"note",        "NOTE",       BODY_BYTES,  0, 1,  0, 120, TRAVELS_NEVER, 0, 0},
     };
     """
     cdef enum ItemKind:
         ITEM_DOCUMENT
         ITEM_TOMBSTONE
         ITEM_CONFLICT
+        ITEM_REVISION
+        ITEM_ATTACHMENT
+        ITEM_CONTENT                   # a piece of the content of attachments
+        ITEM_COUNTER
+        ITEM_SERIES                    # of a time series as a whole
+        ITEM_SEGMENT                   # some of its entries
+        ITEM_NOTE                      # what an instance remembers for itself
 
     cdef enum:
         ITEM_KINDS
@@ -57,6 +78,7 @@ cdef extern from *:
         BODY_NEVER
         BODY_ALWAYS                    # a blittable document
         BODY_MAYBE                     # a blittable document, or none
+        BODY_BYTES                     # bytes in the kind's own format, or none
 
     cdef enum KindTravel:
         TRAVELS_NEVER                  # it stays in this instance
@@ -73,12 +95,17 @@ cdef extern from *:
         uint8_t state_count            # where DatabaseState counts them, in bytes
         uint8_t travels                # KindTravel
         bint indexed                   # query indexes hold entries of it; of the others they drop those of the id
+        bint owned                     # an extension whose id is that of a document
 
-    const KindTraits KINDS "PYN_KINDS"[4]
+    const KindTraits KINDS "PYN_KINDS"[11]
 
 
 cdef inline bint kind_known(uint8_t kind) noexcept nogil:
     return <uint8_t>(kind - 1) < ITEM_KINDS - 1
+
+
+cdef inline bint kind_extends(uint8_t kind) noexcept nogil:
+    return ITEM_REVISION <= kind < ITEM_KINDS
 
 
 # The kind of a document's only version: without a body it is a deletion.

@@ -8,3 +8,9 @@ def item_kinds():
 
 # StreamItem.kind by number.
 cdef tuple STREAM_NAMES = (None, *(traits["stream_name"].decode() for traits in item_kinds().values()))
+
+
+cdef uint8_t extension_kind(uint8_t kind) except 0:
+    if not kind_extends(kind):
+        raise ValueError(f"{kind} is no kind of extensions")
+    return kind

@@ -94,12 +94,6 @@ cdef int walk_prefix(Walk* walk, Snapshot* snapshot, const uint8_t* prefix, size
     return OK
 
 
-cdef inline int key_order(const uint8_t* left, size_t left_size, const uint8_t* right,
-                          size_t right_size) noexcept nogil:
-    cdef int order = memcmp(left, right, left_size if left_size < right_size else right_size)
-    return order if order else <int>(left_size > right_size) - <int>(left_size < right_size)
-
-
 cdef int walk_set(Walk* walk, uint64_t set_id, uint64_t row_id, bint backwards) noexcept nogil:
     """Begin in etag order at a row id, with as much of the skipping as the set can do by counting."""
     cdef uint64_t found
@@ -198,8 +192,10 @@ cdef int step_set(Walk* walk) noexcept nogil:
         code = scan_next(&walk.scan)
         if code == OK:
             code = item_decode(&walk.snapshot.txn, walk.scan.row_id, &walk.scan.row, &walk.item)
-        if code != OK or not walk.documents_only or walk.item.header.kind == ITEM_DOCUMENT:
+        if code != OK or walk.item.header.kind == ITEM_DOCUMENT:
             return code
+        if not walk.documents_only and not kind_extends(walk.item.header.kind):
+            return OK
 
 
 cdef int step_prefix(Walk* walk) noexcept nogil:
@@ -214,6 +210,8 @@ cdef int step_prefix(Walk* walk) noexcept nogil:
         if code != OK:
             return code
         if walk.cursor.key_size < walk.prefix_size or memcmp(walk.cursor.key, walk.prefix, walk.prefix_size):
+            return E_NOT_FOUND
+        if walk.cursor.key[0] >= KEY_OF_VECTOR:
             return E_NOT_FOUND
         code = cursor_value(&walk.cursor, &value)
         if code != OK:

@@ -246,13 +246,106 @@ cdef class DocumentSnapshot:
         scan.gives_items = True
         return scan_started(scan, walk_items(&scan.walk, &scan.view, etag, count))
 
-    def heads_since(self, uint64_t etag, uint64_t count) -> list:
-        """Up to `count` of the same items, with b"" for their JSON."""
+    def heads_since(self, uint64_t etag, uint64_t count, bint extensions=False) -> list:
+        """Up to `count` of the same items, with b"" for their JSON; with `extensions`, of all kinds."""
+        if extensions:
+            return self.extensions_since(0, etag, count, False)
         cdef SnapshotScan scan = self.items_since(etag, count=count)
         cdef list heads = []
         while (head := scan_step(scan, FORM_NONE)) is not None:
             heads.append(head)
         return heads
+
+    # ---- extensions, as StreamItems
+
+    def extension(self, uint8_t kind, str id not None, bytes name not None):
+        """The extension of this name, or None."""
+        found = self.extensions(kind, id, name, last=name)
+        return found[0] if found else None
+
+    def extensions(self, uint8_t kind, str id not None, bytes prefix not None=b"", *, bytes first=None,
+                   bytes last=None, bint descending=False, uint64_t start=0, uint64_t count=UINT64_MAX,
+                   bint deletions=False, bint bodies=True, bint metadata_only=False) -> list:
+        """Those of an id whose names begin with `prefix`, by name, from `first` to `last` in the order of the walk."""
+        cdef Snapshot view
+        cdef ExtensionWalk walk
+        snapshot_enter(self, &view)
+        try:
+            extensions_begin(&walk, &view, kind, id, prefix)
+            walk.backwards = descending
+            walk.deletions = deletions
+            if first is not None:
+                extension_seek(&walk, <const uint8_t*>first, <size_t>len(first))
+            return extensions_list(self.store, &view, &walk, last, start, count,
+                                   FORM_METADATA if metadata_only else FORM_FULL if bodies else FORM_NONE)
+        finally:
+            self.leave()
+
+    def extension_count(self, uint8_t kind, str id not None, bytes prefix not None=b"") -> int:
+        """How many `extensions` would give; no row is read."""
+        cdef Snapshot view
+        cdef ExtensionWalk walk
+        cdef uint64_t count = 0
+        snapshot_enter(self, &view)
+        try:
+            extensions_begin(&walk, &view, kind, id, prefix)
+            extensions_found(&view, extension_count(&walk, &count))
+            return count
+        finally:
+            self.leave()
+
+    def extension_owners(self, uint8_t kind, str after not None, uint64_t count) -> list:
+        """Up to `count` ids behind `after` that have extensions of a kind, in the order of their keys."""
+        cdef Snapshot view
+        snapshot_enter(self, &view)
+        try:
+            return extensions_owners(&view, kind, after, count)
+        finally:
+            self.leave()
+
+    def extensions_since(self, uint8_t kind, uint64_t etag, uint64_t count, bint bodies=True,
+                         bint descending=False) -> list:
+        """Rows of a kind (0: of any) with a higher etag, deletions too; `descending`, with a lower one."""
+        cdef Snapshot view
+        snapshot_enter(self, &view)
+        try:
+            return extensions_by_etag(self.store, &view, tables_set(0, kind), etag - 1 if descending else etag + 1,
+                                      count, descending, FORM_FULL if bodies else FORM_NONE)
+        finally:
+            self.leave()
+
+    def extension_counts(self, uint8_t kind) -> tuple:
+        """(extensions of a kind, deletions of such, etag of the last one that was written)."""
+        cdef Snapshot view
+        cdef DatabaseState state
+        cdef int index = extension_kind(kind) - ITEM_REVISION
+        snapshot_enter(self, &view)
+        try:
+            extensions_found(&view, state_read(&view.tables, &state))
+            return extensions_alive(&state, kind), state.extension_deletions[index], state.extension_etags[index]
+        finally:
+            self.leave()
+
+    def revision(self, str change_vector not None, bint metadata_only=False):
+        """The revision with this change vector, or None."""
+        cdef Snapshot view
+        cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+        cdef Item item
+        cdef Text text = text_of(change_vector)
+        cdef int count = vector_parse(<const char*>text.data, text.size, vector, VECTOR_ENTRIES_MAX)
+        snapshot_enter(self, &view)
+        try:
+            if count <= 0 or not extensions_found(&view, revision_find(&view.tables, vector, count, &item)):
+                return None
+            return stream_item(self.store, &view, &item, FORM_METADATA if metadata_only else FORM_FULL)
+        finally:
+            self.leave()
+
+
+cdef int snapshot_enter(DocumentSnapshot snapshot, Snapshot* view) except -1:
+    snapshot.enter()
+    snapshot_view(&snapshot.snapshot, view)
+    return 0
 
 
 cdef void snapshot_last_out(DocumentSnapshot snapshot) noexcept:

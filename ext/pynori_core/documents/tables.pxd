@@ -4,7 +4,7 @@ counts.
 One items table holds every kind of item of a database, a row per item version, in etag order; row id = etag. Beside
 it stand the collections and the state of the database. pynori/documents/TABLES.md draws the same for readers.
 
-A row: ItemHeader, vector_count VectorEntries, the id as spelt, the body (a blittable document; none for a tombstone).
+A row: ItemHeader, vector_count VectorEntries, the id as spelt, the name of an extension, the body.
 Index 0 leads from an id's key to its newest row; what a write has to know of that row stands in the index entry
 (Cover).
 """
@@ -21,6 +21,7 @@ cdef enum:
     # Format 3: bits of dead rows stay in the sets of their collections until the rows are cleaned. Format 4: see
     # old_keys.pxd. Older databases get it with the first transaction.
     TABLES_FORMAT = 4
+    TABLES_FORMAT_EXTENDED = 5         # from the first use of an extension on
     TABLES_FORMAT_ALONE = 1            # nothing ever came from another instance: the state ends before `conflicts`
     INDEX_ID = 0                       # the unique index by key
     COLLECTION_NAME_SIZE_MAX = 512     # bytes
@@ -28,8 +29,25 @@ cdef enum:
 cdef enum ItemFlag:                    # part of the format, of rows and of frames
     ITEM_FROM_CLUSTER = 1              # "FromClusterTransaction": wins over versions that are not
     ITEM_RESOLVED = 2                  # "Resolved": made of others by a rule, without an entry of its own in its vector
-    ITEM_FLAGS_KNOWN = 3               # those that a frame may have
     ITEM_FROM_INDEX = 4                # "Artificial, FromIndex": each instance makes its own, so it never travels
+    ITEM_HAS_REVISIONS = 8             # from here on not before format 5
+    ITEM_HAS_ATTACHMENTS = 16
+    ITEM_HAS_COUNTERS = 32
+    ITEM_HAS_SERIES = 64
+    ITEM_ARCHIVED = 128
+    ITEM_REVERTED = 256                # it was made of a revision
+    ITEM_IS_REVISION = 512             # from here on of revisions alone
+    ITEM_DELETE_REVISION = 1024
+    ITEM_CONFLICTED = 2048             # of a version in conflict
+    ITEM_FORCED = 4096
+    ITEM_FROM_OLD = 8192               # of a version that was written without one
+    ITEM_INTERIM = 16384               # in frames alone: a version that a later item replaces
+
+cdef enum:
+    ITEM_FLAGS_PLAIN = 3               # those of a frame of version 1
+    ITEM_FLAGS_VERSION = 387           # those that a version has wherever it is: plain, archived, reverted
+    ITEM_FLAGS_LISTS = 112             # its metadata lists attachments, counters, time series
+    ITEM_FLAGS_LATE = 14338            # it was made after what its vector counts: resolved, conflicted, forced, old
 
 cdef packed struct ItemHeader:         # 40 bytes
     uint8_t kind                       # ItemKind
@@ -42,12 +60,15 @@ cdef packed struct ItemHeader:         # 40 bytes
     uint64_t user_txn                  # number of the user transaction that wrote it
     uint32_t tag                       # of the node that wrote it, in the entry of this database
     uint16_t vector_count              # 0: the change vector is this database's own entry alone, its etag the row id
-    uint16_t reserved2
+    uint16_t name_size                 # of an extension
 
 cdef enum CoverFlag:
     COVER_SIMPLE_VECTOR = 1            # the row's vector_count is 0
     COVER_SPELLING = 2                 # `spelling` tells how the id is spelt
     COVER_LARGE = 4                    # the row has pages of its own
+    COVER_LISTS = 8                    # the row has one of ITEM_FLAGS_LISTS
+    COVER_REVISED = 16                 # the row has ITEM_HAS_REVISIONS
+    COVER_DELETION = 32                # an extension without a body
 
 cdef enum:
     ENTRY_ALIGNMENT = 8                # Cover.place counts in it
@@ -61,6 +82,11 @@ cdef packed struct Cover:              # IndexEntry.cover
 
 cdef inline uint32_t cover_offset(const Cover* cover) noexcept nogil:
     return <uint32_t>cover.place * ENTRY_ALIGNMENT
+
+
+cdef inline uint8_t cover_flags(uint32_t flags) noexcept nogil:
+    """What an index entry tells of a row's ItemFlags."""
+    return (COVER_LISTS if flags & ITEM_FLAGS_LISTS else 0) | (COVER_REVISED if flags & ITEM_HAS_REVISIONS else 0)
 
 
 cdef inline void cover_set_offset(Cover* cover, uint32_t offset) noexcept nogil:
@@ -82,9 +108,13 @@ cdef packed struct DatabaseState:      # tree "database", key "state"
     uint64_t conflicts                 # ids in conflict; from here on not in format 1
     uint64_t versions                  # of them: rows of ITEM_CONFLICT
     uint64_t purged_etag               # of the last tombstone that was dropped
+    uint64_t extension_rows[7]         # by kind, with deletions; from here on not before format 5
+    uint64_t extension_deletions[7]
+    uint64_t extension_etags[7]        # of the last row that was written
 
 cdef enum:
     STATE_SIZE_ALONE = 48              # bytes of DatabaseState before `conflicts`
+    STATE_SIZE_PLAIN = 72              # ... before `extension_rows`
 
 # Live rows of a kind, as a CollectionRecord or a DatabaseState counts them; `place` is the kind's collection_count or
 # state_count.
@@ -119,6 +149,8 @@ cdef struct Item:                      # a row taken apart; pointers live as lon
     const uint8_t* id
     const uint8_t* body
     size_t body_size
+    const uint8_t* name                # of an extension
+    size_t name_size
 
 cdef int tables_create(Txn* txn, const uint8_t* database_id, uint32_t tag, DocumentTables* tables) noexcept nogil
 # E_CORRUPT when the environment holds no database, E_VERSION when it holds one of another format.
@@ -155,12 +187,10 @@ cdef inline void tables_bind(const DocumentTables* known, Txn* txn, DocumentTabl
 cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noexcept nogil
 # E_CORRUPT, and says so in txn.error: an index entry names a kind that kind_known does not know.
 cdef int entry_refuse(Txn* txn, const IndexEntry* entry) noexcept nogil
-# Whether there is a body, or none, as the kind says, and the body is a valid document. Reads all of it.
-cdef bint item_body_valid(const Item* item) noexcept nogil
 # The change vector of an item in full: entries written to `entries` (VECTOR_ENTRIES_MAX).
 cdef int item_vector(const DocumentTables* tables, const Item* item, VectorEntry* entries) noexcept nogil
 
-# Names of ItemFlags as on the wire, comma separated; the text is constant.
+# Names of ItemFlags as on the wire, comma separated; the text stays until this thread asks again.
 cdef const char* flags_words(uint32_t flags, size_t* size) noexcept nogil
 
 # OK and its number, or E_NOT_FOUND; `key` is the lower-cased name.

@@ -68,7 +68,7 @@ cdef int tables_create(Txn* txn, const uint8_t* database_id, uint32_t tag, Docum
     memcpy(tables.database_id, database_id, DATABASE_ID_SIZE)
     tables.format = TABLES_FORMAT
     tables.tag = tag
-    return tree_put(&tables.database, STATE_KEY, STATE_KEY_SIZE, &state, sizeof(DatabaseState), PUT_INSERT)
+    return tree_put(&tables.database, STATE_KEY, STATE_KEY_SIZE, &state, STATE_SIZE_PLAIN, PUT_INSERT)
 
 
 cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept nogil:
@@ -89,9 +89,9 @@ cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept no
         return E_CORRUPT
     if code != OK:
         return code
-    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT:
+    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT_EXTENDED:
         error_set(&txn.error, E_VERSION, b"the database's tables have format %u, this build knows 1 to %d",
-                  state.format, <int>TABLES_FORMAT)
+                  state.format, <int>TABLES_FORMAT_EXTENDED)
         return E_VERSION
     memcpy(tables.database_id, state.database_id, DATABASE_ID_SIZE)
     tables.format = state.format
@@ -115,16 +115,18 @@ cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noex
     cdef uint64_t fixed
     if row.size >= sizeof(ItemHeader):
         fixed = sizeof(ItemHeader) + <uint64_t>header.vector_count * sizeof(VectorEntry) + header.id_size
-        if fixed + header.body_size == row.size \
+        if fixed + header.name_size + header.body_size == row.size \
                 and (header.vector_count < VECTOR_ENTRIES_MAX) & kind_known(header.kind) \
                 and tags_sound(header, <const VectorEntry*>(row.data + sizeof(ItemHeader))):
             item.etag = etag
             item.header = header
             item.vector = <const VectorEntry*>(row.data + sizeof(ItemHeader))
             item.id = row.data + fixed - header.id_size
-            item.body = row.data + fixed
+            item.name = row.data + fixed
+            item.name_size = header.name_size
+            item.body = item.name + header.name_size
             item.body_size = header.body_size
-            if unlikely(documents_verified) and header.body_size:
+            if unlikely(documents_verified) and header.body_size and KINDS[header.kind].body != BODY_BYTES:
                 return blittable_validate(item.body, item.body_size, &txn.error)
             return OK
         if not kind_known(header.kind):
@@ -142,13 +144,6 @@ cdef int entry_refuse(Txn* txn, const IndexEntry* entry) noexcept nogil:
     return E_CORRUPT
 
 
-cdef bint item_body_valid(const Item* item) noexcept nogil:
-    cdef uint8_t body = kind_traits(item.header.kind).body
-    if item.body_size == 0:
-        return body != BODY_ALWAYS
-    return body != BODY_NEVER and blittable_validate(item.body, item.body_size, NULL) == OK
-
-
 cdef int item_vector(const DocumentTables* tables, const Item* item, VectorEntry* entries) noexcept nogil:
     if item.header.vector_count:
         memcpy(entries, item.vector, item.header.vector_count * sizeof(VectorEntry))
@@ -159,16 +154,40 @@ cdef int item_vector(const DocumentTables* tables, const Item* item, VectorEntry
     return 1
 
 
+cdef extern from *:
+    """
+    static const struct pyn_flag_word { unsigned flag; const char *word; } PYN_FLAG_WORDS[] = {
+        {4, "Artificial, FromIndex"}, {8, "HasRevisions"}, {1024, "DeleteRevision"}, {8192, "FromOldDocumentRevision"},
+        {512, "Revision"}, {16, "HasAttachments"}, {32, "HasCounters"}, {1, "FromClusterTransaction"},
+        {2048, "Conflicted"}, {2, "Resolved"}, {256, "Reverted"}, {64, "HasTimeSeries"}, {4096, "ForceCreated"},
+        {128, "Archived"}, {0, ""},
+    };
+    static _Thread_local char pyn_flags_text[256];  /* all words fit */
+    """
+    cdef struct FlagWord "pyn_flag_word":
+        unsigned flag
+        const char* word
+
+    const FlagWord* FLAG_WORDS "PYN_FLAG_WORDS"
+    char* flags_text "pyn_flags_text"
+
+
 cdef const char* flags_words(uint32_t flags, size_t* size) noexcept nogil:
-    cdef const char* words = b""
+    cdef const FlagWord* each = FLAG_WORDS
+    size[0] = 0
+    if flags == 0:
+        return b""
     if flags & ITEM_FROM_INDEX:
-        words = b"Artificial, FromIndex"
-    elif flags & ITEM_FROM_CLUSTER:
-        words = b"FromClusterTransaction, Resolved" if flags & ITEM_RESOLVED else b"FromClusterTransaction"
-    elif flags & ITEM_RESOLVED:
-        words = b"Resolved"
-    size[0] = strlen(words)
-    return words
+        flags &= ~<uint32_t>ITEM_FLAGS_PLAIN
+    while each.flag:
+        if flags & each.flag:
+            if size[0]:
+                memcpy(flags_text + size[0], b", ", 2)
+                size[0] += 2
+            memcpy(flags_text + size[0], each.word, strlen(each.word) + 1)
+            size[0] += strlen(each.word)
+        each += 1
+    return flags_text
 
 
 # ---- collections
@@ -244,7 +263,9 @@ cdef int collection_write(DocumentTables* tables, uint32_t number, const Collect
 # ---- the state of the database
 
 cdef inline uint64_t state_size(uint32_t format) noexcept nogil:
-    return STATE_SIZE_ALONE if format == TABLES_FORMAT_ALONE else sizeof(DatabaseState)
+    if format == TABLES_FORMAT_EXTENDED:
+        return sizeof(DatabaseState)
+    return STATE_SIZE_ALONE if format == TABLES_FORMAT_ALONE else STATE_SIZE_PLAIN
 
 
 cdef int state_read(DocumentTables* tables, DatabaseState* state) noexcept nogil:
@@ -253,7 +274,7 @@ cdef int state_read(DocumentTables* tables, DatabaseState* state) noexcept nogil
     if code != OK:
         return code
     # A later format's state may be longer; its number is what matters then.
-    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT
+    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT_EXTENDED
                                          and value.size != state_size(load32(value.data))):
         error_set(&tables.database.txn.error, E_CORRUPT, b"the state of the database has a wrong size")
         return E_CORRUPT

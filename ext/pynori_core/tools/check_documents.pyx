@@ -1,4 +1,4 @@
-"""Check of what the tables of a database promise: D1 to D8 of pynori/documents/TABLES.md, over one snapshot.
+"""Check of what the tables of a database promise: D1 to D10 of pynori/documents/TABLES.md, over one snapshot.
 
 Every index entry is followed to its row, every body is validated, and everything is counted anew. A finding names the
 invariant and the etag; the walk goes on after it. It ends after FINDINGS_MAX findings.
@@ -10,12 +10,14 @@ from libc.string cimport memcmp, memcpy
 
 from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, error_exception, error_set
 from pynori_core.documents cimport (
-    CONFLICT_VERSIONS_MAX, COVER_SIMPLE_VECTOR, COVER_SPELLING, ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_CONFLICT,
-    ITEM_KINDS, KINDS, TABLES_FORMAT_ALONE, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, CollectionRecord, Cover, DatabaseState,
-    Departure, DocumentTables, Item, VectorEntry, collection_read, conflict_read, conflict_seek, conflict_step,
-    departure_find, departure_next, identifier_key, identifier_spelling, item_body_valid, item_decode, item_vector,
-    kind_traits, known_read, old_keys_equal, rows_counted, state_read, tables_home, tables_key, tables_open, tables_set,
-    vector_compare,
+    CONFLICT_VERSIONS_MAX, COVER_DELETION, COVER_LISTS, COVER_REVISED, COVER_SIMPLE_VECTOR, COVER_SPELLING,
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, ITEM_KINDS, ITEM_REVISION, KEY_OF_VECTOR,
+    KINDS, REVISION_NAME_SIZE, SET_DELETIONS, TABLES_FORMAT_ALONE, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_KEY_SIZE,
+    CollectionRecord, Cover, DatabaseState, Departure, DocumentTables, Item, VectorEntry, collection_read,
+    conflict_read, conflict_seek, conflict_step, cover_flags, departure_find, departure_next, extensions_alive,
+    identifier_key, identifier_spelling, item_body_valid, item_decode, item_key, item_vector, kind_extends, kind_traits,
+    known_read, old_keys_equal, revision_name, revision_vector_key, rows_counted, state_read, tables_home, tables_key,
+    tables_open, tables_set, vector_compare,
 )
 from pynori_core.storage cimport Transaction, Txn
 from pynori_core.trees cimport (
@@ -33,6 +35,8 @@ cdef class DocumentChecker:
     cdef uint64_t live
     cdef uint64_t conflicts
     cdef uint64_t versions
+    cdef uint64_t vector_keys          # second keys of revisions
+    cdef uint64_t deletions[11]        # of extensions, by kind (ITEM_KINDS)
 
     cdef int finding(self, str text) except -1:
         self.findings.append(text)
@@ -51,8 +55,11 @@ cdef class DocumentChecker:
             if code != OK:
                 break
             memcpy(&entry, value.data, sizeof(IndexEntry))
-            self.live += 1
-            self.entry(cursor.key, cursor.key_size, &entry)
+            if cursor.key[0] == KEY_OF_VECTOR:
+                self.vector_keys += 1
+            else:
+                self.live += 1
+                self.entry(cursor.key, cursor.key_size, &entry)
             if (<Cover*>entry.cover).kind == ITEM_CONFLICT:
                 self.conflict(cursor.key, cursor.key_size, entry.row_id)
             code = cursor_next(&cursor)
@@ -62,7 +69,8 @@ cdef class DocumentChecker:
         cdef Cover* cover = <Cover*>entry.cover
         cdef Value row
         cdef Item item
-        cdef uint8_t made[ID_KEY_SIZE_MAX]
+        cdef uint8_t made[ITEM_KEY_SIZE_MAX]
+        cdef size_t made_size
         cdef uint64_t spelling = 0
         cdef bint is_told
         place = f"etag {entry.row_id}"
@@ -74,20 +82,60 @@ cdef class DocumentChecker:
             self.finding(f"D1: {place}: beyond the last etag, {self.state.last_etag}")
         if item.header.kind != cover.kind or item.header.collection != cover.collection:
             self.finding(f"D2: {place}: kind or collection of the index entry and of the row differ")
-        if item.header.id_size > ID_SIZE_MAX or tables_key(
-                &self.tables, item.id, item.header.id_size, made) != key_size or memcmp(made, key, key_size):
+        made_size = item_key(&item, made)
+        if made_size and not kind_extends(item.header.kind):
+            made_size = tables_key(&self.tables, item.id, item.header.id_size, made)
+        if made_size != key_size or memcmp(made, key, key_size):
             return self.finding(f"D2: {place}: the row's id has another key")
         is_told = identifier_spelling(item.id, item.header.id_size, key, key_size, &spelling)
         if cover.flags & COVER_SPELLING and (not is_told or spelling != cover.spelling):
             self.finding(f"D2: {place}: the index entry spells the id in another way")
         if (item.header.vector_count == 0) != bool(cover.flags & COVER_SIMPLE_VECTOR):
             self.finding(f"D2: {place}: the index entry is wrong about the change vector")
+        if cover.flags & (COVER_LISTS | COVER_REVISED) != cover_flags(item.header.flags):
+            self.finding(f"D2: {place}: the index entry is wrong about the flags")
         self.body(&item)
+        if kind_extends(item.header.kind):
+            self.extension(key, key_size, cover, &item)
         return self.sets(entry.row_id, item.header.collection, item.header.kind)
 
     cdef int body(self, const Item* item) except -1:
         if not item_body_valid(item):
             self.finding(f"D2: etag {item.etag}: this is not the body of a {name_of(item.header.kind)}")
+        return 0
+
+    cdef int extension(self, const uint8_t* key, size_t key_size, const Cover* cover, const Item* item) except -1:
+        """D9 and D10 of one row."""
+        cdef uint8_t second[VECTOR_KEY_SIZE]
+        cdef uint8_t name[REVISION_NAME_SIZE]
+        cdef IndexEntry entry
+        cdef bint deleted = item.body_size == 0
+        self.deletions[item.header.kind] += deleted
+        if deleted != (cover.flags & COVER_DELETION != 0) \
+                or deleted != set_contains(&self.tables.items, SET_DELETIONS, item.etag):
+            self.finding(f"D9: etag {item.etag}: row, index entry and set differ on whether it is a deletion")
+        if item.etag > self.state.extension_etags[item.header.kind - ITEM_REVISION]:
+            self.finding(f"D9: etag {item.etag}: beyond the last etag of its kind")
+        if item.header.kind != ITEM_REVISION or deleted or item.name_size != REVISION_NAME_SIZE:
+            return 0
+        revision_name(item.header.last_modified, item.vector, item.header.vector_count, name)
+        revision_vector_key(key, key_size, second)
+        if memcmp(name, item.name, REVISION_NAME_SIZE) or table_find(
+                &self.tables.items, INDEX_ID, second, VECTOR_KEY_SIZE, &entry) != OK or entry.row_id != item.etag:
+            self.finding(f"D10: etag {item.etag}: the revision is not found by its time and its change vector")
+        return 0
+
+    cdef int extension_totals(self) except -1:
+        cdef uint64_t total = 0
+        cdef uint8_t kind
+        for kind in range(ITEM_REVISION, ITEM_KINDS):
+            total += self.deletions[kind]
+            if self.deletions[kind] != self.state.extension_deletions[kind - ITEM_REVISION]:
+                self.finding(f"D9: the count of deleted {name_of(kind)}s is not {self.deletions[kind]}")
+        if set_count(&self.tables.items, SET_DELETIONS) != total:
+            self.finding(f"D9: the set of deletions has another size than {total}")
+        if self.vector_keys != extensions_alive(&self.state, ITEM_REVISION):
+            self.finding(f"D10: {self.vector_keys} keys by change vector are not one for each revision")
         return 0
 
     cdef int conflict(self, const uint8_t* key, size_t key_size, uint64_t newest) except -1:
@@ -138,7 +186,7 @@ cdef class DocumentChecker:
         if not set_contains(&self.tables.items, SET_ALL, etag) or not set_contains(
                 &self.tables.items, tables_home(collection, kind), etag):
             self.finding(f"D3: etag {etag}: alive, and not in its sets")
-        for each in range(1, ITEM_KINDS):
+        for each in range(1, ITEM_REVISION):
             if KINDS[each].listed and set_contains(&self.tables.items, tables_set(0, each), etag) != (each == kind):
                 self.finding(f"D3: etag {etag}: wrong about the set of {name_of(each)}s")
         place = (collection if KINDS[kind].by_collection else 0, kind)
@@ -285,6 +333,7 @@ def check_documents(Transaction owner not None):
         return checker.findings
     checker.entries()
     checker.totals()
+    checker.extension_totals()
     checker.others()
     checker.order()
     checker.departures()

@@ -5,26 +5,26 @@ import os
 cimport cython
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, memset
+from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
     E_CLOSED, E_CORRUPT, E_INVALID, E_NOT_FOUND, OK, ErrorDetail, atomic_load32, atomic_store32, error_clear, error_set,
-    load64_be, raise_error, store64_be,
+    load64_be, min64, raise_error, store64_be,
 )
 from pynori_core.documents cimport (
-    CONFLICT_VERSIONS_MAX, COVER_LARGE, ID_KEY_SIZE_MAX, INDEX_ID, ITEM_CONFLICT, Cover, DatabaseState, Item, Snapshot,
-    conflict_delete, conflict_read, cover_set_offset, departures_purge, identifier_key, item_decode, snapshot_begin,
-    snapshot_end, state_read, store_enter_or_raise, store_leave, tables_bind, tables_create, tables_home, tables_listed,
-    tables_set, tag_parse,
+    CONFLICT_VERSIONS_MAX, COVER_LARGE, INDEX_ID, ITEM_CONFLICT, ITEM_KEY_SIZE_MAX, Cover, DatabaseState, Item,
+    Snapshot, conflict_delete, conflict_read, cover_set_offset, departures_purge, extension_link, extension_retire,
+    extension_unlink, item_decode, item_key, kind_extends, snapshot_begin, snapshot_end, state_read,
+    store_enter_or_raise, store_leave, tables_bind, tables_create, tables_home, tables_listed, tables_set, tag_parse,
 )
 from pynori_core.storage cimport (
     EnvOptions, Txn, env_abort, env_begin_write, env_close, env_commit, env_create, env_user_txn,
 )
 from pynori_core.trees cimport (
-    INLINE_SIZE_MAX, PUT_APPEND, PUT_INSERT, PUT_UPSERT, SET_ALL, SET_BITMAP_SIZE, Cursor, IndexEntry, RowScan, Tree,
-    Value, cursor_first, cursor_init, cursor_next, cursor_value, scan_next, scan_start, set_add, set_contains,
-    set_members, set_remove, table_append, table_delete, table_find, table_index_put, table_row_offset, tree_get,
-    tree_get64, tree_put,
+    INLINE_SIZE_MAX, PUT_APPEND, PUT_INSERT, PUT_UPSERT, SET_ALL, SET_BITMAP_SIZE, SET_GROUP_ROWS, SET_GROUP_SHIFT,
+    Cursor, IndexEntry, RowScan, Tree, Value, cursor_first, cursor_init, cursor_next, cursor_value, scan_next,
+    scan_start, set_add, set_contains, set_members, set_next, set_remove, table_append, table_delete, table_find,
+    table_index_put, table_row_offset, tree_get, tree_get64, tree_put,
 )
 
 cdef extern from *:
@@ -240,6 +240,8 @@ cdef int follow_retire(Copier* copier, const uint8_t* key, size_t key_size, cons
     cdef int code
     if cover.kind == ITEM_CONFLICT:
         return follow_versions(copier, key, key_size)
+    if kind_extends(cover.kind):
+        return extension_retire(&copier.tables, key, key_size, entry)
     if not set_contains(&copier.tables.items, SET_ALL, entry.row_id):
         return OK                  # it left with another version of a conflict
     if tables_listed(cover.kind):
@@ -253,7 +255,7 @@ cdef int follow_retire(Copier* copier, const uint8_t* key, size_t key_size, cons
 
 cdef int follow_row(Copier* copier, uint64_t etag, const Value* row) noexcept nogil:
     """Bring one live row over, in the place of what the target has under its key."""
-    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef uint8_t key[ITEM_KEY_SIZE_MAX]
     cdef IndexEntry entry, old
     cdef Item item
     cdef size_t key_size
@@ -264,7 +266,7 @@ cdef int follow_row(Copier* copier, uint64_t etag, const Value* row) noexcept no
     if code != OK:
         copier.error = copier.source.txn.error
         return code
-    key_size = identifier_key(item.id, item.header.id_size, key)
+    key_size = item_key(&item, key)
     code = table_find(&copier.source.tables.items, INDEX_ID, key, key_size, &entry)
     if code == OK and entry.row_id != etag and item.header.kind != ITEM_CONFLICT:
         return E_NOT_FOUND
@@ -284,12 +286,66 @@ cdef int follow_row(Copier* copier, uint64_t etag, const Value* row) noexcept no
     if entry.row_id == etag:       # else it is a version, and a newer one follows
         entry.page = page
         cover_set_offset(<Cover*>entry.cover, offset)
+        if kind_extends(item.header.kind):
+            return extension_link(&copier.tables, key, key_size, &entry)
         code = table_index_put(&copier.tables.items, INDEX_ID, key, key_size, &entry)
     if code == OK:
         code = set_add(&copier.tables.items, tables_home(item.header.collection, item.header.kind), etag)
     if code == OK and tables_listed(item.header.kind):
         code = set_add(&copier.tables.items, tables_set(0, item.header.kind), etag)
     return code
+
+
+cdef int follow_erased(Copier* copier) noexcept nogil:
+    """An erased extension leaves no row behind. The bitmaps tell which rows the target has and the source has not."""
+    cdef uint64_t here[BITMAP_WORDS]
+    cdef uint64_t there[BITMAP_WORDS]
+    cdef uint64_t etag = 0
+    cdef int bit
+    cdef int code = OK
+    while code == OK:
+        code = set_next(&copier.tables.items, SET_ALL, etag, &etag)
+        if code != OK:
+            return OK if code == E_NOT_FOUND else code
+        etag -= etag % SET_GROUP_ROWS
+        code = group_alive(&copier.tables.items.sets, etag, here)
+        if code == OK:
+            code = group_alive(&copier.source.tables.items.sets, etag, there)
+        for bit in range(SET_GROUP_ROWS if code == OK and memcmp(here, there, SET_BITMAP_SIZE) else 0):
+            if code == OK and (here[bit >> 6] & ~there[bit >> 6]) >> (bit & 63) & 1:
+                code = contradiction(copier, follow_erased_row(copier, etag + bit))
+        etag += SET_GROUP_ROWS
+    return code
+
+
+cdef int group_alive(Tree* sets, uint64_t etag, uint64_t* bitmap) noexcept nogil:
+    cdef uint8_t key[16]
+    cdef Value value
+    store64_be(key, SET_ALL)
+    store64_be(key + 8, etag >> SET_GROUP_SHIFT)
+    cdef int code = tree_get(sets, key, sizeof(key), &value)
+    memset(bitmap, 0, SET_BITMAP_SIZE)
+    if code == OK:
+        memcpy(bitmap, value.data, min64(value.size, SET_BITMAP_SIZE))
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int follow_erased_row(Copier* copier, uint64_t etag) noexcept nogil:
+    cdef uint8_t key[ITEM_KEY_SIZE_MAX]
+    cdef IndexEntry entry
+    cdef size_t key_size
+    cdef Value row
+    cdef Item item
+    cdef int code = tree_get64(&copier.tables.items.rows, etag, &row)
+    if code == OK:
+        code = item_decode(&copier.txn, etag, &row, &item)
+    if code != OK or not kind_extends(item.header.kind):
+        return code
+    key_size = item_key(&item, key)
+    code = table_find(&copier.tables.items, INDEX_ID, key, key_size, &entry)
+    if code == OK:
+        code = extension_unlink(&copier.tables, key, key_size, &entry)
+    return code if code != OK else copier_wrote(copier, key_size + sizeof(IndexEntry))
 
 
 cdef int follow(Copier* copier, uint64_t etag) noexcept nogil:
@@ -299,7 +355,8 @@ cdef int follow(Copier* copier, uint64_t etag) noexcept nogil:
     while code == OK:
         code = scan_next(&scan)
         if code == E_NOT_FOUND:
-            return copy_records(copier)
+            code = follow_erased(copier)
+            return code if code != OK else copy_records(copier)
         if code == OK:
             code = contradiction(copier, follow_row(copier, scan.row_id, &scan.row))
             copier.rows += 1

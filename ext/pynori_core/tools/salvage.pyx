@@ -20,8 +20,8 @@ from pynori_core.base cimport (
     OK, ErrorDetail, Output, error_clear, error_set, load64_be, output_init, output_release, raise_error,
 )
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_CONFLICT, ITEM_DOCUMENT, TIMESTAMP_TEXT_SIZE, Cover, Item, identifier_key,
-    item_body_valid, item_decode, timestamp_format,
+    ID_SIZE_MAX, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_KEY_SIZE_MAX, TIMESTAMP_TEXT_SIZE, Cover, Item, item_body_valid,
+    item_decode, item_key, timestamp_format,
 )
 from pynori_core.encoding cimport MetadataOverlay, json_write_document
 from pynori_core.storage cimport (
@@ -180,14 +180,14 @@ cdef class Salvage:
 
     cdef int survey_row(self, uint64_t page, bytearray content, uint32_t position) except -1:
         cdef Item item
-        cdef uint8_t key[ID_KEY_SIZE_MAX]
+        cdef uint8_t key[ITEM_KEY_SIZE_MAX]
         cdef uint64_t etag = self.row_id(content, position)
         kept = self.row_item(content, position, &item)
         if kept is None:
             why = self.decoding.error.text.decode() if self.decoding.error.code != OK else "its value is not whole"
             self.lost_rows.append((etag, f"of page {page}: {why}"))
             return 0
-        text = key[:identifier_key(item.id, item.header.id_size, key)]
+        text = key[:item_key(&item, key)]
         known = self.rows.get(text)
         if known is None or known[0] < etag:
             self.rows[text] = (etag, page, position, item.header.kind)

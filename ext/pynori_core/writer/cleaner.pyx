@@ -18,15 +18,16 @@ cdef void cleaner_init(Cleaner* cleaner) noexcept nogil:
 cdef void cleaner_count(Cleaner* cleaner, Table* items, const DatabaseState* state) noexcept nogil:
     cdef const TreeHeader* header = tree_header(&items.rows)
     cdef uint64_t alive = rows_counted_all(state)
+    cdef uint64_t kept = alive - state.tombstones - state.versions     # extensions weigh as documents do
     cleaner.dead = header.entries - alive if header != NULL and header.entries > alive else 0
     if not cleaner.counted:
         cleaner.counted = True
         cleaner.deleted = state.tombstones
     else:
-        cleaner.deleted += cleaner.documents - min64(cleaner.documents, state.documents)
+        cleaner.deleted += cleaner.documents - min64(cleaner.documents, kept)
         cleaner.deleted += cleaner.tombstones - min64(cleaner.tombstones, state.tombstones)
     cleaner.deleted = min64(cleaner.deleted, cleaner.dead)
-    cleaner.documents = state.documents
+    cleaner.documents = kept
     cleaner.tombstones = state.tombstones
 
 

@@ -12,7 +12,10 @@ from pynori_core.base cimport (
     condition_wait_ms, error_clear, error_set, max64, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_clear,
     output_expect, output_init, output_release, thread_join, thread_start,
 )
-from pynori_core.documents cimport INDEX_ID, Command, command_decode, command_failure_release, monotonic_ns
+from pynori_core.documents cimport (
+    COMMAND_EXTEND, INDEX_ID, Command, CommandHeader, ExtensionOrder, command_decode, command_failure_release,
+    monotonic_ns,
+)
 from pynori_core.storage cimport (
     Txn, env_abort, env_begin_write, env_commit, env_journal_idle, env_seal, env_user_txn, txn_release, txn_rollback,
     txn_savepoint,
@@ -220,10 +223,20 @@ cdef void queue_take(Merger* merger, UserList* users) noexcept nogil:
         merger.queue.last = NULL
 
 
+cdef inline bint refuses_late(const UserTxn* user) noexcept nogil:
+    """Whether its only command may be refused when it has written something."""
+    cdef Command command
+    if user.command_count == 0 or (<const CommandHeader*>user.commands).kind != COMMAND_EXTEND:
+        return False
+    command_decode(user.commands, &command)
+    return not (<const ExtensionOrder*>command.body).refuses_first
+
+
 cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
     """Execute one user transaction; its own refusal is kept in it. Any other code: the merged transaction is lost."""
     cdef Writer* writer = merger.writer
-    cdef bint several = user.command_count > 1
+    cdef bint several = user.command_count > 1 or refuses_late(user)
+    cdef uint64_t etag = writer.state.last_etag
     cdef int code = OK
     output_clear(&user.results)
     command_failure_release(&user.failure)
@@ -244,6 +257,8 @@ cdef int execute_user(Merger* merger, Txn* txn, UserTxn* user) noexcept nogil:
         if several:
             txn_release(txn)
         return OK
+    if not several and writer.state.last_etag != etag and txn.error.code == OK:
+        txn.error = user.failure.detail    # half of it is written, and there is no savepoint to go back to
     if code >= E_IO or txn.error.code != OK:
         return code
     output_clear(&user.results)

@@ -7,7 +7,7 @@ transaction. A Subject is the item that one command is about: `subject_start` fi
 """
 
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 
 from pynori_core.base cimport Output
 from pynori_core.documents cimport CollectionRecord, Command, Cover, DatabaseState, DocumentTables, Item, VectorEntry
@@ -18,6 +18,15 @@ cdef enum:
     WRITER_COLLECTIONS = 32            # remembered during a transaction; the oldest makes room
     WRITER_NAME_SIZE_MAX = 64          # longer names are looked up each time
 
+cdef packed struct RevisionRule:       # part of the format; the lower-cased name of its collection follows
+    uint64_t keep_count                # the newest revisions of a document, which stay
+    uint64_t keep_ticks                # younger ones stay too
+    uint64_t removals_max              # with one write of the document
+    uint8_t stated                     # somebody has configured it
+    uint8_t enabled
+    uint8_t purge_on_delete
+    uint16_t key_size
+
 cdef struct WriterCollection:
     uint32_t number                    # 0: free
     bint dirty                         # record differs from the tree
@@ -26,6 +35,8 @@ cdef struct WriterCollection:
     CollectionRecord record
     uint8_t key[64]
     uint8_t name[64]
+    bint rule_known
+    RevisionRule rule
 
 cdef struct Writer:
     DocumentTables tables
@@ -41,6 +52,13 @@ cdef struct Writer:
     uint8_t id[512]                    # as it will be stored (ID_SIZE_MAX), when it is not the command's
     uint8_t key[768]                   # when it is not the command's (ID_KEY_SIZE_MAX)
     Output kept                        # copies of rows that are to be written again
+    Output listed                      # a document with its lists of extensions
+    Output unlisted                    # one without them
+    Output former                      # versions that are to become revisions
+    Output deferred                    # ids of documents to be looked at when a frame ends
+    Output answer                      # of the command of an extension
+    Output scratch                     # for the hooks of extensions
+    int vector_count                   # entries of `vector` after an extension was written
 
 cdef struct Subject:                   # the item a command is about, and what is stored of it
     const uint8_t* id                  # as it will be stored
@@ -58,6 +76,9 @@ cdef struct Subject:                   # the item a command is about, and what i
     uint64_t last_modified
     const uint8_t* body
     size_t body_size                   # 0: a deletion
+    const uint8_t* name                # of an extension
+    size_t name_size
+    bint relisted                      # the body has its lists of extensions already
 
 cdef Writer* writer_create() noexcept nogil                            # NULL: no memory
 cdef void writer_destroy(Writer* writer) noexcept nogil

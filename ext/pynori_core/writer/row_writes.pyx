@@ -5,17 +5,17 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, error_set, likely, output_append, output_init, output_release,
-    output_reserve, unlikely,
+    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, error_set, likely, max64, output_append, output_init,
+    output_release, output_reserve, unlikely,
 )
 from pynori_core.documents cimport (
-    CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ID_NUMBER_DIGITS,
-    INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_TOMBSTONE, TABLES_FORMAT,
-    VECTOR_ENTRIES_MAX, AgreedOrder, CommandHeader, ItemHeader, KindTraits, ResultHeader, collection_create,
-    collection_find, collection_read, collection_write, conflict_delete, conflict_read, cover_offset, cover_set_offset,
-    departure_add, entry_refuse, identifier_key, identifier_spelling, item_decode, item_vector, kind_known, kind_traits,
-    known_read, known_write, rows_count, state_read, state_write, tables_bind, tables_home, tables_listed, tables_set,
-    tag_format, timestamp_now, vector_merge,
+    CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
+    ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, TABLES_FORMAT,
+    VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader, KindTraits, ResultHeader,
+    collection_create, collection_find, collection_read, collection_write, conflict_delete, conflict_read, cover_flags,
+    cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key, identifier_spelling, item_decode,
+    item_vector, kind_known, kind_traits, known_read, known_write, rows_count, state_read, state_write, tables_bind,
+    tables_home, tables_listed, tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
@@ -41,12 +41,24 @@ cdef Writer* writer_create() noexcept nogil:
     cdef Writer* writer = <Writer*>calloc(1, sizeof(Writer))
     if writer != NULL:
         output_init(&writer.kept, 0)
+        output_init(&writer.listed, 0)
+        output_init(&writer.unlisted, 0)
+        output_init(&writer.former, 0)
+        output_init(&writer.deferred, 0)
+        output_init(&writer.answer, 0)
+        output_init(&writer.scratch, 0)
     return writer
 
 
 cdef void writer_destroy(Writer* writer) noexcept nogil:
     if writer != NULL:
         output_release(&writer.kept)
+        output_release(&writer.listed)
+        output_release(&writer.unlisted)
+        output_release(&writer.former)
+        output_release(&writer.deferred)
+        output_release(&writer.answer)
+        output_release(&writer.scratch)
         free(writer)
 
 
@@ -67,7 +79,7 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
     writer.known_dirty = False
     cdef int code = state_read(&writer.tables, &writer.state)
     if code == OK:
-        writer.state.format = TABLES_FORMAT
+        writer.state.format = <uint32_t>max64(writer.state.format, TABLES_FORMAT)
         writer.known_count = known_read(&writer.tables, writer.known)
         if writer.known_count < 0:
             code = -writer.known_count
@@ -110,6 +122,7 @@ cdef WriterCollection* collection_slot(Writer* writer, uint32_t number, int* cod
     slot.number = 0
     slot.key_size = 0
     slot.name_size = 0
+    slot.rule_known = False
     code[0] = collection_read(&writer.tables, number, &slot.record, &name, &name_size)
     if code[0] != OK:
         if code[0] == E_NOT_FOUND:
@@ -205,19 +218,23 @@ cdef int version_row(Writer* writer, uint64_t etag, Item* item) noexcept nogil:
     return code if code != OK else item_decode(writer_txn(writer), etag, &row, item)
 
 
-cdef int subject_start(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
-    cdef const CommandHeader* header = command.header
+cdef inline void subject_begin(Writer* writer, Subject* subject, const uint8_t* id, size_t id_size, const uint8_t* key,
+                               size_t key_size) noexcept nogil:
     memset(subject, 0, sizeof(Subject))
     subject.etag = writer.state.last_etag + 1
-    subject.id = command.id
-    subject.id_size = header.id_size
-    subject.key = command.key
-    subject.key_size = header.key_size
+    subject.id = id
+    subject.id_size = id_size
+    subject.key = key
+    subject.key_size = key_size
     subject.last_modified = writer.now
+
+
+cdef int subject_start(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
+    cdef const CommandHeader* header = command.header
+    subject_begin(writer, subject, command.id, header.id_size, command.key, header.key_size)
     subject.body = command.body
     subject.body_size = header.body_size
-    if unlikely(header.from_index):
-        subject.flags = ITEM_FROM_INDEX
+    subject.flags = header.flags
     if unlikely(header.exact):
         subject_agreed(command, subject)
     if header.make_id:
@@ -323,6 +340,65 @@ cdef int subject_vector(Writer* writer, Subject* subject, VectorEntry* entries, 
     return count
 
 
+cdef inline int vector_own(Writer* writer, Subject* subject, const VectorEntry* source,
+                           int source_count) noexcept nogil:
+    """Fill writer.vector for a row that is made here. Entries, 0: its own alone; negative: an ErrorCode."""
+    cdef VectorEntry own
+    cdef int count = 0
+    if likely(source_count == 0 and writer.known_count == 0
+              and (not subject.found or subject.cover.flags & COVER_SIMPLE_VECTOR)):
+        return 0
+    if subject.found and not subject.cover.flags & COVER_SIMPLE_VECTOR:
+        count = subject_vector(writer, subject, writer.vector, 0)
+        if count < 0:
+            return count
+    # A row has room for one entry less than a vector, so that a merge that is refused is refused here.
+    count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, writer.known, writer.known_count)
+    if count >= 0:
+        count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, source, source_count)
+    if count < 0:
+        return -E_TOO_LARGE
+    # Etags that were given by these files before they were restored from an old copy are not given again.
+    own.etag = vector_etag(writer.vector, count, writer.tables.database_id)
+    if own.etag < subject.etag:
+        own.etag = subject.etag
+    elif own.etag < ETAG_MAX:
+        own.etag += 1
+    else:
+        return -E_TOO_LARGE
+    own.tag = writer.tables.tag
+    memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
+    count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, &own, 1)
+    if count < 0:
+        return -E_TOO_LARGE
+    subject.etag = own.etag
+    return 0 if count == 1 and writer.vector[0].etag == subject.etag else count
+
+
+cdef int vector_in_full(Writer* writer, uint64_t etag, int count) noexcept nogil:
+    """Write out in writer.vector what a count of 0 stands for; its entries."""
+    if count == 0:
+        writer.vector[0].etag = etag
+        writer.vector[0].tag = writer.tables.tag
+        memcpy(writer.vector[0].id, writer.tables.database_id, DATABASE_ID_SIZE)
+    return count if count else 1
+
+
+cdef bint was_brought(Writer* writer, const VectorEntry* vector, int vector_count) noexcept nogil:
+    """Whether other instances are known to have given this, or it was made here before the last purged deletion."""
+    cdef VectorEntry seen[VECTOR_ENTRIES_MAX]
+    cdef VectorEntry own
+    cdef int count = writer.known_count
+    if count == 0 and writer.state.purged_etag == 0:
+        return False
+    memcpy(seen, writer.known, <size_t>count * sizeof(VectorEntry))
+    own.etag = writer.state.purged_etag
+    own.tag = writer.tables.tag
+    memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
+    count = vector_merge(seen, count, VECTOR_ENTRIES_MAX, &own, 1)
+    return vector_compare(vector, vector_count, seen, count) in (VECTOR_OLDER, VECTOR_EQUAL)
+
+
 cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t collection, int vector_count,
                    IndexEntry* entry) noexcept nogil:
     """Append the row; `entry` and `subject.fresh` are its index entry then."""
@@ -332,6 +408,7 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     cdef ItemHeader* header
     cdef uint8_t* row
     cdef int code
+    size += subject.name_size
     row = table_append(&writer.tables.items, subject.etag, size + subject.body_size, &page, &offset)
     if unlikely(row == NULL):
         code = writer_txn(writer).error.code
@@ -348,13 +425,17 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     header.tag = writer.tables.tag
     header.vector_count = <uint16_t>vector_count
     memcpy(row + sizeof(ItemHeader), writer.vector, <size_t>vector_count * sizeof(VectorEntry))
-    memcpy(row + size - subject.id_size, subject.id, subject.id_size)
+    memcpy(row + size - subject.name_size - subject.id_size, subject.id, subject.id_size)
+    if unlikely(subject.name_size != 0):
+        header.name_size = <uint16_t>subject.name_size
+        memcpy(row + size - subject.name_size, subject.name, subject.name_size)
     if subject.body_size:
         memcpy(row + size, subject.body, subject.body_size)
     writer.state.last_etag = subject.etag
     subject.fresh.kind = kind
     subject.fresh.collection = collection
     cover_set_offset(&subject.fresh, offset)
+    subject.fresh.flags |= cover_flags(subject.flags)
     if vector_count == 0:
         subject.fresh.flags |= COVER_SIMPLE_VECTOR
     if size + subject.body_size + 8 > INLINE_SIZE_MAX:

@@ -9,10 +9,11 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     COMMAND_VERSION, CONFLICT_VERSIONS_MAX, COVER_SPELLING, DATABASE_ID_SIZE, ID_KEY_SIZE_MAX, INDEX_ID,
-    ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_RESOLVED, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER,
+    ITEM_CONFLICTED, ITEM_FLAGS_LISTS, ITEM_FLAGS_VERSION, ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_HAS_REVISIONS,
+    ITEM_INTERIM, ITEM_RESOLVED, ITEM_REVISION, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER,
     VECTOR_OLDER, VERSION_CONFLICT, VERSION_IGNORED, VERSION_STORED, CollectionRecord, Item, ResolveOrder, ResultHeader,
     VectorOrder, VersionOrder, VersionOutcome, collection_read, conflict_read, conflict_write, identifier_key,
-    identifier_spelling, sole_kind, vector_compare, vector_merge, vector_raft,
+    identifier_spelling, key_order, kind_extends, vector_compare, vector_merge, vector_raft,
 )
 from pynori_core.encoding cimport BLITTABLE_INTEGER, BlittableValue, blittable_equal, blittable_get, blittable_root
 from pynori_core.trees cimport IndexEntry, table_index_put
@@ -26,12 +27,14 @@ cdef struct Version:
     int vector_count
     uint64_t last_modified
     uint32_t flags                     # ItemFlag
+    uint32_t revised                   # ITEM_HAS_REVISIONS, or 0: it has no part in comparisons
     uint32_t collection                # 0: one that is not here yet, which the command names
     const uint8_t* id
     size_t id_size
     const uint8_t* body
     size_t body_size                   # 0: a deletion
     uint64_t etag                      # of its row; 0: it arrives
+    bint lost                          # a rule has decided against its content
     bint gone                          # it has been seen by what arrives, or has become a part of it
     VectorEntry own                    # of a row that stores no vector
 
@@ -55,7 +58,8 @@ cdef void version_of(Writer* writer, const Item* item, Version* version) noexcep
         version.vector = &version.own
         version.vector_count = 1
     version.last_modified = item.header.last_modified
-    version.flags = item.header.flags
+    version.flags = item.header.flags & (ITEM_FLAGS_VERSION | ITEM_FROM_INDEX)
+    version.revised = item.header.flags & ITEM_HAS_REVISIONS
     version.collection = item.header.collection
     version.id = item.id
     version.id_size = item.header.id_size
@@ -78,6 +82,8 @@ cdef int versions_load(Writer* writer, Subject* subject, Version* versions, int*
         if code == OK:
             version_of(writer, &item, &versions[0])
             count[0] = 1
+            if item.header.flags & ITEM_FLAGS_LISTS:
+                code = body_relist(&versions[0].body, &versions[0].body_size, NULL, &writer.unlisted)
         return code
     code = conflict_read(&writer.tables, subject.key, subject.key_size, etags, count)
     for index in range(count[0]):
@@ -104,12 +110,6 @@ cdef int subject_has_seen(Writer* writer, Subject* subject, const VectorEntry* e
 
 # ---- the order of what vectors do not order
 
-cdef inline int bytes_order(const uint8_t* left, size_t left_size, const uint8_t* right,
-                            size_t right_size) noexcept nogil:
-    cdef int order = memcmp(left, right, left_size if left_size < right_size else right_size)
-    return order if order else <int>(left_size > right_size) - <int>(left_size < right_size)
-
-
 cdef size_t collection_key_of(Writer* writer, const Command* command, const Version* version,
                               uint8_t* key) noexcept nogil:
     """The lower-cased name; numbers are this database's own."""
@@ -135,12 +135,12 @@ cdef int version_order(Writer* writer, const Command* command, const Version* le
         return 1 if left.body_size == 0 else -1
     if left.last_modified != right.last_modified:
         return 1 if left.last_modified > right.last_modified else -1
-    order = bytes_order(left.body, left.body_size, right.body, right.body_size)
+    order = key_order(left.body, left.body_size, right.body, right.body_size)
     if order == 0:
-        order = bytes_order(left.id, left.id_size, right.id, right.id_size)
+        order = key_order(left.id, left.id_size, right.id, right.id_size)
     if order == 0 and left.collection != right.collection:
-        order = bytes_order(left_key, collection_key_of(writer, command, left, left_key),
-                            right_key, collection_key_of(writer, command, right, right_key))
+        order = key_order(left_key, collection_key_of(writer, command, left, left_key),
+                          right_key, collection_key_of(writer, command, right, right_key))
     return order if order else <int>(left.flags > right.flags) - <int>(left.flags < right.flags)
 
 
@@ -207,17 +207,7 @@ cdef bint was_dropped(Writer* writer, const Version* arriving) noexcept nogil:
     database made itself counts up to the last dropped tombstone: files that were restored from an old copy get back
     what they made later.
     """
-    cdef VectorEntry seen[VECTOR_ENTRIES_MAX]
-    cdef VectorEntry own
-    cdef int count = writer.known_count
-    if arriving.body_size == 0 or (count == 0 and writer.state.purged_etag == 0):
-        return False
-    memcpy(seen, writer.known, <size_t>count * sizeof(VectorEntry))
-    own.etag = writer.state.purged_etag
-    own.tag = writer.tables.tag
-    memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
-    count = vector_merge(seen, count, VECTOR_ENTRIES_MAX, &own, 1)
-    return vector_compare(arriving.vector, arriving.vector_count, seen, count) in (VECTOR_OLDER, VECTOR_EQUAL)
+    return arriving.body_size != 0 and was_brought(writer, arriving.vector, arriving.vector_count)
 
 
 cdef int settle(Writer* writer, const Command* command, Version* arriving, Version* versions, int count,
@@ -260,6 +250,8 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
                                                     here.vector, here.vector_count)
                 if settled.vector_count < 0:
                     return E_TOO_LARGE
+                if not is_hilo(command) and not same_content(settled.winner, here):
+                    (settled.winner if winner == here else here).lost = not winner.flags & ITEM_FROM_INDEX
                 settled.winner = winner
                 settled.flags = winner.flags | ITEM_RESOLVED
                 merged = True      # it has seen more now: others may be older than it
@@ -283,6 +275,21 @@ cdef int keep(Writer* writer, Version* version) noexcept nogil:
     return OK
 
 
+cdef int keep_loser(Writer* writer, const Command* command, Version* version) noexcept nogil:
+    """What a rule has decided against becomes a revision."""
+    cdef RevisionRule rule
+    if not version.lost:
+        return OK
+    cdef Arrival loser = Arrival(ITEM_REVISION, NULL, 0, version.body, version.body_size, version.vector,
+                                 version.vector_count, version.last_modified, version.flags | ITEM_CONFLICTED)
+    cdef int code = rule_read(writer, NULL, 0, &rule)
+    if code != OK or not rule_keeps(&rule):
+        return code
+    if version.collection == 0:
+        code = collection_add(writer, command, &version.collection)
+    return code if code != OK else former_keep(writer, &loser, version.collection)
+
+
 cdef void subject_take(Subject* subject, const Version* version, uint32_t flags) noexcept nogil:
     """The row that will be is this version's."""
     cdef uint64_t spelling = 0
@@ -301,8 +308,8 @@ cdef void subject_take(Subject* subject, const Version* version, uint32_t flags)
 cdef int store_alone(Writer* writer, Subject* subject, const Settled* settled) noexcept nogil:
     """It is the only version."""
     cdef Version* winner = settled.winner
-    subject_take(subject, winner, settled.flags)
-    return row_append(writer, subject, sole_kind(winner.body_size), winner.collection, settled.vector_count)
+    subject_take(subject, winner, settled.flags | winner.revised)
+    return document_write(writer, subject, winner.collection, settled.vector_count, ARRIVED)
 
 
 cdef int store_conflict(Writer* writer, Subject* subject, const Settled* settled, Version* versions,
@@ -357,6 +364,7 @@ cdef int store_first(Writer* writer, Subject* subject, Version* version, uint64_
 
 cdef int store(Writer* writer, const Command* command, Subject* subject, Settled* settled, Version* versions,
                int count) noexcept nogil:
+    cdef Owner owner
     cdef int code = keep(writer, settled.winner)
     if code == OK and settled.winner.collection == 0:
         code = collection_add(writer, command, &settled.winner.collection)
@@ -364,7 +372,9 @@ cdef int store(Writer* writer, const Command* command, Subject* subject, Settled
         return code
     if settled.left == 0:
         return store_alone(writer, subject, settled)
-    return store_conflict(writer, subject, settled, versions, count)
+    code = store_conflict(writer, subject, settled, versions, count)
+    owner_name(&owner, command.id, command.header.id_size, settled.winner.collection)
+    return code if code != OK else formers_write(writer, &owner)
 
 
 # ---- the commands
@@ -376,7 +386,8 @@ cdef void version_arriving(const Command* command, Version* version) noexcept no
     version.vector = command.source
     version.vector_count = command.header.source_count
     version.last_modified = order.last_modified
-    version.flags = order.flags
+    version.flags = order.flags & ITEM_FLAGS_VERSION
+    version.revised = order.flags & ITEM_HAS_REVISIONS
     version.id = command.id
     version.id_size = command.header.id_size
     version.body = command.body + sizeof(VersionOrder)
@@ -396,6 +407,16 @@ cdef int version_result(const Subject* subject, VersionOutcome outcome, Output* 
     return results.failure
 
 
+cdef int version_of_extension(Writer* writer, const Command* command, Output* results) noexcept nogil:
+    cdef uint64_t before = writer.state.last_etag
+    cdef Subject subject
+    cdef int code = extension_receive(writer, command)
+    if code != OK:
+        return code
+    subject.id = command.id
+    return version_result(&subject, VERSION_STORED if writer.state.last_etag > before else VERSION_IGNORED, results)
+
+
 cdef int version_apply(Writer* writer, const Command* command, Output* results,
                        CommandFailure* failure) noexcept nogil:
     cdef Version versions[CONFLICT_VERSIONS_MAX]
@@ -403,6 +424,10 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
     cdef Settled settled
     cdef Subject subject
     cdef int count = 0
+    cdef int index
+    cdef const VersionOrder* order = <const VersionOrder*>command.body
+    if kind_extends(order.kind):
+        return version_of_extension(writer, command, results)
     cdef int code = subject_start(writer, command, &subject)
     version_arriving(command, &arriving)
     if code == OK:
@@ -413,14 +438,19 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
         return code
     memset(&settled, 0, sizeof(Settled))
     code = settle(writer, command, &arriving, versions, count, &settled)
-    if code == E_NOT_FOUND:
+    # An interim version starts no conflict: the version that follows it may have seen what is here.
+    if code == E_NOT_FOUND or (order.flags & ITEM_INTERIM and (settled.left or settled.flags & ITEM_RESOLVED)):
         return version_result(&subject, VERSION_IGNORED, results)
     if code == OK and settled.left >= CONFLICT_VERSIONS_MAX:
         code = E_TOO_LARGE
     if code != OK:
         error_set(&failure.detail, code, b"versions in conflict, or entries of what has seen them, are too many: 255")
         return code
-    code = store(writer, command, &subject, &settled, versions, count)
+    for index in range(count + 1):
+        if code == OK:
+            code = keep_loser(writer, command, &versions[index] if index < count else &arriving)
+    if code == OK:
+        code = store(writer, command, &subject, &settled, versions, count)
     if code != OK:
         return code
     return version_result(&subject, VERSION_CONFLICT if settled.left else VERSION_STORED, results)
@@ -491,7 +521,7 @@ cdef int version_resolve(Writer* writer, const Command* command, Output* results
     if code != OK:
         return code
     subject_take(&subject, &outcome, ITEM_RESOLVED)
-    code = row_append(writer, &subject, sole_kind(outcome.body_size), outcome.collection, vector_count)
+    code = document_write(writer, &subject, outcome.collection, vector_count, MADE_ANYWHERE)
     if code == OK:
         code = result_append(writer, command, &subject, outcome.collection, vector_count, results)
     return code

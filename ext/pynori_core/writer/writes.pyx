@@ -6,14 +6,14 @@ from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
     E_COLLECTION_MISMATCH, E_CONCURRENCY, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, error_set,
-    likely, output_append, unlikely,
+    likely, max64, output_append, output_clear, unlikely,
 )
 from pynori_core.documents cimport (
-    COMMAND_CHECK, COMMAND_DELETE, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT, COMMAND_RESOLVE,
-    COMMAND_VERSION, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, ETAG_MAX, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID,
-    ITEM_DOCUMENT, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader,
-    VectorEntry, command_decode, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind,
-    tables_set, vector_compare, vector_etag, vector_merge,
+    COMMAND_CHECK, COMMAND_DELETE, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT,
+    COMMAND_RESOLVE, COMMAND_VERSION, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE,
+    INDEX_ID, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader, VectorEntry,
+    command_decode, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set,
+    vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
@@ -23,7 +23,10 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
     cdef size_t position = 0
     cdef uint32_t index = 0
     cdef Command command
+    cdef uint64_t etag = writer.state.last_etag
     cdef int code
+    output_clear(&writer.former)
+    output_clear(&writer.deferred)
     while position < size:
         command_decode(commands + position, &command)
         if command.header.kind == COMMAND_PUT:
@@ -40,8 +43,12 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = known_merge(writer, &command, results, failure)
         elif command.header.kind == COMMAND_RESOLVE:
             code = version_resolve(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_EXTEND:
+            code = extension_execute(writer, &command, results, failure)
         else:
             code = purge(writer, &command, results)
+        if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
+            code = owners_settle(writer, etag)
         if code == OK:
             code = results.failure
         if unlikely(code != OK):
@@ -49,6 +56,9 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             failure.command = index
             if failure.detail.code == OK:
                 failure.detail = writer_txn(writer).error
+            if code == E_TOO_LARGE:
+                error_set(&failure.detail, code, b"a document with the names of its extensions has at most 64 MB "
+                          b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
             error_set(&failure.detail, code, b"command %u of the batch failed", index)
             return code
         position += command.header.size
@@ -130,8 +140,6 @@ cdef int check_collection(Writer* writer, const Command* command, Subject* subje
 
 cdef int vector_next(Writer* writer, const Command* command, Subject* subject) noexcept nogil:
     """Fill writer.vector with what the new row will have seen. Entries, 0: its own alone; negative: an ErrorCode."""
-    cdef VectorEntry own
-    cdef int count = 0
     if unlikely(command.header.exact):
         if command.header.source_count >= VECTOR_ENTRIES_MAX:
             return -E_TOO_LARGE
@@ -139,34 +147,11 @@ cdef int vector_next(Writer* writer, const Command* command, Subject* subject) n
         # It takes the place of what is here, so it has seen that; else this would be in conflict with it elsewhere.
         return subject_vector(writer, subject, writer.vector, command.header.source_count) if subject.found \
             else command.header.source_count
-    if likely(command.header.source_count == 0 and writer.known_count == 0
-              and (not subject.found or subject.cover.flags & COVER_SIMPLE_VECTOR)):
-        return 0
-    if subject.found and not subject.cover.flags & COVER_SIMPLE_VECTOR:
-        count = subject_vector(writer, subject, writer.vector, 0)
-        if count < 0:
-            return count
-    # A row has room for one entry less than a vector, so that a merge that is refused is refused here.
-    count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, writer.known, writer.known_count)
-    if count >= 0:
-        count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, command.source, command.header.source_count)
-    if count < 0:
-        return -E_TOO_LARGE
-    # Etags that were given by these files before they were restored from an old copy are not given again.
-    own.etag = vector_etag(writer.vector, count, writer.tables.database_id)
-    if own.etag < subject.etag:
-        own.etag = subject.etag
-    elif own.etag < ETAG_MAX:
-        own.etag += 1
-    else:
-        return -E_TOO_LARGE
-    own.tag = writer.tables.tag
-    memcpy(own.id, writer.tables.database_id, DATABASE_ID_SIZE)
-    count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, &own, 1)
-    if count < 0:
-        return -E_TOO_LARGE
-    subject.etag = own.etag
-    return 0 if count == 1 and writer.vector[0].etag == subject.etag else count
+    return vector_own(writer, subject, command.source, command.header.source_count)
+
+
+cdef inline Origin origin_of(const Command* command) noexcept nogil:
+    return MADE_ANYWHERE if command.header.exact else MADE_HERE
 
 
 cdef int put(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
@@ -195,7 +180,7 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
     if unlikely(collection == 0):
         code = collection_add(writer, command, &collection)
     if code == OK:
-        code = row_append(writer, &subject, ITEM_DOCUMENT, collection, vector_count)
+        code = document_write(writer, &subject, collection, vector_count, origin_of(command))
     if code == OK:
         code = result_append(writer, command, &subject, collection, vector_count, results)
     return code
@@ -222,7 +207,7 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
     if unlikely(vector_count < 0):
         error_set(&failure.detail, -vector_count, b"a change vector has at most 255 entries (VECTOR_ENTRIES_MAX)")
         return -vector_count
-    code = row_append(writer, &subject, ITEM_TOMBSTONE, subject.cover.collection, vector_count)
+    code = document_write(writer, &subject, subject.cover.collection, vector_count, origin_of(command))
     if code == OK:
         code = result_append(writer, command, &subject, subject.cover.collection, vector_count, results)
     return code
@@ -255,19 +240,21 @@ cdef int note_position(Writer* writer, const Command* command, Output* results) 
 
 
 cdef int purge(Writer* writer, const Command* command, Output* results) noexcept nogil:
-    """Drop departures, then the oldest tombstones. What has the last etag stays: who counts on it finds it there."""
+    """Drop departures, deletions of extensions, then tombstones. What has the last etag stays, for who counts on it."""
     cdef PurgeOrder order
     cdef ResultHeader header
     cdef uint64_t etag = 0
-    cdef uint32_t departures = 0
+    cdef uint32_t gone = 0
     cdef int code
     memcpy(&order, command.body, sizeof(PurgeOrder))
     memset(&header, 0, sizeof(ResultHeader))
     header.kind = COMMAND_PURGE
     header.size = sizeof(ResultHeader)
     header.user_txn = writer.user_txn
-    code = departures_purge(&writer.tables, order.etag_max, order.count_max, &departures)
-    header.flags = departures
+    code = departures_purge(&writer.tables, order.etag_max, order.count_max, &gone)
+    if code == OK:
+        code = extensions_purge(writer, &order, &gone)
+    header.flags = gone
     while code == OK and header.flags < order.count_max:
         code = set_next(&writer.tables.items, tables_set(0, ITEM_TOMBSTONE), etag + 1, &etag)
         if code == E_NOT_FOUND or (code == OK and (etag > order.etag_max or etag >= writer.state.last_etag)):
@@ -276,7 +263,7 @@ cdef int purge(Writer* writer, const Command* command, Output* results) noexcept
         if code == OK:
             code = purge_one(writer, etag)
             header.flags += 1
-            writer.state.purged_etag = etag
+            writer.state.purged_etag = max64(writer.state.purged_etag, etag)
     if code == OK:
         output_append(results, &header, sizeof(ResultHeader))
         code = results.failure

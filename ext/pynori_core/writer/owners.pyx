@@ -1,0 +1,404 @@
+"""What extensions mean for their document: its lists of names, its flags, its revisions, and their end with it.
+
+The lists in a document's metadata are made of the rows that this instance has, whenever the document is written or a
+kind says that they may have changed. They never travel. So instances with the same rows have the same lists, and no
+conflict is about them.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy, strlen
+
+from pynori_core.base cimport (
+    E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, Output, error_set, likely, max64, output_append, output_byte, output_clear,
+)
+from pynori_core.documents cimport (
+    CONFLICT_VERSIONS_MAX, COVER_LISTS, COVER_REVISED, COVER_SPELLING, ITEM_ARCHIVED, ITEM_ATTACHMENT, ITEM_CONFLICTED,
+    ITEM_COUNTER, ITEM_FLAGS_LISTS, ITEM_FROM_INDEX, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS, ITEM_HAS_REVISIONS,
+    ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, KINDS, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, Command,
+    CommandFailure, ExtensionOrder, ExtensionWalk, Item, ResultHeader, VectorEntry, VersionOrder, builder_borrow,
+    builder_return, conflict_read, document_relist, extension_next, extension_resume, extensions_alive, item_decode,
+    item_vector, key_order, sole_kind, vector_etag,
+)
+from pynori_core.encoding cimport (
+    BlittableValue, Builder, blittable_count, blittable_property, blittable_root, builder_array_begin,
+    builder_array_end, builder_begin, builder_finish, builder_name, builder_object_begin, builder_object_end,
+)
+from pynori_core.trees cimport Value
+
+cdef enum Origin:                      # of a version that is written
+    MADE_HERE
+    MADE_ANYWHERE                      # by the cluster or a resolution: each instance makes the same
+    ARRIVED                            # from another instance
+    RELISTED                           # it is here already, and gets other lists
+
+
+cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
+                               Origin origin) noexcept nogil:
+    """As row_append, of a document or a tombstone, with all that follows from it."""
+    if likely(writer.state.format != TABLES_FORMAT_EXTENDED and not subject.conflicted and writer.former.size == 0
+              and subject.flags < ITEM_HAS_REVISIONS):
+        return row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
+    return document_write_extended(writer, subject, collection, vector_count, origin)
+
+
+cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
+                                 Origin origin) noexcept nogil:
+    cdef bint listed = not subject.exists or subject.cover.flags & COVER_LISTS or origin == ARRIVED
+    cdef bint revises = False
+    cdef RevisionRule rule
+    cdef Owner owner
+    cdef int code = rule_of(writer, collection, &rule)
+    owner_name(&owner, subject.id, subject.id_size, collection)
+    owner.exists = subject.body_size != 0
+    if code == OK and subject.body_size and listed and not subject.relisted:
+        code = document_list(writer, &owner, subject)
+    if code == OK:
+        code = document_plan(writer, &owner, subject, &rule, origin, &revises)
+    if subject.flags >= ITEM_HAS_REVISIONS:
+        writer.state.format = TABLES_FORMAT_EXTENDED
+    if code == OK:
+        code = row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
+    if code == OK and origin != RELISTED and (subject.flags & ITEM_HAS_REVISIONS or subject.body_size == 0):
+        code = document_follow(writer, &owner, subject, vector_count, &rule, origin, revises)
+    return code
+
+
+cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const RevisionRule* rule, Origin origin,
+                       bint* revises) noexcept nogil:
+    """Decide whether the new version gets a revision, and keep what it replaces where that needs one."""
+    cdef bint brings_own = origin == ARRIVED and subject.flags & ITEM_HAS_REVISIONS
+    cdef bint purges = subject.body_size == 0 and rule.enabled and rule.purge_on_delete
+    cdef Item old
+    cdef int code = OK
+    if subject.flags & ITEM_FROM_INDEX or origin == RELISTED:
+        return OK
+    if subject.conflicted and origin != ARRIVED:
+        code = document_keep_versions(writer, subject)
+    revises[0] = not brings_own and not purges and (
+        rule_keeps(rule) or (writer.former.size and subject.flags & ITEM_RESOLVED))
+    if code == OK and subject.found and (revises[0] or subject.cover.flags & COVER_REVISED):
+        code = subject_row(writer, subject, &old)
+        if code == OK and origin == MADE_HERE:
+            # Revisions are ordered by time, whatever the clocks of the nodes say.
+            subject.last_modified = max64(subject.last_modified, old.header.last_modified)
+        if code == OK and subject.exists and revises[0] and writer.former.size == 0:
+            if not subject.cover.flags & COVER_REVISED:
+                code = former_keep_row(writer, &old, ITEM_FROM_OLD)
+            elif key_order(old.body, old.body_size, subject.body, subject.body_size) == 0:
+                revises[0] = False
+    if code == OK and not (revises[0] or brings_own or writer.former.size):
+        if subject.exists and not subject.cover.flags & COVER_REVISED:
+            return OK
+        code = revisions_any(writer, owner)
+        revises[0] = code == OK and subject.body_size == 0 and not purges  # a history ends with its deletion
+    if code == OK:
+        subject.flags |= ITEM_HAS_REVISIONS
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int document_keep_versions(Writer* writer, Subject* subject) noexcept nogil:
+    """The versions of a conflict that ends."""
+    cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
+    cdef RevisionRule rule
+    cdef Item item
+    cdef int count = 0
+    cdef int index
+    cdef int code = rule_read(writer, NULL, 0, &rule)
+    if code == OK and rule_keeps(&rule):
+        code = conflict_read(&writer.tables, subject.key, subject.key_size, etags, &count)
+    for index in range(count):
+        if code == OK:
+            code = version_row(writer, etags[index], &item)
+        if code == OK:
+            code = former_keep_row(writer, &item, ITEM_CONFLICTED)
+    return extension_sound(writer, code)
+
+
+cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vector_count, const RevisionRule* rule,
+                         Origin origin, bint revises) noexcept nogil:
+    """The rows behind that of the document; writer.vector is the document's again afterwards."""
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef int count = vector_in_full(writer, subject.etag, vector_count)
+    cdef Arrival version = Arrival(ITEM_REVISION, NULL, 0, subject.body, subject.body_size, &vector[0], count,
+                                   subject.last_modified, subject.flags)
+    cdef bint limits = rule.enabled or writer.former.size or subject.body_size == 0
+    cdef int code
+    memcpy(vector, writer.vector, <size_t>count * sizeof(VectorEntry))
+    code = formers_write(writer, owner)
+    if code == OK and revises:
+        code = revision_make(writer, owner, &version)
+    if code == OK and limits and subject.flags & ITEM_HAS_REVISIONS:
+        code = revisions_limit(writer, owner, rule, subject.body_size == 0)
+    if code == OK and subject.body_size == 0:
+        code = owner_defer(writer, owner) if origin == ARRIVED else owner_drop(writer, owner, False)
+    memcpy(writer.vector, vector, <size_t>count * sizeof(VectorEntry))
+    return code
+
+
+# ---- the lists of names
+
+cdef int document_list(Writer* writer, Owner* owner, Subject* subject) noexcept nogil:
+    """Give the subject's body the lists that its rows call for, and its flags; the body may lie in a page before."""
+    cdef BlittableValue lists
+    cdef BlittableValue each
+    cdef Builder* names
+    cdef const uint8_t* name
+    cdef size_t size
+    cdef uint32_t flags = 0
+    cdef uint32_t index
+    cdef int code
+    if not (subject.flags & ITEM_FLAGS_LISTS or extensions_alive(&writer.state, ITEM_ATTACHMENT)
+            or extensions_alive(&writer.state, ITEM_COUNTER) or extensions_alive(&writer.state, ITEM_SERIES)):
+        return OK
+    names = builder_borrow()
+    if names == NULL:
+        return E_NO_MEMORY
+    builder_begin(names, 0)
+    builder_object_begin(names)
+    code = document_list_kind(writer, owner, ITEM_ATTACHMENT, "@attachments", names)
+    if code == OK:
+        code = document_list_kind(writer, owner, ITEM_COUNTER, "@counters", names)
+    if code == OK:
+        code = document_list_kind(writer, owner, ITEM_SERIES, "@timeseries", names)
+    builder_object_end(names)
+    if code == OK:
+        code = builder_finish(names, NULL)
+    if code == OK:
+        blittable_root(names.data, names.size, &lists)
+        for index in range(blittable_count(&lists)):
+            blittable_property(&lists, index, &name, &size, &each)
+            if blittable_count(&each):
+                flags |= <uint32_t>ITEM_HAS_ATTACHMENTS << index
+        if flags or subject.flags & ITEM_FLAGS_LISTS:
+            code = body_relist(&subject.body, &subject.body_size, &lists, &writer.listed)
+        subject.flags = subject.flags & ~<uint32_t>ITEM_FLAGS_LISTS | flags
+    builder_return(names)
+    return code
+
+
+cdef int document_list_kind(Writer* writer, Owner* owner, uint8_t kind, const char* name,
+                            Builder* builder) noexcept nogil:
+    cdef int code = OK
+    builder_name(builder, name, strlen(name))
+    builder_array_begin(builder)
+    if HOOKS[kind].names != NULL and extensions_alive(&writer.state, kind):
+        code = HOOKS[kind].names(writer, owner, builder)
+    builder_array_end(builder)
+    return code
+
+
+cdef int body_relist(const uint8_t** body, size_t* size, const BlittableValue* lists, Output* room) noexcept nogil:
+    """As document_relist; the body lies in `room` then."""
+    cdef Builder* builder = builder_borrow()
+    cdef int code
+    if builder == NULL:
+        return E_NO_MEMORY
+    code = document_relist(builder, body[0], size[0], lists)
+    if code == OK:
+        output_clear(room)
+        output_append(room, builder.data, builder.size)
+        code = room.failure
+        body[0] = room.data
+        size[0] = room.size
+    builder_return(builder)
+    return code
+
+
+cdef int owner_close(Writer* writer, Owner* owner) noexcept nogil:
+    """A document whose lists have changed here gets a new version."""
+    return owner_relist(writer, owner, MADE_HERE, False) if owner.relist else OK
+
+
+cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised) noexcept nogil:
+    """Write the document again if its lists or flags are out of date. revised: in any case, for a revision follows."""
+    cdef Subject subject
+    cdef Item item
+    cdef int count
+    cdef int code = owner_subject(writer, owner, &subject)
+    owner.relist = False
+    if code != OK or not subject.exists:
+        return code
+    code = subject_row(writer, &subject, &item)
+    if code != OK:
+        return code
+    subject.body = item.body
+    subject.body_size = item.body_size
+    subject.flags = item.header.flags | ITEM_HAS_REVISIONS
+    subject.relisted = True
+    code = OK if revised else revisions_any(writer, owner)
+    if code == E_NOT_FOUND:
+        subject.flags ^= ITEM_HAS_REVISIONS
+    if code == OK or code == E_NOT_FOUND:
+        code = document_list(writer, owner, &subject)
+    if code != OK or (not revised and subject.flags == item.header.flags
+                      and key_order(subject.body, subject.body_size, item.body, item.body_size) == 0):
+        return code
+    if subject.body == item.body:
+        output_clear(&writer.listed)
+        output_append(&writer.listed, item.body, item.body_size)
+        subject.body = writer.listed.data
+    subject.fresh.spelling = subject.cover.spelling
+    subject.fresh.flags = subject.cover.flags & COVER_SPELLING
+    if origin == RELISTED:
+        subject.last_modified = item.header.last_modified
+        count = item_vector(&writer.tables, &item, writer.vector)
+    else:
+        subject.flags &= ITEM_FLAGS_LISTS | ITEM_HAS_REVISIONS | ITEM_FROM_INDEX | ITEM_ARCHIVED
+        count = vector_own(writer, &subject, NULL, 0)
+    if count < 0 or writer.listed.failure != OK:
+        return -count if count < 0 else writer.listed.failure
+    return document_write_extended(writer, &subject, subject.cover.collection, count, RELISTED if revised else origin)
+
+
+# ---- the end of a document
+
+cdef int owner_drop(Writer* writer, Owner* owner, bint own_only) noexcept nogil:
+    """End the extensions of a deleted document.
+
+    own_only: the deletion came from elsewhere. A row that another instance wrote is that instance's to end: it may
+    belong to a later document of this id, which is still on its way.
+    """
+    cdef ExtensionWalk walk
+    cdef uint8_t kind
+    cdef int code
+    for kind in range(ITEM_ATTACHMENT, ITEM_KINDS):
+        if not KINDS[kind].owned or extensions_alive(&writer.state, kind) == 0:
+            continue
+        owner_walk(writer, owner, kind, &walk)
+        code = OK
+        while code == OK:
+            code = extension_next(&walk)
+            if code == OK and (not own_only or is_own_row(writer, &walk.item)):
+                extension_resume(&walk)
+                code = owner_drop_row(writer, owner, &walk.item)
+        if code != E_NOT_FOUND:
+            return code
+    return OK
+
+
+cdef bint is_own_row(Writer* writer, const Item* item) noexcept nogil:
+    """Whether this instance wrote it, or a part of what it was merged of."""
+    cdef uint64_t own = vector_etag(item.vector, item.header.vector_count, writer.tables.database_id)
+    return item.header.vector_count == 0 or own == item.etag or (own and item.header.flags & ITEM_RESOLVED)
+
+
+cdef int owner_drop_row(Writer* writer, Owner* owner, const Item* item) noexcept nogil:
+    cdef uint8_t kind = item.header.kind
+    cdef Value row
+    cdef Item copy
+    cdef int code
+    if HOOKS[kind].drop == NULL:
+        return extension_put(writer, owner, kind, item.name, item.name_size, NULL, 0)
+    output_clear(&writer.scratch)
+    output_clear(&writer.listed)
+    output_append(&writer.listed, item.header, item.body + item.body_size - <const uint8_t*>item.header)
+    row = Value(writer.listed.data, writer.listed.size, 0)
+    code = writer.listed.failure
+    if code == OK:
+        code = item_decode(writer_txn(writer), item.etag, &row, &copy)
+    return code if code != OK else HOOKS[kind].drop(writer, owner, &copy)
+
+
+# ---- what waits for the end of a frame
+
+cdef int owner_defer(Writer* writer, Owner* owner) noexcept nogil:
+    """Look at this document when all rows of the frame are here. writer.deferred has ids between zeros."""
+    cdef Output* ids = &writer.deferred
+    cdef size_t size = owner.id_size
+    if ids.size < size + 2 or ids.data[ids.size - size - 2] or memcmp(ids.data + ids.size - size - 1, owner.id, size):
+        output_byte(ids, 0)
+        output_append(ids, owner.id, size)
+        output_byte(ids, 0)
+    return ids.failure
+
+
+cdef int owners_settle(Writer* writer, uint64_t etag) noexcept nogil:
+    """Bring the deferred documents in line with their rows. etag: the last one before the frame."""
+    cdef uint64_t settled = writer.state.last_etag
+    cdef const uint8_t* id
+    cdef size_t offset = 0
+    cdef Subject subject
+    cdef Owner owner
+    cdef int code = OK
+    while code == OK and offset < writer.deferred.size:
+        id = writer.deferred.data + offset + 1
+        offset += strlen(<const char*>id) + 2
+        code = owner_open(writer, &owner, id, strlen(<const char*>id))
+        if code == OK:
+            code = owner_subject(writer, &owner, &subject)
+        if code != OK or not subject.found or subject.conflicted or subject.entry.row_id > settled:
+            continue
+        if subject.exists:
+            code = owner_relist(writer, &owner, RELISTED, False)
+        elif subject.entry.row_id > etag:
+            code = owner_drop(writer, &owner, True)
+    return code
+
+
+# ---- the commands
+
+cdef int extension_execute(Writer* writer, const Command* command, Output* results,
+                           CommandFailure* failure) noexcept nogil:
+    cdef const ExtensionOrder* order = <const ExtensionOrder*>command.body
+    cdef Owner owner
+    cdef int code = owner_open(writer, &owner, command.id, command.header.id_size)
+    output_clear(&writer.answer)
+    output_clear(&writer.scratch)
+    if HOOKS[order.kind].execute == NULL:
+        error_set(&failure.detail, E_INVALID, b"a %s has no commands", KINDS[order.kind].name)
+        return E_INVALID
+    if code == OK:
+        code = HOOKS[order.kind].execute(writer, &owner, command.body + sizeof(ExtensionOrder),
+                                         command.header.body_size - sizeof(ExtensionOrder), failure)
+    if code == OK:
+        code = owner_close(writer, &owner)
+    return code if code != OK else extension_result(writer, command, &owner, results)
+
+
+cdef int extension_result(Writer* writer, const Command* command, Owner* owner, Output* results) noexcept nogil:
+    """The document as it is now, with the last etag, and the kind's answer behind it."""
+    cdef size_t start = results.size
+    cdef Subject subject
+    cdef Item item
+    cdef int code = owner_subject(writer, owner, &subject)
+    if code == OK and subject.exists:
+        code = subject_row(writer, &subject, &item)
+        if code == OK:
+            subject.etag = writer.state.last_etag
+            subject.flags = item.header.flags
+            subject.last_modified = item.header.last_modified
+            code = result_append(writer, command, &subject, item.header.collection,
+                                 item_vector(&writer.tables, &item, writer.vector), results)
+    elif code == OK:
+        code = result_nothing(command, results)
+    if code != OK:
+        return code
+    (<ResultHeader*>(results.data + start)).size += <uint32_t>writer.answer.size
+    output_append(results, writer.answer.data, writer.answer.size)
+    return writer.answer.failure
+
+
+cdef int extension_receive(Writer* writer, const Command* command) noexcept nogil:
+    """A COMMAND_VERSION of an extension."""
+    cdef const VersionOrder* order = <const VersionOrder*>command.body
+    cdef const uint8_t* name = command.body + sizeof(VersionOrder)
+    cdef Arrival arrival = Arrival(order.kind, name, order.name_size, name + order.name_size,
+                                   command.header.body_size - sizeof(VersionOrder) - order.name_size, command.source,
+                                   command.header.source_count, order.last_modified, order.flags)
+    cdef Owner owner
+    cdef int code = owner_open(writer, &owner, command.id, command.header.id_size)
+    if code == OK and command.header.collection_size:
+        code = collection_resolve(writer, command, &owner.collection)
+        if code == OK and owner.collection == 0:
+            code = collection_add(writer, command, &owner.collection)
+    if code != OK:
+        return code
+    memcpy(owner.id, command.id, command.header.id_size)
+    owner.id_size = command.header.id_size
+    output_clear(&writer.scratch)
+    if HOOKS[order.kind].receive == NULL:
+        code = extension_accept(writer, &owner, &arrival, NULL)
+    else:
+        code = HOOKS[order.kind].receive(writer, &owner, &arrival)
+    return owner_defer(writer, &owner) if code == OK and owner.relist and KINDS[order.kind].owned else code

@@ -1,0 +1,371 @@
+"""Revisions: the rules of a database, the copy of a version, and the removal of those that are too many or too old.
+
+A revision has the time and the change vector of its version, and a name that is made of both. So it is the same row
+wherever it is made, and all instances put a document's revisions in the same order. Each instance applies the limits by
+itself and erases what is beyond them; only what somebody deletes on purpose leaves a deletion that travels.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy, memset, strlen
+
+from pynori_core.base cimport E_NOT_FOUND, E_NO_MEMORY, OK, min64, output_append, output_clear, unlikely
+from pynori_core.documents cimport (
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
+    ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES, ITEM_IS_REVISION, ITEM_KEY_SIZE_MAX,
+    ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX,
+    CollectionRecord, ExtensionWalk, Item, VectorEntry, builder_borrow, builder_return, collection_read,
+    document_relist, extension_find, extension_next, extension_resume, extensions_alive, identifier_key, item_vector,
+    key_order, metadata_get, revision_name,
+)
+from pynori_core.encoding cimport (
+    BlittableValue, Builder, blittable_root, builder_begin, builder_copy, builder_finish, builder_name,
+    builder_object_begin, builder_object_end, builder_string, builder_value,
+)
+from pynori_core.trees cimport PUT_UPSERT, Value, tree_get, tree_put
+
+cdef enum:
+    CONFLICT_REVISIONS_KEPT = 1024     # of one document, where no rule says otherwise
+    RULES_KEY_SIZE = 9
+
+# In tree "database": RevisionRules, each with its key. That of conflicts, the default, then those of collections.
+cdef const char* RULES_KEY = "revisions"
+
+cdef packed struct Former:             # in writer.former, before its vector and its body
+    uint64_t last_modified
+    uint64_t body_size
+    uint32_t flags
+    uint32_t collection
+    int vector_count
+
+
+# ---- rules
+
+cdef int rule_read(Writer* writer, const uint8_t* key, size_t key_size, RevisionRule* rule) noexcept nogil:
+    """The rule of a collection, by its lower-cased name; of conflicts for NULL."""
+    cdef const RevisionRule* each
+    cdef Value rules
+    cdef size_t offset = 0
+    cdef int code = tree_get(&writer.tables.database, RULES_KEY, RULES_KEY_SIZE, &rules)
+    memset(rule, 0, sizeof(RevisionRule))
+    rule.enabled = key == NULL
+    rule.keep_count = CONFLICT_REVISIONS_KEPT
+    rule.removals_max = UINT64_MAX
+    while code == OK and offset + sizeof(RevisionRule) <= rules.size:
+        each = <const RevisionRule*>(rules.data + offset)
+        offset += sizeof(RevisionRule) + each.key_size
+        if offset > rules.size:
+            return broken(writer, b"a rule of revisions is cut off")
+        if each.key_size == 0 or (each.key_size == key_size and not memcmp(each + 1, key, key_size)):
+            memcpy(rule, each, sizeof(RevisionRule))
+        if key == NULL:
+            break
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int rule_of(Writer* writer, uint32_t collection, RevisionRule* rule) noexcept nogil:
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef CollectionRecord record
+    cdef const uint8_t* name
+    cdef size_t size
+    cdef int code = OK
+    cdef WriterCollection* slot = collection_slot(writer, collection, &code)
+    if slot == NULL:
+        return code
+    if not slot.rule_known:
+        code = collection_read(&writer.tables, collection, &record, &name, &size)
+        if code == OK:
+            code = rule_read(writer, key, identifier_key(name, min64(size, ID_SIZE_MAX), key), &slot.rule)
+        slot.rule_known = code == OK
+    rule[0] = slot.rule
+    return code
+
+
+cdef inline bint rule_keeps(const RevisionRule* rule) noexcept nogil:
+    return rule.enabled and (rule.keep_count != 0 or rule.keep_ticks != 0)
+
+
+cdef int rules_write(Writer* writer, const uint8_t* rules, size_t size) noexcept nogil:
+    cdef int index
+    for index in range(WRITER_COLLECTIONS):
+        writer.collections[index].rule_known = False
+    writer.state.format = TABLES_FORMAT_EXTENDED
+    return tree_put(&writer.tables.database, RULES_KEY, RULES_KEY_SIZE, rules, size, PUT_UPSERT)
+
+
+# ---- making
+
+cdef int former_keep(Writer* writer, const Arrival* version, uint32_t collection) noexcept nogil:
+    """Copy a version that is about to go: it becomes a revision when its successor is written."""
+    cdef Former former
+    former.last_modified = version.last_modified
+    former.body_size = version.body_size
+    former.flags = version.flags
+    former.collection = collection
+    former.vector_count = version.vector_count
+    output_append(&writer.former, &former, sizeof(Former))
+    output_append(&writer.former, version.vector, <size_t>version.vector_count * sizeof(VectorEntry))
+    output_append(&writer.former, version.body, version.body_size)
+    return writer.former.failure
+
+
+cdef int former_keep_row(Writer* writer, const Item* item, uint32_t flags) noexcept nogil:
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef Arrival version = Arrival(ITEM_REVISION, NULL, 0, item.body, item.body_size, &vector[0],
+                                   item_vector(&writer.tables, item, vector), item.header.last_modified,
+                                   item.header.flags | flags)
+    return former_keep(writer, &version, item.header.collection)
+
+
+cdef int formers_write(Writer* writer, Owner* owner) noexcept nogil:
+    cdef uint32_t collection = owner.collection
+    cdef const Former* former
+    cdef Arrival version
+    cdef size_t offset = 0
+    cdef int code = OK
+    while code == OK and offset < writer.former.size:
+        former = <const Former*>(writer.former.data + offset)
+        offset += sizeof(Former) + former.vector_count * sizeof(VectorEntry)
+        version = Arrival(ITEM_REVISION, NULL, 0, writer.former.data + offset, former.body_size,
+                          <const VectorEntry*>(former + 1), former.vector_count, former.last_modified, former.flags)
+        offset += former.body_size
+        owner.collection = former.collection
+        code = revision_make(writer, owner, &version)
+    owner.collection = collection
+    output_clear(&writer.former)
+    return code
+
+
+cdef int revision_make(Writer* writer, Owner* owner, const Arrival* version) noexcept nogil:
+    """The revision of a version, unless it has one, or had one that was deleted."""
+    cdef uint8_t name[REVISION_NAME_SIZE]
+    cdef uint8_t key[ITEM_KEY_SIZE_MAX]
+    cdef Arrival revision = version[0]
+    cdef Builder* builder = NULL
+    cdef Subject subject
+    cdef int code
+    revision_name(version.last_modified, version.vector, version.vector_count, name)
+    code = extension_subject(writer, owner, ITEM_REVISION, name, REVISION_NAME_SIZE, key, &subject)
+    if code != OK or subject.found:
+        return code
+    revision.flags |= ITEM_HAS_REVISIONS | (ITEM_IS_REVISION if version.body_size else ITEM_DELETE_REVISION)
+    if unlikely(version.body_size == 0 or version.flags & (ITEM_HAS_COUNTERS | ITEM_HAS_SERIES)):
+        builder = builder_borrow()
+        if builder == NULL:
+            return E_NO_MEMORY
+        if version.body_size:
+            code = revision_with_snapshots(writer, owner, version, builder)
+        else:
+            code = revision_of_deletion(writer, owner, builder)
+        revision.body = builder.data
+        revision.body_size = builder.size
+    if code == OK:
+        code = extension_store_at(writer, owner, &revision, &subject)
+    if code == OK:
+        code = revision_retain(writer, revision.flags, revision.body, revision.body_size, 1)
+    if builder != NULL:
+        builder_return(builder)
+    return code
+
+
+cdef int revision_of_deletion(Writer* writer, Owner* owner, Builder* builder) noexcept nogil:
+    cdef CollectionRecord record
+    cdef const uint8_t* name
+    cdef size_t size
+    cdef int code = collection_read(&writer.tables, owner.collection, &record, &name, &size)
+    if code != OK:
+        return extension_sound(writer, code)
+    builder_begin(builder, 0)
+    builder_object_begin(builder)
+    builder_name(builder, "@metadata", 9)
+    builder_object_begin(builder)
+    builder_name(builder, "@collection", 11)
+    builder_string(builder, <const char*>name, size)
+    builder_object_end(builder)
+    builder_object_end(builder)
+    return builder_finish(builder, NULL)
+
+
+cdef int revision_with_snapshots(Writer* writer, Owner* owner, const Arrival* version, Builder* builder) noexcept nogil:
+    """Values of counters and extents of time series take the place of their names."""
+    cdef BlittableValue value
+    cdef Builder* listed = builder_borrow()
+    cdef int code = OK
+    if listed == NULL:
+        return E_NO_MEMORY
+    builder_begin(listed, 0)
+    builder_object_begin(listed)
+    if metadata_get(version.body, version.body_size, "@attachments", &value):
+        builder_name(listed, "@attachments", 12)
+        builder_value(listed, &value)
+    if version.flags & ITEM_HAS_COUNTERS:
+        code = revision_snapshot(writer, owner, ITEM_COUNTER, "@counters-snapshot", listed)
+    if code == OK and version.flags & ITEM_HAS_SERIES:
+        code = revision_snapshot(writer, owner, ITEM_SERIES, "@timeseries-snapshot", listed)
+    builder_object_end(listed)
+    if code == OK:
+        code = builder_finish(listed, NULL)
+    if code == OK:
+        blittable_root(listed.data, listed.size, &value)
+        code = document_relist(builder, version.body, version.body_size, &value)
+    builder_return(listed)
+    return code
+
+
+cdef int revision_snapshot(Writer* writer, Owner* owner, uint8_t kind, const char* name,
+                           Builder* builder) noexcept nogil:
+    cdef int code = OK
+    builder_name(builder, name, strlen(name))
+    builder_object_begin(builder)
+    if HOOKS[kind].snapshot != NULL:
+        code = HOOKS[kind].snapshot(writer, owner, builder)
+    builder_object_end(builder)
+    return code
+
+
+cdef int revision_retain(Writer* writer, uint32_t flags, const uint8_t* body, size_t size, int change) noexcept nogil:
+    """The content of a revision's attachments stays as long as the revision. `body` may lie in a page."""
+    cdef BlittableValue attachments
+    cdef Builder* copy
+    cdef int code
+    if not flags & ITEM_HAS_ATTACHMENTS or HOOKS[<int>ITEM_ATTACHMENT].retain == NULL \
+            or not metadata_get(body, size, "@attachments", &attachments):
+        return OK
+    copy = builder_borrow()
+    if copy == NULL:
+        return E_NO_MEMORY
+    code = builder_copy(copy, &attachments, 0, NULL)
+    if code == OK:
+        blittable_root(copy.data, copy.size, &attachments)
+        code = HOOKS[<int>ITEM_ATTACHMENT].retain(writer, &attachments, change)
+    builder_return(copy)
+    return code
+
+
+cdef int revisions_any(Writer* writer, Owner* owner) noexcept nogil:
+    """OK, or E_NOT_FOUND."""
+    cdef ExtensionWalk walk
+    if extensions_alive(&writer.state, ITEM_REVISION) == 0:
+        return E_NOT_FOUND
+    owner_walk(writer, owner, ITEM_REVISION, &walk)
+    walk.keys_only = walk.backwards = True
+    return extension_next(&walk)
+
+
+# ---- removing
+
+cdef struct Removal:                   # which revisions of a document go, the oldest first
+    uint64_t keep_count                # the newest ones stay
+    uint64_t before                    # ticks: younger ones stay
+    uint64_t count_max
+    uint32_t only                      # ItemFlags, of which one is needed; 0: none is
+    uint32_t spared                    # ItemFlags
+    bint travels                       # a deletion takes their place
+    uint64_t removed
+
+
+cdef int revision_remove(Writer* writer, Owner* owner, const Item* item, bint travels) noexcept nogil:
+    cdef uint8_t name[REVISION_NAME_SIZE]
+    cdef int code
+    if item.name_size != REVISION_NAME_SIZE:
+        return broken(writer, b"the name of a revision")
+    memcpy(name, item.name, REVISION_NAME_SIZE)
+    code = revision_retain(writer, item.header.flags, item.body, item.body_size, -1)
+    if code != OK:
+        return code
+    if travels:
+        return extension_put(writer, owner, ITEM_REVISION, name, REVISION_NAME_SIZE, NULL, 0)
+    return extension_erase(writer, owner, ITEM_REVISION, name, REVISION_NAME_SIZE)
+
+
+cdef int revisions_remove(Writer* writer, Owner* owner, Removal* removal) noexcept nogil:
+    cdef uint8_t last[REVISION_NAME_SIZE]
+    cdef ExtensionWalk walk
+    cdef int code = revisions_last_removable(writer, owner, removal, last)
+    cdef bint more = True
+    owner_walk(writer, owner, ITEM_REVISION, &walk)
+    while code == OK and more and removal.removed < removal.count_max:
+        code = extension_next(&walk)
+        if code != OK or walk.item.header.last_modified >= removal.before:
+            break
+        more = key_order(walk.item.name, walk.item.name_size, last, REVISION_NAME_SIZE) < 0
+        if not walk.item.header.flags & removal.spared and (not removal.only or walk.item.header.flags & removal.only):
+            extension_resume(&walk)
+            code = revision_remove(writer, owner, &walk.item, removal.travels)
+            removal.removed += 1
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int revisions_last_removable(Writer* writer, Owner* owner, const Removal* removal, uint8_t* name) noexcept nogil:
+    """The name of the newest one that `keep_count` does not keep. E_NOT_FOUND: it keeps all."""
+    cdef ExtensionWalk walk
+    cdef uint64_t count = 0
+    cdef int code
+    if removal.keep_count == UINT64_MAX:
+        return E_NOT_FOUND
+    owner_walk(writer, owner, ITEM_REVISION, &walk)
+    walk.backwards = True
+    walk.keys_only = not removal.only
+    while count <= removal.keep_count:
+        code = extension_next(&walk)
+        if code != OK:
+            return code
+        count += not removal.only or walk.item.header.flags & removal.only != 0
+    memcpy(name, walk.item.name, min64(walk.item.name_size, REVISION_NAME_SIZE))
+    return OK
+
+
+cdef int removal_by_rule(Writer* writer, const RevisionRule* given, bint deleted, Removal* removal) noexcept nogil:
+    """Where a collection keeps no revisions, those of its conflicts have their own rule."""
+    cdef RevisionRule rule = given[0]
+    cdef int code = OK
+    memset(removal, 0, sizeof(Removal))
+    if not rule.enabled:
+        code = rule_read(writer, NULL, 0, &rule)
+        removal.only = ITEM_CONFLICTED | ITEM_RESOLVED
+    removal.before = removal.count_max = UINT64_MAX
+    removal.travels = deleted and rule.enabled and rule.purge_on_delete
+    if not removal.travels:
+        removal.keep_count = rule.keep_count if rule.enabled else UINT64_MAX
+        removal.count_max = rule.removals_max
+        if rule.keep_ticks:
+            removal.before = writer.now - min64(writer.now, rule.keep_ticks)
+    return code
+
+
+cdef int revisions_limit(Writer* writer, Owner* owner, const RevisionRule* rule, bint deleted) noexcept nogil:
+    cdef Removal removal
+    cdef int code = removal_by_rule(writer, rule, deleted, &removal)
+    return code if code != OK else revisions_remove(writer, owner, &removal)
+
+
+# ---- from other instances
+
+cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
+    """A revision never changes: the first one under a name stays until its deletion comes."""
+    cdef RevisionRule rule
+    cdef Item here
+    cdef int code = extension_find(&writer.tables, ITEM_REVISION, owner.key, owner.key_size, arrival.name,
+                                   arrival.name_size, &here)
+    if code == OK:
+        if arrival.body_size or here.body_size == 0:
+            return OK
+        code = revision_retain(writer, here.header.flags, here.body, here.body_size, -1)
+    elif code == E_NOT_FOUND:
+        if not arrival.flags & ITEM_FLAGS_LATE and was_brought(writer, arrival.vector, arrival.vector_count):
+            return OK
+        code = OK
+    owner.relist = arrival.body_size == 0 or arrival.flags & ITEM_FLAGS_LATE != 0
+    if code == OK:
+        code = extension_store(writer, owner, arrival)
+    if code != OK or arrival.body_size == 0:
+        return code
+    code = revision_retain(writer, arrival.flags, arrival.body, arrival.body_size, 1)
+    if code == OK:
+        code = rule_of(writer, owner.collection, &rule)
+    if code == OK and (rule.enabled or arrival.flags & (ITEM_CONFLICTED | ITEM_RESOLVED)):
+        code = revisions_limit(writer, owner, &rule, False)
+    return code
+
+
+HOOKS[<int>ITEM_REVISION].receive = revisions_receive

@@ -1,0 +1,38 @@
+"""The kinds of extensions and the flags of rows, with the numbers of TABLES.md."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from enum import IntEnum, IntFlag
+
+
+class Kind(IntEnum):
+    """What a document carries. The names are those of `StreamItem.kind`."""
+
+    REVISION = 4
+    ATTACHMENT = 5
+    CONTENT = 6
+    COUNTER = 7
+    SERIES = 8
+    SEGMENT = 9
+    NOTE = 10
+
+
+class Flag(IntFlag):
+    """Those bits of `StreamItem.item_flags` and `Batch.flags` that Python looks at."""
+
+    RESOLVED = 2
+    ARCHIVED = 128
+    REVERTED = 256
+    DELETE_REVISION = 1024
+    CONFLICTED = 2048
+    FORCED = 4096
+
+
+@dataclass(frozen=True, slots=True)
+class ExtensionCommand:
+    """The arguments of `Batch.extend`, as a command among patches."""
+
+    kind: Kind
+    id: str
+    payload: bytes
