@@ -121,6 +121,7 @@ def _greet(settings: Settings, url: str, node_tag: str, databases: list[str]) ->
         f"Pynori {pynori.__version__}, node {node_tag}, unsecured",
         f"Data: {where}",
         f"Databases: {len(databases)}" + (f" ({', '.join(databases[:5])}{', ...' if len(databases) > 5 else ''})"),
+        f"Studio: {url}/studio",
         f"Server available on: {url}",
         "Ctrl-C to stop",
     ]

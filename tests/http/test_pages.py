@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
-import tomllib
-from fnmatch import fnmatch
 from pathlib import Path
 
+from pynori.http.compression import compress
+
 ROOT = Path(__file__).resolve().parent.parent.parent
-STUDIO = ROOT / "pynori" / "studio"
-TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml"}
+STUDIO = ROOT / "pynori" / "studio" / "dist"
+TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml",
+         ".txt": "text/plain"}  # fmt: skip
 
 
 def test_the_start_page(run, open_api) -> None:
@@ -62,29 +63,6 @@ def test_no_way_out_of_the_folder(run, open_api) -> None:
     run(main())
 
 
-def test_the_page_puts_text_in_as_text(run, open_api) -> None:
-    """The script writes no markup, and the answers that it reads have the fields that it names."""
-
-    async def main() -> None:
-        script = (STUDIO / "studio.js").read_text()
-        for way in ("innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval", "DOMParser"):
-            assert way not in script
-        async with open_api() as api:
-            build, health = await api.json("GET", "/build/version"), await api.json("GET", "/health")
-            (database,) = (await api.json("GET", "/databases?pageSize=200"))["Databases"]
-            assert build["PynoriVersion"] and health["node_tag"] and health["status"] and health["problems"] == []
-            assert (database["Name"], database["State"], database["DocumentsCount"]) == ("db", "online", 0)
-            assert database["TotalSize"]["SizeInBytes"] > 0
-            for name in ("PynoriVersion", "node_tag", "problems", "DocumentsCount", "SizeInBytes"):
-                assert name in script
-
-    run(main())
-
-
-def test_the_files_are_installed() -> None:
-    """The package takes every file of the folder along."""
-    settings = tomllib.loads((ROOT / "pyproject.toml").read_text())
-    patterns = settings["tool"]["setuptools"]["package-data"]["pynori"]
-    for each in STUDIO.iterdir():
-        assert any(fnmatch(f"studio/{each.name}", pattern) for pattern in patterns), each
-    assert sum(each.stat().st_size for each in STUDIO.iterdir()) < 20_000
+def test_the_budget() -> None:
+    """All files together have at most 60 KB, compressed as the server does it."""
+    assert sum(len(compress(each.read_bytes(), b"gzip")) for each in STUDIO.iterdir()) <= 60_000

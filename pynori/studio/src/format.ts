@@ -1,0 +1,17 @@
+// Numbers for readers, and names for RQL and the shell.
+
+export const count = (number: number) => number.toLocaleString("en");
+
+export const counted = (number: number, noun: string) => `${count(number)} ${noun}${number === 1 ? "" : "s"}`;
+
+export function size(bytes: number): string {
+  const units = ["B", "KB", "MB", "GB", "TB"];
+  let unit = 0;
+  for (; bytes >= 1024 && unit < units.length - 1; unit++) bytes /= 1024;
+  return `${bytes.toLocaleString("en", { maximumFractionDigits: unit && bytes < 10 ? 1 : 0 })} ${units[unit]}`;
+}
+
+export const shellWord = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
+
+export const queryOf = (collection?: string) =>
+  collection ? `from '${collection.replace(/['\\]/g, "\\$&")}'` : "from @all_docs";

@@ -1,0 +1,39 @@
+// Documents as the server spells them: a number that a double would change keeps its digits.
+
+export class Digits {
+  constructor(readonly text: string) {}
+}
+
+export type Json = null | boolean | number | string | Digits | Json[] | JsonObject;
+export type JsonObject = { [name: string]: Json };
+
+export function parse(text: string): unknown {
+  return JSON.parse(text, (_, value, context?: { source: string }) =>
+    typeof value === "number" && context && String(value) !== context.source ? new Digits(context.source) : value);
+}
+
+export const isNumber = (value: Json | undefined) => typeof value === "number" || value instanceof Digits;
+
+export const isObject = (value: Json | undefined): value is JsonObject =>
+  typeof value === "object" && value !== null && !Array.isArray(value) && !isNumber(value);
+
+export const member = (value: Json | undefined, name: string): Json | undefined =>
+  isObject(value) && Object.hasOwn(value, name) ? value[name] : undefined;
+
+export function metadata(document: Json, name: string): string {
+  const value = member(member(document, "@metadata"), name);
+  return typeof value === "string" ? value : "";
+}
+
+/** JSON on one line; with an indent, a line for each member and for each item but numbers. */
+export function spell(value: Json, indent?: string): string {
+  if (value instanceof Digits) return value.text;
+  if (typeof value !== "object" || value === null) return JSON.stringify(value);
+  const isList = Array.isArray(value);
+  const inner = indent === undefined || (isList && value.every(isNumber)) ? undefined : `${indent}  `;
+  const parts = isList
+    ? value.map((each) => spell(each, inner))
+    : Object.entries(value).map(([name, each]) => `${JSON.stringify(name)}: ${spell(each, inner)}`);
+  const body = inner && parts.length ? `\n${inner}${parts.join(`,\n${inner}`)}\n${indent}` : parts.join(", ");
+  return isList ? `[${body}]` : `{${body}}`;
+}

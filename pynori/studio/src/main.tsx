@@ -1,0 +1,45 @@
+// The Studio: chooses the page that the address names. Whatever comes from the server is drawn as text.
+import { render } from "preact";
+import { Foot, Head, type Health, Sidebar } from "./frame";
+import { Databases } from "./pages/Databases";
+import { Document } from "./pages/Document";
+import { Documents } from "./pages/Documents";
+import { Query } from "./pages/Query";
+import { KnownCollections } from "./parts/basics";
+import { route } from "./route";
+import { type Collections, type Database, databasePath, useAnswer } from "./server";
+
+const PAGES = new Map([
+  ["databases/documents", Documents],
+  ["databases/edit", Document],
+  ["databases/query", Query],
+]);
+
+function Workspace({ database }: { database: string }) {
+  const known = useAnswer<Collections>({ path: databasePath(database, "collections/stats") }).value;
+  const Page = PAGES.get(route.value.page) ?? Documents;
+  return (
+    <KnownCollections.Provider value={known}>
+      <div class="workspace">
+        <Sidebar known={known} />
+        <main><Page database={database} /></main>
+      </div>
+    </KnownCollections.Provider>
+  );
+}
+
+function Studio() {
+  const { database } = route.value.given;
+  const listed = useAnswer<{ Databases: Database[] }>({ path: "databases" });
+  const answered = useAnswer<Health>({ path: "health", alsoAnswers: 503 }).value;
+  const health = answered?.problems && answered; // a server that is stopping answers 503 with an error
+  return (
+    <>
+      <Head databases={listed.value?.Databases ?? []} />
+      {database ? <Workspace database={database} /> : <Databases answer={listed} isNode={Boolean(health)} />}
+      <Foot health={health} />
+    </>
+  );
+}
+
+render(<Studio />, document.getElementById("studio")!);

@@ -1,0 +1,51 @@
+// The start page: the node's databases, and how a program reaches one.
+import { counted, size } from "../format";
+import { Empty, Heading, Pending } from "../parts/basics";
+import { link } from "../route";
+import { type Answer, type Database, urlOf } from "../server";
+
+function Card({ database }: { database: Database }) {
+  const { Name, State, LoadError, DocumentsCount, TotalSize, NodesTopology } = database;
+  const isServed = ["online", "idle"].includes(State);
+  const nodes = NodesTopology?.Members.map((each) => each.NodeTag) ?? [];
+  const facts = [
+    DocumentsCount != null && counted(DocumentsCount, "document"),
+    TotalSize && size(TotalSize.SizeInBytes),
+    nodes.length && `${nodes.length > 1 ? "nodes" : "node"} ${nodes.join(", ")}`,
+  ];
+  return (
+    <li>
+      <div class="bar">
+        <h2 class="grow">{isServed ? <a href={link("databases/documents", { database: Name })}>{Name}</a> : Name}</h2>
+        <span class={isServed ? "badge" : "badge warning"}>{State}</span>
+      </div>
+      <p class="quiet">{LoadError ?? facts.filter(Boolean).join(" · ")}</p>
+    </li>
+  );
+}
+
+/** isNode: a server answers, not a program that shows its own database. */
+export function Databases({ answer, isNode }: { answer: Answer<{ Databases: Database[] }>; isNode: boolean }) {
+  const databases = answer.value?.Databases;
+  const address = urlOf(encodeURIComponent(databases?.[0]?.Name ?? "Shop"));
+  return (
+    <main class="start">
+      <Heading title="Databases" />
+      {!databases ? <Pending answer={answer} /> : databases.length ? (
+        <ul class="cards">{databases.map((each) => <Card key={each.Name} database={each} />)}</ul>
+      ) : (
+        <Empty title="There is no database yet">
+          <p>Run the lines below, or start the server with <code>pynori serve --sample</code>.</p>
+        </Empty>
+      )}
+      {isNode && (
+        <>
+          <h2>Connect from Python</h2>
+          <pre class="panel json">
+            {`import pynori\n\nwith pynori.open("${address}") as db:\n    db.collection("Notes").put({"text": "Hello"})`}
+          </pre>
+        </>
+      )}
+    </main>
+  );
+}

@@ -1,0 +1,32 @@
+// JSON in colours, with ids as links. A long text is shown plain, a piece at a time.
+import { useMemo, useState } from "preact/hooks";
+import { type Json, spell } from "../json";
+import { documentLink, useIsId } from "./basics";
+
+const PIECE_LENGTH = 250_000;
+const TOKEN = /("[^"\\]*(?:\\.[^"\\]*)*":?|[-\w.+]+)/;
+
+export function JsonView({ value }: { value: Json }) {
+  const text = useMemo(() => spell(value, ""), [value]);
+  const [length, setLength] = useState(PIECE_LENGTH);
+  const isId = useIsId();
+
+  function token(part: string, index: number) {
+    if (index % 2 === 0) return part;
+    if (!part.startsWith('"')) return <span class="literal">{part}</span>;
+    if (part.endsWith(":")) return part;
+    const content: string = JSON.parse(part);
+    return isId(content) ? <a href={documentLink(content)}>{part}</a> : <span class="string">{part}</span>;
+  }
+
+  return (
+    <section class="panel json" tabIndex={0} aria-label="JSON">
+      <pre>{text.length <= PIECE_LENGTH ? text.split(TOKEN).map(token) : text.slice(0, length)}</pre>
+      {length < text.length && (
+        <button type="button" onClick={() => setLength(length + PIECE_LENGTH)}>
+          Show more ({Math.floor((100 * length) / text.length)} % shown)
+        </button>
+      )}
+    </section>
+  );
+}
