@@ -61,7 +61,7 @@ def command(arguments: tuple[str, ...]) -> None:
         loaded = load(arguments)
     except BadSetting as error:
         end(exit_codes.BAD_SETTING, str(error))
-    gc.freeze()  # a full collection holds up every request, so it leaves out the modules
+    gc.disable()  # the imports make many objects and hardly any garbage
     sys.setswitchinterval(limits.SWITCH_INTERVAL_MS / 1_000)
     try:
         uvloop.run(_serve(loaded))
@@ -78,6 +78,8 @@ async def _serve(loaded: Loaded) -> None:
     from pynori.server.sample import load_sample
     from pynori.server.server import Server
 
+    gc.freeze()  # a full collection holds up every request, so it leaves out the modules
+    gc.enable()
     settings = loaded.settings
     log.configure(settings.log_level, settings.log_format, settings.node_id or "A", settings.log_directory)
     faulthandler.register(signal.SIGUSR1)  # the stacks of all threads, on stderr

@@ -17,6 +17,7 @@ from pynori.queries.match.rows import Found, Row
 from pynori.queries.results.facets import EMPTY_TERM, NULL_TERM, Facets, facets_of
 from pynori.queries.results.suggestions import answer, suggests_of
 from pynori.rql.ast import Call, Path
+from pynori.runtime import gil
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -34,7 +35,11 @@ class Finished:
         self._answers = answers
 
     def render(self, rows: Sequence[Row]) -> list[bytes | None]:
-        return [encode(self._answers[row.entry]) for row in rows]
+        return [_answer_json(self._answers[row.entry]) for row in rows]
+
+
+def _answer_json(answered: Mapping[str, Any]) -> bytes:
+    return encode({name: gil.encoded(value) if isinstance(value, list) else value for name, value in answered.items()})
 
 
 def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:

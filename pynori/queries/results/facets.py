@@ -11,6 +11,8 @@ import heapq
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
+from itertools import islice
+from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
 from pynori.errors import InvalidQuery, LimitExceeded
@@ -36,6 +38,7 @@ from pynori.rql.ast import (
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, misused, refused
 from pynori.rql.parser import parse
+from pynori.runtime import gil
 from pynori.runtime.jobs import checked
 
 if TYPE_CHECKING:
@@ -340,7 +343,9 @@ class Facets:
                 within = self._snapshot.equal(found.number, term, within=matches)
             values += self._rows(facet, text, count, within)
         hits = sum(count for _, count in counted) - sum(count for _, count, _ in terms[:end])
-        return _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, len(counted) - end), hits)
+        result = _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, len(counted) - end), hits)
+        gil.drop(counted)
+        return result
 
     def _rows(self, facet: Facet, range_name: str, count: int, within: Matches | None) -> list[dict[str, Any]]:
         """One value of the facet: a row for each aggregated field, or one without."""
@@ -384,10 +389,14 @@ def term_text(term: Scalar) -> str:
 
 def _first(count: int, terms: Iterable[tuple[str, int, Scalar]], sort: TermSort) -> list[tuple[str, int, Scalar]]:
     """So many terms in order. A sort of all of them would hold the interpreter until it is done."""
-    if sort is TermSort.COUNT_ASCENDING:
-        return heapq.nsmallest(count, terms, key=lambda each: (each[1], each[0]))
-    if sort is TermSort.COUNT_DESCENDING:
-        return heapq.nsmallest(count, terms, key=lambda each: (-each[1], each[0]))
     # Values are compared as text, also numbers: "10" comes before "9".
-    choose = heapq.nlargest if sort is TermSort.VALUE_DESCENDING else heapq.nsmallest
-    return choose(count, terms, key=lambda each: each[0])
+    key: Callable[[tuple[str, int, Scalar]], Any] = {
+        TermSort.COUNT_ASCENDING: itemgetter(1, 0),
+        TermSort.COUNT_DESCENDING: lambda each: (-each[1], each[0]),
+    }.get(sort, itemgetter(0))
+    reverse = sort is TermSort.VALUE_DESCENDING
+    runs = [sorted(step, key=key, reverse=reverse)[:count] for step in gil.in_steps(terms)]
+    first = list(islice(heapq.merge(*runs, key=key, reverse=reverse), count))
+    for run in runs:
+        run.clear()
+    return first
