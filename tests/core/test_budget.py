@@ -3,6 +3,7 @@
 import contextlib
 import random
 import threading
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -48,6 +49,20 @@ def check_grown(env: Env, pages: list[int]) -> None:
 
 def held(env: Env) -> int:
     return env.statistics()["scratch_reserved_bytes"]
+
+
+def test_a_load_does_not_keep_its_pages_in_memory(tmp_path: Path) -> None:
+    """Its journal is far too short to call for a checkpoint, and there is no budget."""
+    with Env.create(tmp_path / "a") as env:
+        pages = grow(env, 24)
+        assert env.statistics()["checkpoints"] == 0
+        pages += grow(env, 10)
+        for _ in range(3_000):
+            if env.statistics()["checkpoints"]:
+                break
+            time.sleep(0.01)
+        assert env.statistics()["checkpoint_pages"] >= 30 * 128
+        check_grown(env, pages)
 
 
 def test_writers_share_the_budget(tmp_path: Path, outside_bytes: int) -> None:

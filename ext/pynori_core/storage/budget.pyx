@@ -17,6 +17,8 @@ from pynori_core.base cimport (
 cdef enum:
     ALLOWANCE_BYTES_MIN = 1048576      # so that small commits never wait for a checkpoint each
     ALLOWANCE_KEPT_SHARE = 8           # the part of its allowance that stays with an environment in free buffers
+    GROWTH_BYTES = 33554432            # of new pages in memory, from which they alone call for a checkpoint,
+    GROWTH_PER_CHANGED_PAGE = 4        # if they are so many times the pages of the file that were changed beside them
 
 cdef struct Member:                # how every Env is allocated; other modules know the Env alone
     Env env
@@ -24,6 +26,10 @@ cdef struct Member:                # how every Env is allocated; other modules k
     Member** link                  # what points to it there; NULL: it is not listed
     bint trimming                  # a checkpoint has the writer's pools; guarded by env.mutex
     uint64_t logged_bytes          # journal_plain_bytes at the last call of release_quiet_memory
+    # Of the journal step, counted since the checkpoint that began behind the transaction `counted_since`:
+    uint64_t counted_since
+    uint64_t pages_new
+    uint64_t pages_changed
 
 cdef uint64_t budget_bytes = 0     # 0: none; atomic
 cdef Member* members = NULL
@@ -61,6 +67,26 @@ cdef bint budget_is_tight(Env* env, uint64_t size_bytes) noexcept nogil:
     """Whether the budget is what limits the environment, and so many bytes are more than half of its allowance."""
     cdef uint64_t allowance = budget_allowance(env)
     return allowance < env.scratch_bytes_max and size_bytes > allowance // 2
+
+
+cdef void budget_count(Env* env, PageVersion* version) noexcept nogil:
+    """Counts the pages of a transaction that had no image in memory. For the journal step, before it publishes."""
+    cdef Member* member = <Member*>env
+    if member.counted_since != env.whole_limit:
+        member.counted_since = env.whole_limit
+        member.pages_new = member.pages_changed = 0
+    while version != NULL:
+        if version.older == NULL and not version.flags & VERSION_FREED:
+            member.pages_new += (version.flags & VERSION_FRESH) != 0
+            member.pages_changed += (version.flags & VERSION_FRESH) == 0
+        version = version.next
+
+
+cdef bint budget_has_grown(Env* env) noexcept nogil:
+    """Whether memory holds mostly appended pages. They are written once anyway, so waiting would only cost memory."""
+    cdef Member* member = <Member*>env
+    return env.checkpoint_bytes == CHECKPOINT_BYTES_DEFAULT and member.pages_new >= max64(
+        GROWTH_BYTES // PAGE_SIZE, member.pages_changed * GROWTH_PER_CHANGED_PAGE)
 
 
 cdef void budget_trim(Env* env) noexcept nogil:

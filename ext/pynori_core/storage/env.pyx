@@ -692,10 +692,11 @@ cdef void step_locked(Env* env) noexcept nogil:
     mutex_unlock(&env.mutex)
     if outcome.code == OK:
         if write_record(env, &sealed, &outcome) == OK:
+            budget_count(env, sealed.first)
             publish(env, &sealed)
             due = env.journal.bytes_written - env.checkpoint_journal_bytes \
                 >= atomic_load64(&env.checkpoint_threshold) \
-                or budget_is_tight(env, atomic_load64(&env.scratch.used_bytes))
+                or budget_is_tight(env, atomic_load64(&env.scratch.used_bytes)) or budget_has_grown(env)
         else:
             env_poison(env, &outcome)
     journal_unreserve(&env.journal, sealed.bound_bytes)

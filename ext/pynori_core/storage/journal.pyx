@@ -17,6 +17,7 @@ cdef extern from "<stdlib.h>" nogil:
 cdef enum:
     ZERO_STEP_BYTES = 1048576      # zeros written at a time into a new journal
     READ_STEP_BYTES = 1048576      # read ahead of a reader
+    STEADY_BYTES = 8388608         # from this size on journals grow only where they have to
     NUMBER_DIGITS = 16
 
 cdef uint64_t size_limit = JOURNAL_BYTES_MAX
@@ -251,6 +252,14 @@ cdef inline uint64_t smallest(uint64_t reserved) noexcept nogil:
     return reserved + SECTOR_SIZE if reserved + SECTOR_SIZE > JOURNAL_BYTES_FIRST else JOURNAL_BYTES_FIRST
 
 
+cdef inline uint64_t next_size(const Journal* journal, uint64_t reserved) noexcept nogil:
+    """Commits wait while a larger journal is zeroed. So the size stays as long as checkpoints free journals in time."""
+    cdef uint64_t size_bytes = journal.current.size_bytes
+    if size_bytes < STEADY_BYTES or size_bytes < 2 * reserved or journal.finished_bytes >= 3 * size_bytes:
+        return 2 * size_bytes
+    return size_bytes
+
+
 cdef int journal_prepare(Journal* journal, uint64_t bytes_max, ErrorDetail* error) noexcept nogil:
     """E_BUSY: only when nothing is on its way to the journal can this be promised; flush and ask again."""
     cdef JournalFile* made
@@ -268,7 +277,7 @@ cdef int journal_prepare(Journal* journal, uint64_t bytes_max, ErrorDetail* erro
         return E_BUSY              # what was promised before may need the following journal as it is
     journal.following = NULL
     number = journal.current.number + 1
-    size_bytes = journal.current.size_bytes * 2
+    size_bytes = next_size(journal, reserved)
     mutex_unlock(&journal.mutex)
     if made != NULL:               # too small for this record: it becomes a spare, the new one takes its number
         drop_file(journal, made)
