@@ -57,7 +57,10 @@ cdef Py_ssize_t scan_piece(ArrayFramer framer, const uint8_t* text, Py_ssize_t s
     cdef Py_ssize_t position = 0
     cdef Py_ssize_t failed = -1
     cdef uint8_t byte
+    cdef uint32_t high = 0
     while position < size and state != FRAMING_END:
+        if state == FRAMING_STRING:
+            position += scan_plain(text + position, text + size - 1, &high)
         byte = text[position]
         if state == FRAMING_STRING:
             if byte == c'"':

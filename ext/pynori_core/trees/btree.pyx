@@ -148,6 +148,21 @@ cdef inline uint64_t child_ask(Tree* tree, const uint8_t* branch, int position, 
     return page
 
 
+cdef inline bint continues_run(const uint8_t* leaf, const uint8_t* key, size_t key_size) noexcept nogil:
+    """Whether a key is missing and belongs right behind the last insert of a run, as the next id of a load does."""
+    cdef const PageHeader* header = <const PageHeader*>leaf
+    cdef const LeafEntry* entry
+    if header.insert_run < INSERT_RUN_MIN or not 0 < header.insert_next <= header.count:
+        return False
+    entry = leaf_entry(leaf, header.insert_next - 1)
+    if entry == NULL or compare_keys(leaf_key(entry), entry.key_size, key, key_size) >= 0:
+        return False
+    if header.insert_next == header.count:
+        return True
+    entry = leaf_entry(leaf, header.insert_next)
+    return entry != NULL and compare_keys(leaf_key(entry), entry.key_size, key, key_size) > 0
+
+
 cdef inline int child_search(Tree* tree, const uint8_t* parent, int position, const uint8_t* page, int level,
                              const void* key, size_t key_size, bint* found) noexcept nogil:
     """Position of the first entry >= key in the child at a position of `parent`; `found`: it is equal.
@@ -159,6 +174,10 @@ cdef inline int child_search(Tree* tree, const uint8_t* parent, int position, co
     cdef uint32_t count = page_count(page)
     cdef uint64_t low, high
     if not tree.flags & TREE_INTEGER:
+        if level == 0 and tree.txn.writable and (<const PageHeader*>page).txn_id == tree.txn.id \
+                and continues_run(page, <const uint8_t*>key, key_size):
+            found[0] = False
+            return (<const PageHeader*>page).insert_next
         return search_bytes(page, key_offset, <const uint8_t*>key, key_size, found)
     if unlikely(count == 0 or not separators(parent, position, &low, &high)):
         return search_whole(page, key_offset, load64_be(key), found)
