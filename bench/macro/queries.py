@@ -89,9 +89,9 @@ class Pynori:
 
     TEXT = "from Orders where ShipTo.Country = $country and Total >= $total order by OrderedAt desc limit 10"
 
-    def __init__(self, folder: Path) -> None:
+    def __init__(self, folder: Path, *settings: str) -> None:
         command = [sys.executable, "-m", "pynori", "serve", "--url", "http://127.0.0.1:0", "--data-dir", str(folder)]
-        self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
+        self.process = subprocess.Popen([*command, *settings], cwd=ROOT, stdout=subprocess.PIPE, text=True)
         assert self.process.stdout is not None
         line = next(line for line in self.process.stdout if line.startswith("Server available on:"))
         self.url = line.split(":", 1)[1].strip()

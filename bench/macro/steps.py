@@ -2,14 +2,15 @@
 
     python bench/macro/steps.py [100000 1000000]
 
-For each number of documents a new server takes people with different mail addresses, indexes them, and answers the
-queries that look at every entry or term. Beside each step a second connection reads one document again and again.
+For each number of documents a new server takes people with different mail addresses, runs scripts over them, indexes
+them, and answers the queries that look at every entry or term. Beside each step a second connection reads one document.
 Printed: seconds of the step, the server's highest private memory in MB during it, and the longest of those reads in ms.
 """
 
 from __future__ import annotations
 
 import argparse
+import contextlib
 import json
 import random
 import re
@@ -23,7 +24,9 @@ from pathlib import Path
 from queries import BULK_DOCUMENTS, Pynori
 
 from pynori.client.http import HttpClient
+from pynori.runtime.resources import private_bytes
 
+SAVED = 100_000
 NAMES = ["ada", "bernd", "chiara", "dmitri", "elif", "femi", "grace", "hiro", "ingrid", "jose"]
 PATTERNS = " ".join(f"*{number}@*" for number in range(10_000, 10_500))
 QUERIES = {
@@ -60,12 +63,51 @@ def ask(server: Pynori, clauses: str) -> None:
     assert not server.call("POST", "/databases/Shop/queries", query)["IsStale"]
 
 
+def stream(server: Pynori, clauses: str) -> None:
+    send(server, "streams/queries", json.dumps({"Query": f"from People {clauses}"}).encode())
+
+
+def send(server: Pynori, path: str, body: bytes) -> None:
+    """The answer is not parsed, which would hold up the watcher's thread."""
+    server.connection.request("POST", f"/databases/Shop/{path}", body)
+    answer = server.connection.getresponse()
+    assert answer.status < 300, answer.read(500)
+    while answer.read(65_536):
+        pass
+
+
+def patch(server: Pynori, script: str) -> None:
+    id = server.call("PATCH", "/databases/Shop/queries", {"Query": f"from People update {{ {script} }}"})["OperationId"]
+    while (state := server.call("GET", f"/databases/Shop/operations/state?id={id}", b""))["Status"] == "InProgress":
+        time.sleep(0.02)
+    assert state["Status"] == "Completed", state
+
+
+def steps(server: Pynori, count: int) -> dict[str, Callable[[], None]]:
+    save = f'{{"Commands": [{",".join(people(SAVED))}]}}'.replace("eople", "ets").encode()
+    return {
+        "bulk insert": partial(load, server, people(count)),
+        f"a save of {SAVED:,}": partial(send, server, "bulk_docs", save),
+        "the same with identities": partial(send, server, "bulk_docs", re.sub(rb"pets/\d+", b"cats|", save)),
+        "stream all": partial(stream, server, ""),
+        "project all, simple script": partial(stream, server, "as p select { To: p.Mail + '!', Old: p.Age > 70 }"),
+        "project all, other script": partial(stream, server, "as p select { Parts: p.Mail.split('@') }"),
+        "patch all, simple script": partial(patch, server, "this.Visits = (this.Visits || 0) + 1"),
+        "patch all, other script": partial(patch, server, "this.Host = this.Mail.split('@')[1]"),
+    } | {name: partial(ask, server, clauses) for name, clauses in QUERIES.items()}
+
+
 def private_megabytes(pid: int) -> int:
-    """Without the pages of mapped files, which the kernel takes back when it needs them."""
-    return int(re.findall(r"RssAnon:\s+(\d+)", Path(f"/proc/{pid}/status").read_text())[0]) // 1024
+    """Of a process and its children, without the pages of mapped files, which the kernel takes back when it must."""
+    size_bytes = private_bytes(pid)
+    for listing in Path(f"/proc/{pid}/task").iterdir():
+        with contextlib.suppress(OSError):  # the thread has ended
+            size_bytes += sum(map(private_bytes, (listing / "children").read_text().split()))
+    return size_bytes >> 20
 
 
-def measured(server: Pynori, step: Callable[[], None]) -> str:
+def measured(server: Pynori, step: Callable[[], object]) -> tuple[float, int, float]:
+    """Seconds, megabytes, and milliseconds of the longest read."""
     done = threading.Event()
     waits, sizes = [0.0], [0]
 
@@ -75,7 +117,8 @@ def measured(server: Pynori, step: Callable[[], None]) -> str:
                 asked = time.perf_counter()
                 client.request("GET", "/databases/Shop/docs?id=watched")
                 waits.append(time.perf_counter() - asked)
-                sizes.append(private_megabytes(server.process.pid))
+                if len(waits) % 8 == 2:
+                    sizes.append(private_megabytes(server.process.pid))
 
     watcher = threading.Thread(target=watch)
     watcher.start()
@@ -86,18 +129,18 @@ def measured(server: Pynori, step: Callable[[], None]) -> str:
     finally:
         done.set()
         watcher.join()
-    return f"{seconds:.2f} s, {max(sizes)} MB, {max(waits) * 1_000:.0f} ms"
+    return seconds, max(sizes), max(waits) * 1_000
 
 
-def column(count: int, folder: Path) -> list[str]:
+def column(count: int, folder: Path) -> dict[str, str]:
     server = Pynori(folder)
     try:
         server.call("PUT", "/databases/Shop/docs?id=watched", {})
-        cells = [measured(server, partial(load, server, people(count)))]
-        for name, clauses in QUERIES.items():
-            if name not in BUILDING:
-                ask(server, clauses)
-            cells.append(measured(server, partial(ask, server, clauses)))
+        cells = {"step": f"{count:,}", "---": "---"}
+        for name, step in steps(server, count).items():
+            if name in QUERIES and name not in BUILDING:
+                step()
+            cells[name] = "{:.2f} s, {} MB, {:.0f} ms".format(*measured(server, step))
         return cells
     finally:
         server.process.terminate()
@@ -107,12 +150,12 @@ def column(count: int, folder: Path) -> list[str]:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("counts", nargs="*", type=int, default=[100_000, 1_000_000])
-    columns = [["step", "---", "bulk insert", *QUERIES]]
+    columns = []
     for count in parser.parse_args().counts:
         with tempfile.TemporaryDirectory() as folder:
-            columns.append([f"{count:,}", "---", *column(count, Path(folder))])
-    for row in zip(*columns, strict=True):
-        print("| " + " | ".join(row) + " |")
+            columns.append(column(count, Path(folder)))
+    for name in columns[0]:
+        print("|", " | ".join([name, *(each[name] for each in columns)]), "|")
 
 
 if __name__ == "__main__":

@@ -1,0 +1,84 @@
+"""Everything that takes much memory, on one server with the budget that it has in a container of 1 GB.
+
+    python bench/macro/container.py [--documents 1000000]
+
+Printed for each step: the highest memory of the server and its children without mapped files, which is the part for
+which a container kills. Ends with 1 when that reaches 1 GB.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import http.client
+import json
+import sys
+import tempfile
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from neighbours import NOISES, NOISY_CLIENTS, Request
+from queries import Pynori
+from steps import measured, send, steps
+
+CONTAINER_MB = 1_024
+UPLOADS = 50
+
+
+def status_of(url: str, request: Request) -> int:
+    method, path, body = request
+    with contextlib.closing(http.client.HTTPConnection(url.removeprefix("http://"), timeout=900)) as connection:
+        with contextlib.suppress(ConnectionError):  # a refusal may come before the body is out
+            connection.request(method, f"/databases/Shop/{path}", body)
+        answer = connection.getresponse()
+        while answer.read(65_536):
+            pass
+        return answer.status
+
+
+def at_once(server: Pynori, requests: list[Request]) -> None:
+    with ThreadPoolExecutor(len(requests)) as threads:
+        statuses = list(threads.map(partial(status_of, server.url), requests))
+    assert min(statuses) < 300 and all(each < 500 or each == 503 for each in statuses), statuses
+
+
+def document(megabytes: int) -> bytes:
+    return json.dumps({"Lines": [f"{number:096}" for number in range(megabytes * 10_000)]}).encode()
+
+
+def run(server: Pynori, documents: int) -> int:
+    """Print the table; returns the highest memory."""
+    server.call("PUT", "/databases/Shop/docs?id=watched", {})
+    server.call("PUT", "/databases/Shop/docs?id=patched", document(10))
+    loads = json.dumps({"Requests": [{"Url": "/databases/Shop/docs", "Query": "?id=huge"}] * 20}).encode()
+    patch = ("PATCH", "docs?id=patched", json.dumps({"Patch": {"Script": "this.Lines.reverse()"}}).encode())
+    heavy = steps(server, documents) | {
+        "all noises of `ci/load` at once": partial(at_once, server, [*NOISES.values()] * NOISY_CLIENTS),
+        "patches of 10 MB": partial(at_once, server, [patch] * NOISY_CLIENTS),
+        f"{UPLOADS} uploads of 60 MB": partial(at_once, server, [("PUT", "docs?id=huge", document(60))] * UPLOADS),
+        "a multi-get of 1.2 GB": partial(send, server, "multi_get", loads),
+    }
+    highest = 0
+    for name, step in heavy.items():
+        seconds, megabytes, _ = measured(server, step)
+        print(f"| {name} | {seconds:.1f} s | {megabytes} MB |", flush=True)
+        highest = max(highest, megabytes)
+    return highest
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("--documents", type=int, default=1_000_000)
+    documents = parser.parse_args().documents
+    with tempfile.TemporaryDirectory() as folder:
+        server = Pynori(Path(folder), f"--memory-budget-mb={CONTAINER_MB // 2}")
+        try:
+            sys.exit(0 if run(server, documents) < CONTAINER_MB else 1)
+        finally:
+            server.process.terminate()
+            server.process.wait()
+
+
+if __name__ == "__main__":
+    main()
