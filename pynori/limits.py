@@ -106,6 +106,7 @@ QUERY_SHORT_TEXTS: Final = 1_024  # queries whose mean time is remembered
 QUERY_SHORT_TEXT_SIZE_MAX: Final = 4 * KIB  # characters; the time of longer queries is not remembered
 QUERY_ROWS_BATCH: Final = 256  # rows that become results together
 QUERY_PIECES_SIZE_BYTES: Final = 256 * KIB  # a thread hands an answer over in pieces of this size
+QUERY_SCAN_SIZE_BYTES: Final = 768 * KIB  # such a piece of a whole collection, which is made fastest
 QUERY_INCLUDED_DOCUMENTS_MAX: Final = 100_000
 QUERY_SORTED_STEP: Final = 4_096  # entries whose values are read together, for a sorter of the user's
 QUERY_SORT_VALUES_MAX: Final = 1_000_000  # different values of such an order

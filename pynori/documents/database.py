@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import os
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
@@ -104,6 +105,8 @@ class Database:
         self._hilo = HiloRanges(self, clock)
         self._scripts = options.scripts or Scripts()
         self.patches = Preparer(self, self._scripts, clock, self.value_of)
+        # Held while a thread parses a large body for it, so that processors are left for other databases.
+        self.parsing = asyncio.Semaphore(max(1, len(os.sched_getaffinity(0)) // 2))
         self.value_changes = 0  # how often compare-exchange values have changed while it was open, as it was told
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit)

@@ -79,6 +79,8 @@ def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview
 
     Raises: InvalidArgument, when the value is not an object, or JSON has no form for a part of it.
     """
+    if type(value) is bytes and collection is None:
+        return value
     if isinstance(value, bytes | bytearray | memoryview | str):
         if collection is not None:
             raise InvalidArgument('the collection of a JSON document stands in it: {"@metadata":{"@collection":"..."}}')

@@ -49,6 +49,7 @@ from pynori.limits import (
     LEFT_CLIENT_WAIT_MS,
     PIPELINED_REQUESTS_MAX,
     REQUEST_HEAD_SIZE_BYTES_MAX,
+    STREAM_CHUNK_SIZE_BYTES,
 )
 from pynori.runtime.sockets import peer_has_gone
 
@@ -233,6 +234,8 @@ class Connection(Wire, asyncio.Protocol):
             return b""
         if self.buffer is not None and self.buffer.size > BUDGET_FREE_SIZE_BYTES:
             self.update_reading()
+            if len(data) >= STREAM_CHUNK_SIZE_BYTES:
+                self.give_way()
         elif self.in_head and self.head_fed > REQUEST_HEAD_SIZE_BYTES_MAX:
             self.reject(head_too_large("REQUEST_HEAD_SIZE_BYTES_MAX"))
         elif between and self.requests == before + 1 and not (self.in_head or self.in_body or self.last_request):
@@ -519,7 +522,7 @@ class Connection(Wire, asyncio.Protocol):
                 transport = self.transport
                 if transport is None:
                     return False
-                transport.write(b"%x\r\n%b\r\n" % (len(piece), piece) if chunked else piece)
+                transport.writelines((b"%x\r\n" % len(piece), piece, b"\r\n") if chunked else (piece,))
                 if self.write_paused:
                     await self.drain()
                 else:
@@ -591,6 +594,14 @@ class Connection(Wire, asyncio.Protocol):
             self.drained = self.listener.loop.create_future()
             await self.drained
             self.drained = None
+
+    def give_way(self) -> None:
+        """Read on after the other connections. The event loop would take up to 8 MB from this one in a row."""
+        if self.transport is not None and not (self.reading_paused or self.closing or self.transport.is_closing()):
+            self.reading_paused = True
+            self.paused_at = self.moment.now
+            self.transport.pause_reading()
+            self.listener.loop.call_soon(self.update_reading)
 
     def update_reading(self) -> None:
         """Read from the socket only while there is room for what it brings."""

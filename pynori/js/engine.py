@@ -16,13 +16,11 @@ from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 from importlib.resources import files
-from typing import Any, Protocol, runtime_checkable
+from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
-import quickjs  # type: ignore[import-untyped]
 
 from pynori.errors import JavaScriptError, JavaScriptParseError
-from pynori.js.null_safe import NullSafe, null_safe
 from pynori.limits import (
     MIB,
     SCRIPT_CONTEXTS_MAX,
@@ -37,6 +35,9 @@ from pynori.limits import (
 )
 from pynori.runtime import jobs
 from pynori.runtime.rand import SystemRand
+
+if TYPE_CHECKING:
+    from pynori.js.null_safe import NullSafe
 
 PRELUDE = files("pynori.js").joinpath("prelude.js").read_text("utf-8")
 # What only some programs use is loaded when a program names it.
@@ -160,10 +161,12 @@ GIVEN_UP = '{"given_up":true}'
 class ScriptContext:
     """One context with one program."""
 
-    __slots__ = ("_context", "_fetch", "_host", "_limits", "_texts", "described", "spoilt")
+    __slots__ = ("_context", "_fetch", "_host", "_limits", "_texts", "_thrown", "described", "spoilt")
 
     def __init__(self, program: Program, limits: ScriptLimits, fetch: Fetch | None = None) -> None:
         """fetch: for calls of RUN_FETCHING."""
+        from pynori.js.null_safe import NullSafe, null_safe  # like the engine, when the first script runs
+
         program.check()
         self.spoilt = False  # a limit was reached: not to be used again
         self._limits = limits
@@ -181,6 +184,9 @@ class ScriptContext:
             self._start(program.kind, plain, len(sources), limits)
 
     def _start(self, kind: str, texts: Sequence[NullSafe], sources: int, limits: ScriptLimits) -> None:
+        import quickjs  # type: ignore[import-untyped]
+
+        self._thrown: type[Exception] = quickjs.JSException
         self._texts = texts
         self._context = quickjs.Context()
         self._context.set_max_stack_size(limits.stack_size_bytes)
@@ -220,7 +226,7 @@ class ScriptContext:
         """One operation of the prelude. Raises JavaScriptError."""
         try:
             answer: str = self._host(operation, text)
-        except quickjs.JSException as error:
+        except self._thrown as error:
             self.spoilt = True
             raise self._limit_error(str(error)) from None
         if answer == GIVEN_UP:

@@ -14,7 +14,6 @@ from pynori_core.encoding import has_fragile_number
 from pynori.errors import JavaScriptError
 from pynori.js.engine import RUN_MANY, Program, ProgramCall
 from pynori.js.scripts import Scripts
-from pynori.js.simple import steps_of
 from pynori.limits import (
     SCRIPT_MANY_PAUSE_BATCHES,
     SCRIPT_MANY_SIZE_BYTES,
@@ -28,6 +27,8 @@ class PlainCalls:
     """The calls of one program with the same arguments, batch after batch."""
 
     def __init__(self, scripts: Scripts, program: Program, arguments: bytes) -> None:
+        from pynori.js.simple import steps_of
+
         self._scripts = scripts
         self._program = program
         self._arguments = arguments

@@ -115,15 +115,21 @@ def _abandon(step: asyncio.Future[Result], job: Job) -> None:
 async def threaded(
     threads: QueryThreads, pieces: Iterator[bytes], close: Callable[[], None], job: Job | None = None
 ) -> AsyncIterator[bytes]:
-    """Pieces that a thread makes, a bounded amount at a time. The event loop gives them out."""
+    """Pieces that a thread makes, a bounded amount at a time. It makes the next while the event loop sends one."""
+    ahead = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
     try:
         while True:
-            joined, ended = await threads.run(lambda: gather(pieces), job)
+            joined, ended = await ahead
+            if not ended:
+                ahead = asyncio.ensure_future(threads.run(lambda: gather(pieces), job))
+                await asyncio.sleep(0)  # so it begins
             if joined:
                 yield joined
             if ended:
                 return
     finally:
+        if not ahead.cancel() and not ahead.cancelled():
+            ahead.exception()  # nobody is left to be told
         close()
 
 

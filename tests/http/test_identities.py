@@ -80,3 +80,20 @@ def test_others_who_store_the_next_numbers(run, open_api) -> None:
             assert len(found) == stored + 39 and sum(1 for name in found.values() if name == "ours") == 39
 
     run(main())
+
+
+def test_many_numbers_take_few_rounds_of_the_cluster(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("PUT", DOCS + "users/77", user("old"), 201)
+            before = api.server.state.raft_index
+            commands = [put(("users|", "Users|", "pets|")[number % 3], "new") for number in range(6_000)]
+            answer = await api.json("POST", BULK, {"Commands": commands}, 201)
+            ids = [each["@id"] for each in answer["Results"]]
+            assert ids[:4] == ["users/1", "Users/2", "pets/1", "users/3"]
+            assert [int(id[6:]) for id in ids if id[0] != "p"] == [*range(1, 77), *range(78, 4_002)]
+            assert (await api.call("POST", "/databases/db/bulk_insert", commands)).status == 201
+            assert (await names(api)).keys() >= {"users/77", "users/4002", "Users/8001"}
+            assert api.server.state.raft_index - before < 100
+
+    run(main())

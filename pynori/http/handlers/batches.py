@@ -78,9 +78,12 @@ def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
 async def post_long_body(request: Request, database: Database) -> Response:
     """A batch that is read in a thread."""
     waits = Waits.of(request)
-    if (plain := await asyncio.to_thread(plain_batch, request.body)) is not None:
+    async with database.parsing:
+        plain = await asyncio.to_thread(plain_batch, request.body)
+    if plain is not None:
         return await post_waiting(waits, Deferred(database.submit(plain), plain_answer))
-    batch = await asyncio.to_thread(parse, request.body)
+    async with database.parsing:
+        batch = await asyncio.to_thread(parse, request.body)
     if batch.transaction_mode == "ClusterWide":
         return await cluster_batches.post(request, batch.commands)
     if await asyncio.to_thread(identified, batch.commands):

@@ -226,7 +226,8 @@ async def store(database: Database, id: str, body: bytes, expected: str | None) 
     if len(body) <= LOOP_BODY_SIZE_BYTES_MAX:
         return await database.put(id, body, expected)
     batch = database.batch()
-    await asyncio.to_thread(with_our_errors(batch.put), id, body, expected)
+    async with database.parsing:
+        await asyncio.to_thread(with_our_errors(batch.put), id, body, expected)
     (result,) = await database.submit(batch)
     return result
 

@@ -15,10 +15,11 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.base import xxh3_64_of
 
-from pynori.limits import QUERY_ROWS_BATCH
+from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.plan.planner import Access
+from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.distinct import Distinct
 from pynori.queries.results.explanations import explanations_of
 from pynori.queries.results.filtering import Filter
@@ -111,10 +112,15 @@ class Execution:
         if page.limited is not None:
             facts.capped = max(0, min(page.limited, found.total - page.skip))
 
+    @property
+    def _looks_at_results(self) -> bool:
+        """Whether anything but the projection needs each result."""
+        is_annotated = self._highlights is not None or self._explanations is not None
+        return self._paged_late or self._includes.wanted or is_annotated
+
     def _whole_results(self, found: Found) -> WholeResults | ScannedResults | None:
         """What writes results natively; None when they are no plain documents, or something else looks at them."""
-        looked_at = self._includes.wanted or self._highlights is not None or self._explanations is not None
-        if self._paged_late or looked_at or not isinstance(self._projector, WholeDocuments):
+        if self._looks_at_results or not isinstance(self._projector, WholeDocuments):
             return None
         if found.entries is None:
             return None if found.scan is None else ScannedResults(found.scan)
@@ -131,12 +137,31 @@ class Execution:
     def _between(self, before: bytes, behind: bytes) -> Iterator[bytes]:
         """The JSON of each result of the page between two texts. A piece may hold many results. Usable once."""
         if self._whole is None:
-            for result in self.results():
+            is_all = self._page.take >= PAGE_SIZE_MAX and not self._looks_at_results
+            for result in self._all_results(behind + before) if is_all else self.results():
                 yield before + result + behind
             return
         with span(self._timings, "Retrieve"):
             yield from self._whole.pieces(before, behind, self._unranked_score)
         self.facts.skipped += self._whole.missing
+
+    def _all_results(self, between: bytes) -> Iterator[bytes]:
+        """As `results` for a page without an end, with those of a batch joined."""
+        for rows in self._batches(self._found.rows):
+            made: list[bytes] = []
+            for result in self._rendered(rows):
+                if not result:
+                    self.facts.skipped += 1
+                elif isinstance(result, bytes):
+                    made.append(result)
+                else:
+                    self.facts.total += len(result) - 1
+                    made += result
+            self._includes.add(rows[-1], b"")  # which counts what scripts have included
+            if made and sum(map(len, made)) <= QUERY_PIECES_SIZE_BYTES:
+                yield between.join(made)
+            else:
+                yield from made
 
     def _joined(self) -> Iterator[bytes]:
         """The results with commas between them."""
@@ -181,9 +206,6 @@ class Execution:
                 if not self._counted(passes):
                     continue
                 result = next(results)
-                if self._distinct is None and isinstance(result, bytes):
-                    yield row, result
-                    continue
                 several = result if isinstance(result, list) else [result]
                 self.facts.total += max(0, len(several) - 1)  # a row that gives several counts as so many
                 for one in several or [None]:

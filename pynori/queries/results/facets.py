@@ -389,11 +389,11 @@ def term_text(term: Scalar) -> str:
 
 def _first(count: int, terms: Iterable[tuple[str, int, Scalar]], sort: TermSort) -> list[tuple[str, int, Scalar]]:
     """So many terms in order. A sort of all of them would hold the interpreter until it is done."""
-    # Values are compared as text, also numbers: "10" comes before "9".
-    key: Callable[[tuple[str, int, Scalar]], Any] = {
+    by_count: dict[TermSort, Callable[[tuple[str, int, Scalar]], Any]] = {
         TermSort.COUNT_ASCENDING: itemgetter(1, 0),
         TermSort.COUNT_DESCENDING: lambda each: (-each[1], each[0]),
-    }.get(sort, itemgetter(0))
+    }
+    key = by_count.get(sort, itemgetter(0))  # values are compared as text, also numbers: "10" comes before "9"
     reverse = sort is TermSort.VALUE_DESCENDING
     runs = [sorted(step, key=key, reverse=reverse)[:count] for step in gil.in_steps(terms)]
     first = list(islice(heapq.merge(*runs, key=key, reverse=reverse), count))

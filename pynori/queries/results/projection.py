@@ -44,6 +44,7 @@ from pynori.rql.ast import (
 from pynori.rql.functions import FUNCTIONS, misused
 
 NULL = b"null"
+OPEN_BRACKET, OPEN_BRACE = b"[{"
 THIS: Final = Path(("this",))  # the document, in JavaScript
 # What gives the JSON of one field of a row; None: the field is left out.
 Getter = Callable[[Row], bytes | None]
@@ -367,15 +368,15 @@ class ScriptResults:
         return [None if row.json is None else self._finish_all(row, next(made)) for row in rows]
 
     def _finish_all(self, row: Row, result: bytes) -> bytes | list[bytes] | None:
-        if not result.startswith(b"["):
+        if result[0] != OPEN_BRACKET:
             return self._finish(row, result)
         finished = (self._finish(row, bytes(each)) for each in msgspec.json.decode(result, type=list[msgspec.Raw]))
         return [each for each in finished if each is not None]
 
     def _finish(self, row: Row, result: bytes) -> bytes | None:
-        if not result.startswith(b"{"):
+        if result[0] != OPEN_BRACE:
             return None if result == NULL else result
-        if b'"@metadata"' in result and METADATA in fields_of(result):
+        if result.find(b'"@metadata"') > 0 and METADATA in fields_of(result):
             return result
         separator = b"" if result == b"{}" else b","
         return result[:-1] + separator + b'"@metadata":' + self._sources.metadata(row) + b"}"

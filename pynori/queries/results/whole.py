@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 from pynori_core.bulk import write_scan
 from pynori_core.index import write_documents
 
-from pynori.limits import QUERY_PIECES_SIZE_BYTES
+from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_SCAN_SIZE_BYTES
 from pynori.runtime import jobs
 
 if TYPE_CHECKING:
@@ -69,7 +69,7 @@ class ScannedResults:
         if score is not None:
             yield from _scored(self.pieces(before, END_MARK), score, behind)
             return
-        while made := write_scan(self._scan, QUERY_PIECES_SIZE_BYTES, before, behind):
+        while made := write_scan(self._scan, QUERY_SCAN_SIZE_BYTES, before, behind):
             yield made
             jobs.check()
 

@@ -1,0 +1,73 @@
+"""The native reader of batches, and the reader in steps, take only what the table of commands takes, and alike."""
+
+import json
+import random
+from typing import Any
+
+import msgspec
+import pytest
+
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.errors import ConcurrencyError
+from pynori.http.handlers import batches
+from pynori.http.plain_batches import plain_answer, plain_batch
+
+DOCUMENTS = [{}, {"n": [1.5, '}"']}, {"@metadata": {"@collection": "Ä", "@id": "x"}}]
+EXTRAS = [
+    {}, {}, {}, {"ChangeVector": None}, {"ChangeVector": ""}, {"OriginalChangeVector": "A:1"}, {"IdPrefixed": True},
+    {"Document": None}, {"Id": 5}, {"Id": "a|"}, {"Document": {"@metadata": {"@expires": "soon"}}},
+]  # fmt: skip
+
+
+def random_body(dice: random.Random) -> bytes:
+    commands = []
+    for _ in range(dice.randrange(1, 4)):
+        kind = dice.randrange(3)
+        command = dice.choice([{"Type": "PUT", "Document": DOCUMENTS[kind]}, {"Type": "DELETE"}])
+        fields = list((command | {"Id": ["a", 'é"', "b/"][kind]} | dice.choice(EXTRAS)).items())
+        commands.append(dict(dice.sample(fields, len(fields))))
+    mode = dice.choice([{}, {}, {"TransactionMode": "SingleNode"}, {"TransactionMode": "ClusterWide"}])
+    text = json.dumps({"Commands": commands, **mode}, ensure_ascii=dice.random() < 0.5, indent=dice.choice([None, 1]))
+    at = dice.randrange(len(text))
+    return dice.choice([text, text[:at] + dice.choice(["", *',]}{ "']) + text[at + dice.randrange(2) :]]).encode()
+
+
+async def outcome(database: Database, written: Any) -> Any:
+    try:
+        results = await written
+    except ConcurrencyError:
+        return None, None
+    stored = [database.get(each.id) for each in results]
+    return results, [(each.kind, each.id, each.etag) for each in results] + [one and one.body for one in stored]
+
+
+def test_both_readers_write_and_answer_the_same(run) -> None:
+    async def main() -> None:
+        dice, compared = random.Random(1), 0
+        native, general = [await Database.create(None, name, DatabaseOptions()) for name in "ab"]
+        for body in (random_body(dice) for _ in range(3_000)):
+            if (batch := plain_batch(body)) is None:
+                continue
+            parsed = batches.parse(body)
+            assert parsed.transaction_mode != "ClusterWide" and not batches.identified(parsed.commands)
+            results, done = await outcome(native, native.submit(batch))
+            assert done == (await outcome(general, batches.execute(general, parsed.commands).future))[1], body
+            if results is not None:
+                assert plain_answer(results).body == batches.single_answers(parsed.commands, results).body
+                compared += 1
+        await native.close()
+        await general.close()
+        assert compared > 300
+
+    run(main())
+
+
+def test_a_body_in_steps_is_the_whole_body(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(batches, "LOOP_BODY_SIZE_BYTES_MAX", 0)
+    monkeypatch.setattr(batches, "STREAM_CHUNK_SIZE_BYTES", 40)
+    dice, compared = random.Random(2), 0
+    for body in (random_body(dice) for _ in range(5_000)):
+        if (found := batches.decode_in_steps(body)) is not None:
+            assert msgspec.json.encode(found) == msgspec.json.encode(batches.decode_batch(body))
+            compared += 1
+    assert compared > 2_000
