@@ -231,6 +231,12 @@ class ConcurrencyError(Conflict):
         return {"Id": self.document_id, **vectors}
 
 
+class CounterMoved(ConcurrencyError):
+    """A counter has changed since a script read it. The server runs the script again."""
+
+    code = "counter_moved"
+
+
 class PreconditionFailed(Conflict):
     """A document is there, and `If-None-Match: *` says that there must be none."""
 
@@ -428,6 +434,20 @@ class DocumentDoesNotExist(OperationFailed):
 
     wire_name = RAVEN + "Documents.DocumentDoesNotExistException"
     code = "document_does_not_exist"
+
+
+class AttachmentDoesNotExist(OperationFailed):
+    """The source of a copy or a move does not exist."""
+
+    wire_name = RAVEN + "Documents.Attachments.AttachmentDoesNotExistException"
+    code = "attachment_does_not_exist"
+
+
+class CounterOverflow(OperationFailed):
+    """An increment would take a counter beyond 64 bits."""
+
+    wire_name = RAVEN + "Documents.Counters.CounterOverflowException"
+    code = "counter_overflow"
 
 
 class IndexDoesNotExist(OperationFailed):
@@ -643,6 +663,9 @@ _FROM_ENGINE: dict[type[engine.EngineError], type[PynoriError]] = {
 # By the number with which the command of an extension says why it is refused.
 REFUSALS: dict[int, type[PynoriError]] = {
     1: DocumentDoesNotExist,
+    10: CounterOverflow,
+    11: AttachmentDoesNotExist,
+    12: CounterMoved,
 }
 
 

@@ -41,6 +41,19 @@ COMPACTION_LAST_ROWS: Final = 2_000  # a compaction with fewer rows to catch up 
 COMPACTION_ROUNDS_MAX: Final = 16  # after this many rounds of catching up it finishes in any case
 CLOSE_POLL_MS: Final = 5  # a closing database looks for its last reader
 
+# ---- attachments, counters and time rules
+NAME_SIZE_BYTES_MAX: Final = 512  # of an attachment, its content type, or a counter: names are lower-cased like ids
+ATTACHMENT_SIZE_BYTES_MAX: Final = 64 * 1024 * MIB  # a download first counts the chunks, on the event loop
+UPLOAD_STEP_SIZE_BYTES: Final = 2 * MIB  # of contents: what an upload keeps in memory, and writes in one transaction
+UPLOAD_CHECKPOINT_STEPS: Final = 16  # such transactions between two checkpoints, which free their memory
+CONTENT_SWEEP_INTERVAL_MS: Final = 10_000  # between two looks for contents that nothing names
+CONTENT_DROPS_STEP: Final = 32  # contents of which one transaction drops chunks
+CHECKED_ROWS_STEP: Final = 64  # rows in memory while attachments are verified; revisions may be large
+INCLUDED_COUNTERS_MAX: Final = 250_000  # of one answer: they are in memory at once
+TIME_RULE_INTERVAL_MS: Final = 60_000  # between two sweeps, unless the configuration says otherwise
+TIME_RULE_DOCUMENTS_STEP: Final = 256  # read or written between two turns of the event loop
+TIME_RULE_POSITION_ETAGS: Final = 10_000  # a sweep that finds no moments stores its position after so many
+
 # ---- HTTP
 REQUEST_HEAD_SIZE_BYTES_MAX: Final = 32 * KIB
 REQUEST_HEADERS_MAX: Final = 100

@@ -128,6 +128,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("STOP_WORDS_MAX", "stop words of one filter", "Use several filters."),
         Limit("GRAM_SIZE_MAX", "characters of one gram", "Use shorter grams."),
     ),
+    "Attachments and counters": (
+        Limit("NAME_SIZE_BYTES_MAX", "a name or a content type", "Choose a shorter one."),
+        Limit("ATTACHMENT_SIZE_BYTES_MAX", "one attachment", "Split the file."),
+        Limit("INCLUDED_COUNTERS_MAX", "counters that one answer includes", "Ask for fewer documents or counters."),
+    ),
     "Patches and scripts": (
         Limit("PREPARE_REQUESTS_WAITING_MAX", "patches that wait", "Repeat the patch after a moment."),
         Limit("PREPARE_TRIES_MAX", "tries of one patch", "Have fewer clients write the same document."),

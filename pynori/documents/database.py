@@ -45,7 +45,9 @@ from pynori_core.tools import Compaction, scrub
 from pynori_core.writer import Dispatcher, DocumentWriter, PutStart
 
 from pynori import limits
+from pynori.documents.contents import Contents
 from pynori.documents.hilo import HiloRange, HiloRanges
+from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.prepare import Preparer
 from pynori.documents.requests import Command, Results
 from pynori.documents.space import SpaceReport
@@ -111,6 +113,7 @@ class Database:
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit)
         self.tombstones.start()
+        self.contents = Contents(self)
 
     # ---- opening and closing
 
@@ -151,6 +154,7 @@ class Database:
         await self.patches.close()
         if self.options.scripts is None:
             self._scripts.close()
+        await self.contents.stop()
         await self.tombstones.stop()
         await _in_thread(self._writer.close)
         self._dispatcher.drain()
@@ -216,6 +220,7 @@ class Database:
             self.tombstones.release("compaction")
             raise
         try:
+            await self.contents.stop()
             await self.tombstones.stop()
             await _in_thread(self._writer.close)
             await _in_thread(compaction.catch_up)
@@ -341,6 +346,12 @@ class Database:
         return made
 
     @with_our_errors
+    def extension_count(self, kind: Kind) -> int:
+        """The number of live rows of a kind."""
+        with closing(DocumentSnapshot(self._store)) as snapshot:
+            return snapshot.extension_counts(kind)[0]
+
+    @with_our_errors
     def collection_etags(self) -> dict[str, int]:
         """Etag of the last change of each collection, by its lower-case name."""
         return {lower(name): last_etag for name, _, _, last_etag in self._store.collections()}
@@ -455,6 +466,16 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
         return future
+
+    def extend(self, *commands: ExtensionCommand) -> asyncio.Future[list[CommandResult]]:
+        """Change what documents carry, as one transaction."""
+        batch = Batch()
+        try:
+            for command in commands:
+                command.add(batch)
+        except EngineError as error:
+            raise from_engine(error) from error
+        return self.submit(batch)
 
     def prepare(self, commands: Sequence[Command]) -> asyncio.Future[Results]:
         """As submit, for commands with patches among them. Each patch sees the changes of the commands before it."""

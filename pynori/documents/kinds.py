@@ -5,6 +5,8 @@ from __future__ import annotations
 from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 
+from pynori_core.documents import Batch
+
 
 class Kind(IntEnum):
     """What a document carries. The names are those of `StreamItem.kind`."""
@@ -29,10 +31,20 @@ class Flag(IntFlag):
     FORCED = 4096
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class ExtensionCommand:
     """The arguments of `Batch.extend`, as a command among patches."""
 
     kind: Kind
     id: str
     payload: bytes
+    refuses_first: bool = False
+    grows: bool = True
+
+    def add(self, batch: Batch) -> None:
+        batch.extend(self.kind, self.id, self.payload, refuses_first=self.refuses_first, grows=self.grows)
+
+
+def note_command(id: str, name: bytes, body: bytes) -> ExtensionCommand:
+    """Write a note; without a body, erase it. A full disk does not refuse it, for expiry needs notes to make room."""
+    return ExtensionCommand(Kind.NOTE, id, len(name).to_bytes(2, "little") + name + body, grows=False)

@@ -17,6 +17,7 @@ from pynori_core.bulk import put_changed
 from pynori_core.documents import Batch, CommandResult, StoredDocument, guid
 
 from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript
+from pynori.documents.script_reads import ScriptReads
 from pynori.documents.view import PreparedView, key
 from pynori.errors import JavaScriptError
 from pynori.js.bridge import NewIds, call_all, document_input
@@ -108,7 +109,8 @@ class MassPatch:
                 document_input(documents[place].json, documents[place].id, script.arguments, (), script.paths, new_ids)
                 for place in group
             ]
-            outcomes = call_all(database.scripts, self._program, inputs, view.load, database.value_of)
+            load = ScriptReads(database, view).load
+            outcomes = call_all(database.scripts, self._program, inputs, load, database.value_of)
             for place, outcome in zip(group, outcomes, strict=True):
                 if isinstance(outcome, JavaScriptError) or outcome.writes:
                     return False

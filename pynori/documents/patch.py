@@ -6,19 +6,21 @@ the same transaction. This module writes nothing: requests.py turns results into
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+import re
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from pynori_core.base import EngineError
 from pynori_core.encoding import FLAGS, Document, JsonCodec
 
-from pynori.errors import from_engine
+from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program
 
 if TYPE_CHECKING:
-    from pynori_core.documents import CommandResult
+    from pynori_core.documents import CommandResult, StoredDocument
 
 PATCHED = "Patched"
 CREATED = "Created"
@@ -26,6 +28,7 @@ NOT_MODIFIED = "NotModified"
 SKIPPED = "Skipped"
 DOCUMENT_DOES_NOT_EXIST = "DocumentDoesNotExist"
 
+CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # among the flags of a document
 EMPTY_DOCUMENT = b"{}"
 
 
@@ -111,9 +114,15 @@ class PatchResult:
     writes: Sequence[Write] = field(default=())
     loads: Sequence[str] = ()
     written: CommandResult | None = None
+    read: Callable[[str], StoredDocument | None] | None = None  # of the database that has written it
 
-    def complete(self, written: CommandResult) -> None:
-        """Take over what the database gave the document when it was written."""
+    def complete(self, written: CommandResult, read: Callable[[str], StoredDocument | None] | None = None) -> None:
+        """Take over what the database gave the document when it, or something that it carries, was written."""
+        if self.status == NOT_MODIFIED:
+            if written.change_vector == self.change_vector:
+                return
+            self.status = PATCHED
+        self.read = read
         self.id = written.id
         self.change_vector = written.change_vector
         self.last_modified = written.last_modified
@@ -124,6 +133,12 @@ class PatchResult:
         """The document after the patch, with its new metadata; None: there is none."""
         if self.document is None or self.written is None:
             return self.document
+        if self.read is not None and CARRIES.search(self.written.flags):
+            # The writer makes the lists of what it carries, and a session takes this for its metadata.
+            with suppress(PynoriError):
+                stored = self.read(self.id)
+                if stored is not None and stored.change_vector == self.change_vector:
+                    return stored.json
         return with_metadata(self.document, self.written)
 
 

@@ -25,6 +25,7 @@ from pynori.errors import (
     BadRequest,
     ConcurrencyError,
     Conflict,
+    CounterMoved,
     DatabaseClosed,
     OperationFailed,
     Overloaded,
@@ -128,7 +129,7 @@ class Preparer:
             raise
         position = 0
         for request in group:
-            request.settle(results[position : position + len(request.simple)])
+            request.settle(results[position : position + len(request.simple)], self._database)
             position += len(request.simple)
 
     async def _prepare_group(self, view: PreparedView) -> tuple[list[PatchRequest], Batch]:
@@ -196,14 +197,15 @@ class Preparer:
         try:
             for _ in range(PREPARE_TRIES_MAX):
                 if refusal is not None:
-                    if not isinstance(refusal, ConcurrencyError) or not self._has_moved(request):
+                    has_moved = isinstance(refusal, ConcurrencyError) and self._has_moved(request)
+                    if not has_moved and not isinstance(refusal, CounterMoved):
                         raise refusal
                     self.repeated += 1
                 request.clear()
                 await self._prepare(request, PreparedView(self._database))
                 batch = batch_of([request])
                 try:
-                    request.settle(await self._database.submit(batch) if len(batch) else [])
+                    request.settle(await self._database.submit(batch) if len(batch) else [], self._database)
                     return
                 except PynoriError as error:
                     refusal = error

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult, guid
 
+from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import (
     CREATED,
     DOCUMENT_DOES_NOT_EXIST,
@@ -29,6 +30,8 @@ from pynori.documents.patch import (
     PutCommand,
     is_modified,
 )
+from pynori.documents.script_extensions import ordered
+from pynori.documents.script_reads import ScriptReads
 from pynori.documents.view import PreparedDatabase, PreparedView, can_be_stored, key
 from pynori.errors import ConcurrencyError, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
@@ -36,7 +39,7 @@ from pynori.js.scripts import Scripts
 from pynori.limits import IDENTITY_TRIES_MAX
 from pynori.runtime.jobs import Job
 
-Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand
+Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand | ExtensionCommand
 Results = list[CommandResult | PatchResult]
 SIMPLE_COMMAND_SIZE_BYTES = 100  # counted for a command beside its document
 
@@ -47,7 +50,7 @@ class PatchRequest:
 
     commands: Sequence[Command]
     future: asyncio.Future[Results]
-    simple: list[PutCommand | DeleteCommand | CheckCommand] = field(default_factory=list)
+    simple: list[PutCommand | DeleteCommand | CheckCommand | ExtensionCommand] = field(default_factory=list)
     # Of each command its result, as far as it is known: an int is the position of a simple command whose result it is.
     results: list[PatchResult | int] = field(default_factory=list)
     written: list[tuple[PatchResult, int]] = field(default_factory=list)  # patches whose document is written, by which
@@ -59,12 +62,13 @@ class PatchRequest:
 
     def size_bytes(self) -> int:
         bodies = sum(len(command.body) for command in self.simple if isinstance(command, PutCommand))
+        bodies += sum(len(command.payload) for command in self.simple if isinstance(command, ExtensionCommand))
         return bodies + len(self.simple) * SIMPLE_COMMAND_SIZE_BYTES
 
-    def settle(self, results: Sequence[CommandResult]) -> None:
-        """Resolve the future with the results of the simple commands."""
+    def settle(self, results: Sequence[CommandResult], database: PreparedDatabase | None = None) -> None:
+        """Resolve the future with the results of the simple commands. database: that has written them."""
         for patch, position in self.written:
-            patch.complete(results[position])
+            patch.complete(results[position], None if database is None else database.get)
         if not self.future.done():
             self.future.set_result([results[one] if isinstance(one, int) else one for one in self.results])
 
@@ -100,8 +104,9 @@ class Patcher:
         before = EMPTY_DOCUMENT if found is None else found.json
         result = PatchResult(command.id if found is None else found.id, CREATED if found is None else PATCHED)
         result.original = None if found is None else before
+        reads = ScriptReads(self._database, view)
         if isinstance(script, PatchScript):
-            outcome = await self._call(script, before, command.id, view, request.job)
+            outcome = await self._call(script, before, command.id, view, reads.load, request.job)
             result.document = bytes(outcome.document)
             result.output = outcome.output
             result.writes = outcome.writes
@@ -112,23 +117,10 @@ class Patcher:
             result.status = NOT_MODIFIED
             result.change_vector = found.change_vector or ""
             result.last_modified, result.collection = found.last_modified, found.collection
-        if command.is_test:
-            return result
-        own_key = key(command.id)
-        for one in result.writes:
-            self_written = bool(one.id) and key(one.id) == own_key
-            if one.kind == "put":
-                write(request, view, PutCommand(one.id, bytes(one.body), one.expected_change_vector))
-            else:
-                write(request, view, DeleteCommand(one.id, one.expected_change_vector))
-                if self_written:  # it is gone, whatever the script did to it besides
-                    result.document = None
-        if result.document is None or result.status == NOT_MODIFIED:
-            return result
-        return written(request, view, command, result)
+        return result if command.is_test else write_patched(request, view, command, result, reads)
 
     async def _call(
-        self, script: PatchScript, document: bytes, id: str, view: PreparedView, job: Job | None
+        self, script: PatchScript, document: bytes, id: str, view: PreparedView, load: Load, job: Job | None
     ) -> ScriptOutcome:
         """Run the script, again with higher numbers while an id that it makes is taken. Raises JavaScriptError."""
         step = 1
@@ -136,7 +128,7 @@ class Patcher:
             number = max(self._database.last_etag, self._last_number) + step
             new_ids = NewIds(number, self._database.node_tag, guid())
             outcome = await self._run(
-                script, document_input(document, id, script.arguments, paths=script.paths, new_ids=new_ids), view, job
+                script, document_input(document, id, script.arguments, paths=script.paths, new_ids=new_ids), load, job
             )
             if not outcome.made:
                 return outcome
@@ -146,20 +138,54 @@ class Patcher:
             step *= 2
         raise ConcurrencyError(f"{outcome.made[0]} and later ids of the script are taken (IDENTITY_TRIES_MAX)")
 
-    async def _run(self, script: PatchScript, input: Input, view: PreparedView, job: Job | None) -> ScriptOutcome:
+    async def _run(self, script: PatchScript, input: Input, load: Load, job: Job | None) -> ScriptOutcome:
         """Run the script once; in a child process when it takes long. Raises JavaScriptError."""
         if job is not None:
             job.check()
         program = script.program(self._database.name)
-        outcome = self._scripts.call_short(program, input, view.load, self._value_of)
+        outcome = self._scripts.call_short(program, input, load, self._value_of)
         if outcome is not None:
             return outcome
         self.long += 1
-        return await self._scripts.call_in_child(program, input, view.load, self._value_of, job)
+        return await self._scripts.call_in_child(program, input, load, self._value_of, job)
 
 
-def write(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand) -> int:
+def write_patched(
+    request: PatchRequest, view: PreparedView, command: PatchCommand, result: PatchResult, reads: ScriptReads
+) -> PatchResult:
+    """Add to a request what a script has written and ordered, then its own document."""
+    own_key = key(command.id)
+    extended = None  # the position of the last command for what its own document carries
+    for one in result.writes:
+        is_own = bool(one.id) and key(one.id) == own_key
+        if one.kind == "put":
+            write(request, view, PutCommand(one.id, bytes(one.body), one.expected_change_vector))
+        elif one.kind == "del":
+            write(request, view, DeleteCommand(one.id, one.expected_change_vector))
+            if is_own:  # it is gone, whatever the script did to it besides
+                result.document = None
+        else:
+            if is_own and result.document is not None and view.find(one.id) is None:
+                write(request, view, PutCommand(result.id, result.document))  # it has to exist first
+            order = ordered(one)
+            for each in (*reads.guards(order), order):
+                position = write(request, view, each)
+            extended = position if is_own else extended
+    if result.document is None:
+        return result
+    if result.status != NOT_MODIFIED:
+        return written(request, view, command, result)
+    if extended is not None:
+        request.written.append((result, extended))
+    return result
+
+
+def write(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand | ExtensionCommand) -> int:
     """Add a simple command to a request; returns its position. It expects the change vector that was read."""
+    if isinstance(command, ExtensionCommand):
+        check = view.extend(command)
+        request.simple += [command] if check is None else [check, command]
+        return len(request.simple) - 1
     expected = command.expected_change_vector
     id = command.id
     if isinstance(command, DeleteCommand):
@@ -203,6 +229,8 @@ def append(batch: Batch, request: PatchRequest) -> None:
         for command in request.simple:
             if isinstance(command, PutCommand):
                 batch.put(command.id, command.body, command.expected_change_vector)
+            elif isinstance(command, ExtensionCommand):
+                command.add(batch)
             elif isinstance(command, CheckCommand):
                 batch.check(command.id, command.change_vector)
             else:

@@ -7,12 +7,13 @@ state the change vectors that it expects.
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Protocol
 
 from pynori_core.base import EngineError
-from pynori_core.documents import Batch, CommandResult, StoredDocument, key_of
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument, key_of
 
+from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand
 from pynori.errors import InvalidArgument, PynoriError
 
@@ -27,6 +28,7 @@ class PreparedDatabase(Protocol):
     def last_etag(self) -> int: ...
     def get(self, id: str) -> StoredDocument | None: ...
     def head(self, id: str) -> StoredDocument | None: ...
+    def snapshot(self) -> DocumentSnapshot: ...
     def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]: ...
 
 
@@ -44,12 +46,13 @@ class ViewedDocument:
 class PreparedView:
     """The database with changes that are not written yet."""
 
-    __slots__ = ("_below", "_changed", "_database", "rested_on", "saw_unwritten")
+    __slots__ = ("_below", "_changed", "_database", "_extensions", "rested_on", "saw_unwritten")
 
     def __init__(self, database: PreparedDatabase, below: PreparedView | None = None) -> None:
         self._database = database
         self._below = below
         self._changed: dict[bytes, ViewedDocument | None] = {}  # by the key of the id; None: deleted
+        self._extensions: dict[bytes, list[ExtensionCommand | None]] = {}  # by key; None: the document is deleted
         # By key: id and change vector ("": none) of what was read from the database.
         self.rested_on: dict[bytes, tuple[str, str]] = {}
         self.saw_unwritten = False  # a document came with changes of other requests
@@ -90,6 +93,23 @@ class PreparedView:
         """Note the new body of a document; None: it is deleted."""
         found = None if body is None else ViewedDocument(body, None, "", "", id)
         self._changed[key(id)] = found
+        if body is None:
+            self._extensions[key(id)] = [None]
+
+    def extend(self, command: ExtensionCommand) -> CheckCommand | None:
+        """Note a change of what a document carries; returns the check that has to stand before it.
+
+        The command may give the document a new change vector, so no later write can state the one that was read.
+        """
+        found, expected = self.find(command.id), self.expected(command.id)
+        self._changed[key(command.id)] = None if found is None else replace(found, change_vector=None)
+        self._extensions.setdefault(key(command.id), []).append(command)
+        return None if expected is None else CheckCommand(command.id, expected)
+
+    def extensions_of(self, id: str) -> list[ExtensionCommand | None]:
+        """The changes of what a document carries, in their order; None stands for its deletion."""
+        below = [] if self._below is None else self._below.extensions_of(id)
+        return below + self._extensions.get(key(id), [])
 
     def checks(self) -> list[CheckCommand]:
         """Checks for the documents that were read and are not written."""
@@ -107,6 +127,8 @@ class PreparedView:
     def merge(self, above: PreparedView) -> None:
         """Take over the changes of a view above this one."""
         self._changed.update(above._changed)
+        for found_by, commands in above._extensions.items():
+            self._extensions.setdefault(found_by, []).extend(commands)
 
     def _is_changed(self, found_by: bytes) -> bool:
         return found_by in self._changed or (self._below is not None and self._below._is_changed(found_by))

@@ -9,12 +9,14 @@ A class has a method for each place where its command may stand. Elsewhere the c
 
 from __future__ import annotations
 
+from abc import abstractmethod
 from collections.abc import Sequence
 from typing import ClassVar
 
 import msgspec
 
 from pynori.documents.database import Batch
+from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.requests import Command
 from pynori.errors import BadRequest, InvalidArgument
 from pynori.http.proposal import Proposal
@@ -51,3 +53,22 @@ class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
     def propose(self, proposal: Proposal) -> None:
         """Add the command to what the cluster has to agree on. Raises: BadRequest."""
         raise BadRequest(f"The command type '{self.kind}' is not supported in a cluster transaction")
+
+
+class Extending(BatchCommand):
+    """A command that changes something that a document carries, and is one command of the writer."""
+
+    tally: ClassVar[str]  # the number in the progress of a bulk insert that counts it
+
+    @abstractmethod
+    def extension(self) -> ExtensionCommand:
+        """Raises: BadRequest."""
+
+    def tally_count(self) -> int:
+        return 1
+
+    def add(self, batch: Batch) -> None:
+        self.extension().add(batch)
+
+    def steps(self) -> Sequence[ExtensionCommand]:
+        return (self.extension(),)

@@ -16,8 +16,10 @@ from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import CheckCommand, DeleteCommand, PatchCommand, PatchResult, PatchScript, PutCommand
 from pynori.documents.requests import check_deletion
 from pynori.errors import BadRequest, InvalidArgument, UnknownCommand
+from pynori.http.attachment_commands import CopyAttachment, DeleteAttachment, MoveAttachment, PutAttachment
 from pynori.http.batch_command import BatchCommand as BatchCommand
 from pynori.http.batch_command import Step as Step
+from pynori.http.counter_commands import ChangeCounters
 from pynori.http.handlers.compare_exchange import value_of
 from pynori.http.handlers.identities import IDENTITY_SUFFIX
 from pynori.http.handlers.patches import ScriptBody, raw
@@ -221,7 +223,10 @@ class HeartBeat(BatchCommand, tag="HeartBeat"):
         """There is nothing to write."""
 
 
-AnyCommand = Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue
+AnyCommand = (
+    Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue
+    | PutAttachment | DeleteAttachment | CopyAttachment | MoveAttachment | ChangeCounters
+)  # fmt: skip
 BulkCommand = AnyCommand | HeartBeat
 KINDS = frozenset(str(each.__struct_config__.tag) for each in get_args(BulkCommand))
 

@@ -8,6 +8,7 @@ from typing import Any
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.errors import with_our_errors
+from pynori.http.handlers import counters
 from pynori.http.request import Request
 from pynori.http.response import encode_json
 
@@ -15,6 +16,7 @@ from pynori.http.response import encode_json
 LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str]], dict[str, Any]]
 
 LOAD_INCLUDES: dict[str, LoadInclude] = {
+    "counter": counters.included,
 }
 
 

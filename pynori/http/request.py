@@ -16,7 +16,7 @@ from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass, replace
 from enum import Enum
 from types import CoroutineType
-from typing import Any, Protocol
+from typing import Any, Protocol, TypeVar
 from unicodedata import normalize
 from urllib.parse import unquote_to_bytes
 
@@ -43,6 +43,7 @@ from pynori.runtime.address import at_host
 from pynori.server.open_database import OpenDatabase
 from pynori.server.server import Server
 
+Form = TypeVar("Form")
 Query = dict[str, list[str]]
 Handler = Callable[["Request"], Reply]
 
@@ -344,6 +345,13 @@ class Request:
             return msgspec.json.decode(self.body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise InvalidArgument(f"the request body is not valid JSON: {error}") from None
+
+    def decoded(self, form: type[Form]) -> Form:
+        """The body as a struct of msgspec. Raises InvalidArgument, which names the wrong field."""
+        try:
+            return msgspec.json.decode(self.body, type=form)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise InvalidArgument(f"the request body is wrong: {error}") from None
 
     def json_object(self) -> dict[str, Any]:
         """The body as a JSON object. Raises InvalidArgument."""

@@ -96,9 +96,13 @@ def json_response(value: Any, status: int = 200, fields: bytes = b"") -> Respons
 
 
 def field(name: str, value: str) -> bytes:
-    """One header line. Characters that could end the line or that no header may carry are percent-encoded."""
-    clean = "".join(c if " " <= c <= "~" else "".join(f"%{b:02X}" for b in c.encode("utf-8")) for c in value)
-    return f"{name}: {clean}\r\n".encode("ascii")
+    """One header line."""
+    return f"{name}: {field_value(value)}\r\n".encode("ascii")
+
+
+def field_value(text: str) -> str:
+    """Characters that could end the line or that no header may carry are percent-encoded."""
+    return "".join(c if " " <= c <= "~" else "".join(f"%{b:02X}" for b in c.encode("utf-8")) for c in text)
 
 
 def etag_field(etag: str) -> bytes:

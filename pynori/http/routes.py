@@ -5,8 +5,11 @@ From it come the router, docs/http.md and the list at `/debug/routes`. `request.
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from pynori.http.access import Permission
 from pynori.http.handlers import (
+    attachments,
     batches,
     bulk_insert,
     changes,
@@ -16,6 +19,7 @@ from pynori.http.handlers import (
     compare_exchange,
     configuration,
     console,
+    counters,
     databases,
     debug,
     documents,
@@ -38,6 +42,7 @@ from pynori.http.handlers import (
     streams,
     supervision,
     tasks,
+    time_rules,
     topology,
 )
 from pynori.http.request import Body, Route, whole
@@ -92,19 +97,28 @@ ROUTES: tuple[Route, ...] = (
     Route("DELETE", "/databases/{db}/admin/connection-strings", tasks.delete_connection_string, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/connection-strings", tasks.get_connection_strings, DATABASE_ADMIN),
     whole("PUT", "/databases/{db}/admin/connection-strings", tasks.put_connection_string, DATABASE_ADMIN),
+    whole("POST", "/databases/{db}/admin/data-archival/config", time_rules.post, DATABASE_ADMIN),
+    whole("POST", "/databases/{db}/admin/expiration/config", time_rules.post, DATABASE_ADMIN),
     whole("PUT", "/databases/{db}/admin/indexes", indexes.put, DATABASE_ADMIN),
     Route("POST", "/databases/{db}/admin/indexes/disable", index_administration.disable, DATABASE_ADMIN),
     Route("POST", "/databases/{db}/admin/indexes/enable", index_administration.enable, DATABASE_ADMIN),
     Route("POST", "/databases/{db}/admin/indexes/start", index_administration.start, DATABASE_ADMIN),
     Route("POST", "/databases/{db}/admin/indexes/stop", index_administration.stop, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/record", databases.record_of_path, DATABASE_ADMIN),
+    whole("POST", "/databases/{db}/admin/refresh/config", time_rules.post, DATABASE_ADMIN),
     Route("DELETE", "/databases/{db}/admin/sorters", code_definitions.delete_sorter, DATABASE_ADMIN),
     whole("PUT", "/databases/{db}/admin/sorters", code_definitions.put_sorters, DATABASE_ADMIN),
     Route("DELETE", "/databases/{db}/admin/tasks", tasks.delete, DATABASE_ADMIN),
     whole("POST", "/databases/{db}/admin/tasks/external-replication", tasks.put, DATABASE_ADMIN),
     Route("POST", "/databases/{db}/admin/tasks/state", tasks.set_state, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/analyzers", code_definitions.get_analyzers, READ),
-    whole("POST", "/databases/{db}/bulk_docs", batches.post, WRITE, "batch"),
+    Route("DELETE", "/databases/{db}/attachments", attachments.delete, WRITE, operation="attachment"),
+    Route("GET", "/databases/{db}/attachments", attachments.get, READ, operation="attachment"),
+    whole("POST", "/databases/{db}/attachments", attachments.post, READ, "attachment"),
+    Route("PUT", "/databases/{db}/attachments", attachments.put, WRITE, Body.STREAM, operation="attachment"),
+    whole("DELETE", "/databases/{db}/attachments/bulk", attachments.delete_many, WRITE, "attachment"),
+    whole("POST", "/databases/{db}/attachments/bulk", attachments.get_many, READ, "attachment"),
+    replace(whole("POST", "/databases/{db}/bulk_docs", batches.post, WRITE, "batch"), multipart=batches.post_parts),
     Route("POST", "/databases/{db}/bulk_insert", bulk_insert.post, WRITE, Body.STREAM, operation="bulk_insert"),
     Route("GET", "/databases/{db}/changes", changes.connect, READ),
     Route("DELETE", "/databases/{db}/cmpxchg", compare_exchange.delete, WRITE),
@@ -114,6 +128,9 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/collections/stats", collections.statistics, READ),
     Route("GET", "/databases/{db}/collections/stats/detailed", collections.statistics_detailed, READ),
     Route("GET", "/databases/{db}/configuration/client", configuration.get_database, READ),
+    Route("GET", "/databases/{db}/counters", counters.get, READ, operation="counters"),
+    whole("POST", "/databases/{db}/counters", counters.post, WRITE, "counters"),
+    Route("GET", "/databases/{db}/data-archival/config", time_rules.get, READ),
     Route("GET", "/databases/{db}/debug/identities", identities.list_all, READ),
     Route("POST", "/databases/{db}/debug/queries/kill", queries.kill, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/debug/queries/running", queries.running, READ),
@@ -125,6 +142,7 @@ ROUTES: tuple[Route, ...] = (
     whole("POST", "/databases/{db}/docs", documents.post, READ, "get"),
     whole("PUT", "/databases/{db}/docs", documents.put, WRITE, "put", by_id=True),
     Route("GET", "/databases/{db}/docs/size", documents.size, READ),
+    Route("GET", "/databases/{db}/expiration/config", time_rules.get, READ),
     Route("GET", "/databases/{db}/healthcheck", statistics.healthcheck, READ),
     Route("GET", "/databases/{db}/hilo/next", hilo.next_range, WRITE),
     Route("PUT", "/databases/{db}/hilo/return", hilo.return_range, WRITE),
@@ -158,6 +176,7 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/queries", queries.get, READ, operation="query"),
     whole("PATCH", "/databases/{db}/queries", queries.patch_by_query, WRITE, "patch"),
     whole("POST", "/databases/{db}/queries", queries.post, READ, "query"),
+    Route("GET", "/databases/{db}/refresh/config", time_rules.get, READ),
     Route("GET", "/databases/{db}/replication/active-connections", replication.connections, READ),
     Route("GET", "/databases/{db}/replication/conflicts", replication.conflicts, READ),
     Route("GET", "/databases/{db}/replication/conflicts/solver", replication.solver, READ),

@@ -242,6 +242,11 @@ class AutoIndexDefinition:
             fields[name] = fields[name].merged(each) if name in fields else each
         return replace(self, fields=fields)
 
+    @property
+    def archived(self) -> str:
+        """An automatic index leaves out archived documents."""
+        return "ExcludeArchived"
+
     def same_content(self, other: AutoIndexDefinition) -> bool:
         """Whether each definition covers the other, so that their indexes hold the same."""
         return self.same_kind(other) and dict(self.fields) == dict(other.fields)

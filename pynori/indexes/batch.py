@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
 from pynori import limits
+from pynori.indexes.definition import ARCHIVED_RULES
 from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read
 from pynori.indexes.progress import ERRORS_KEY, IndexingError, IndexProgress, decode_errors, with_errors, write_errors
 from pynori.indexes.refeeding import feed_references, feed_values
@@ -67,16 +68,18 @@ def run_batch(
     settings: WorkSettings,
     values_seen: int,
     before: PendingCommit | None = None,
+    archived: str = ARCHIVED_RULES[0],
 ) -> BatchOutcome:
     """Run one batch. Raises what the disk or the engine raises; the index is as it was then.
 
     values_seen: as in BatchOutcome, before this batch. before: a sealed batch that `progress` and `errors` come from;
-    it is durable when this returns.
+    it is durable when this returns. archived: which documents the index holds.
     """
     started_ms = clock.monotonic_ms()
     value_changes = database.value_changes
     documents = database.snapshot()
     try:
+        documents.index_archived(ARCHIVED_RULES.index(archived))
         batch = _Batch(documents, store, feeder, references, progress.copied(), wire_time(clock.now()), settings)
         if settings.batch_time_ms is not None:
             end_ms = started_ms + settings.batch_time_ms
@@ -173,6 +176,8 @@ class _Batch:
             # With a limit of time in steps, after each of which the clock is looked at.
             step = self._left() if self.is_late is None else min(self._left(), limits.INDEX_TIMED_STEP)
             fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, step)
+            for id in fed.left_out:
+                self._feeder.remove(writer, id)
             at.document_etag = fed.last_etag if fed.more else self._last_etag
             ends = self.is_late is None or not fed.more or self.is_late()
             if not ends and self.documents + fed.documents < self._settings.documents_max:

@@ -28,6 +28,8 @@ LOCK_MODES = ("Unlock", "LockedIgnore", "LockedError")
 PRIORITIES = ("Low", "Normal", "High")
 STATES = ("Normal", "Disabled", "Idle", "Error")
 DEPLOYMENT_MODES = ("Parallel", "Rolling")
+ARCHIVED = "ArchivedDataProcessingBehavior"
+ARCHIVED_RULES = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in the order of the engine's ArchivedRule
 REPLACEMENT_PREFIX = "ReplacementOf/"
 AUTO_PREFIX = "Auto/"
 
@@ -57,6 +59,7 @@ class IndexDefinition:
     reduce_output_index: int | None = None
     deployment_mode: str = "Parallel"
     analyzers: Mapping[str, str] = field(default_factory=dict)  # the code of registered ones that fields ask for
+    archived: str = ARCHIVED_RULES[0]
 
     @classmethod
     def from_json(cls, given: Mapping[str, Any], name: str | None = None) -> IndexDefinition:
@@ -84,6 +87,7 @@ class IndexDefinition:
                 _whole_number(given, "ReduceOutputIndex"),
                 choice(given.get("DeploymentMode"), DEPLOYMENT_MODES, "Parallel", "DeploymentMode"),
                 _texts(given, "Analyzers"),
+                choice(given.get(ARCHIVED), ARCHIVED_RULES, ARCHIVED_RULES[0], ARCHIVED),
             ).checked()
         except ValueError as error:
             raise InvalidArgument(f"Index '{found}': {error}") from None
@@ -129,6 +133,8 @@ class IndexDefinition:
             "PatternReferencesCollectionName": self.output_pattern_collection,
             "ReduceOutputIndex": self.reduce_output_index,
             "DeploymentMode": self.deployment_mode,
+            # Left out by default, so that definitions which were stored without it stay the same.
+            **({} if self.archived == ARCHIVED_RULES[0] else {ARCHIVED: self.archived}),
             "Type": self.type,
             "IndexType": self.type,
             "SourceType": self.source_type,
@@ -278,6 +284,7 @@ def _content(definition: IndexDefinition) -> tuple[Any, ...]:
         definition.output_collection,
         definition.output_pattern,
         definition.output_pattern_collection,
+        definition.archived,
     )
 
 

@@ -32,6 +32,7 @@ class FeedResult:
     more: bool = False  # a limit ended it, not the end of the collection
     outputs_max: int = 0  # the most entries that one document gave
     errors: list[tuple[str, str, str]] = field(default_factory=list)  # (document, action, message)
+    left_out: list[str] = field(default_factory=list)  # ids that the index must not hold, by its rule for archived ones
 
     @classmethod
     def of(cls, fed: Fed) -> FeedResult:
@@ -101,7 +102,10 @@ def each_document(
                 result.more = True
                 return
             result.documents += 1
-            yield document
+            if documents.indexes(document):
+                yield document
+            else:
+                result.left_out.append(document.id)
             result.last_etag = document.etag
 
 
@@ -112,7 +116,7 @@ def documents_of(
     lowered = lower(collection)
     for id in ids:
         document = documents.get(id)
-        if document is not None and lower(document.collection) == lowered:
+        if document is not None and lower(document.collection) == lowered and documents.indexes(document):
             result.documents += 1
             yield document
 

@@ -194,7 +194,7 @@ class IndexWorker:
         before = None if self._sealed is None else self._sealed.sealed
         call = functools.partial(
             run_batch, self._database, store, feeder, index.references, at.progress, at.errors, self._clock,
-            _within_budget(index.settings), at.values_seen, before,
+            _within_budget(index.settings), at.values_seen, before, index.definition.archived,
         )  # fmt: skip
         try:
             if index.definition.type.startswith("JavaScript") or index.definition.may_embed:

@@ -50,6 +50,10 @@ NAMES_LIBRARY = re.compile(
 )
 # Files with functions over what documents carry: the kinds of programs that get each, and the names that ask for it.
 EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
+    "extensions.js": (
+        ("patch", "project"),
+        re.compile(r"\b(?:counter|counterRaw|incrementCounter|deleteCounter|attachments|archiveAt|unarchive)\b"),
+    ),
 }
 GIVE = "{const given = (%s);for (const name in given) Object.defineProperty(globalThis, name, { value: given[name] });}"
 DEFINE_TIME_MS = 1_000  # to compile the prelude and a program

@@ -29,6 +29,7 @@ _CALLS = """
     attachmentsFor counterNamesFor timeSeriesNamesFor map groupBy aggregate startsWith endsWith
     cmpxchg compareDates convertJsTimeToTimeSpanString convertToTimeSpanString toStringWithFormat distance
     createVector scalarToRawString Raven_Min Raven_Max
+    counter counterRaw incrementCounter deleteCounter attachments copyFrom archiveAt unarchive
     push pop shift unshift slice splice concat join includes indexOf at
     filter forEach some every find findIndex reduce sort
     trim toLowerCase toUpperCase charAt substring substr toString

@@ -12,8 +12,9 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
+from pynori.documents.script_extensions import answer
 from pynori.errors import InvalidQuery, JavaScriptError, JavaScriptParseError, SorterDoesNotExist
-from pynori.js.bridge import Input, Load, call_all, document_input
+from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
@@ -87,6 +88,8 @@ class QueryScripts:
         return found
 
     def load(self, id: str) -> bytes | None:
+        if id.startswith(QUESTION):
+            return answer(self._documents, id)
         found = self._documents.get(id)
         return None if found is None else found.json
 

@@ -15,6 +15,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.replication import messages
+from pynori.replication.contents import ContentReceiver
 from pynori.replication.messages import Accepted
 from pynori.replication.session import Receiver
 from pynori.runtime import log
@@ -61,6 +62,8 @@ class IncomingLink:
         self._came = asyncio.Event()
         self._is_lost = False
         self._receiver: Receiver | None = None
+        self._contents = ContentReceiver(database.contents)
+        self._asked: tuple[int, bytes] | None = None  # a message about contents, whose answer the sender waits for
         self.channel = Channel(self._take, self._lost, self._opened)
         self._task: asyncio.Task[None] | None = None
 
@@ -87,9 +90,12 @@ class IncomingLink:
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"replication from {self.source_node}")
 
     def _take(self, kind: int, payload: bytes) -> None:
-        if kind != messages.BATCH or self._receiver is None:
+        if kind not in (messages.BATCH, messages.OFFER, messages.BYTES) or self._receiver is None or self._asked:
             raise ValueError(f"a sender does not send frames of kind {kind}")
-        self._receiver.take(messages.decode_batch(payload))
+        if kind == messages.BATCH:
+            self._receiver.take(messages.decode_batch(payload))
+        else:
+            self._asked = kind, payload
         self._came.set()
 
     def _lost(self, reason: str) -> None:
@@ -103,6 +109,9 @@ class IncomingLink:
             while not self._is_lost:
                 self._came.clear()
                 await self._apply_all()
+                if self._asked is not None and not self._is_lost:
+                    self.channel.send(messages.WANTED, await self._contents.answer(*self._asked))
+                    self._asked = None
                 await self._came.wait()
         except PynoriError as error:
             self._refuse(error.message)
@@ -112,6 +121,7 @@ class IncomingLink:
                       db=self._database.name, error=error)  # fmt: skip
             self._refuse(f"the receiver failed: {error}")
         finally:
+            self._contents.release()
             self.channel.close()
             self._on_end(self)
 
@@ -119,12 +129,14 @@ class IncomingLink:
         receiver, database = self._receiver, self._database
         assert receiver is not None
         while (batch := receiver.next()) is not None and not self._is_lost:
+            self._contents.check_complete()
             words = (batch.items, self.source, batch.position, batch.vector)
             if len(batch.items) > limits.REPLICATION_INLINE_SIZE_BYTES:
                 made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *words)
             else:
                 made = database.frame_batch(*words)
             applied = await database.apply_batch(made)
+            self._contents.release()
             receiver.done()
             self.batches += 1
             self.stored += applied.stored

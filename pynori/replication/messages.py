@@ -5,6 +5,9 @@
     Refused (3)  why, UTF-8
     Own (4)      vector of counters, ASCII
     Extended (5) nothing
+    Offer (6)    for each content: digest, 32 bytes | size u64
+    Bytes (7)    the next bytes of the wanted contents
+    Wanted (8)   the answer to both: as Offer, those that the receiver lacks; nothing for Bytes
 
 All integers are little endian. `items` is a frame of the engine, which checks it when the batch is applied.
 """
@@ -21,6 +24,7 @@ from pynori import limits
 from pynori.errors import InvalidArgument, from_engine
 
 BATCH, ACCEPTED, REFUSED, OWN, EXTENDED = 1, 2, 3, 4, 5
+OFFER, BYTES, WANTED = 6, 7, 8
 _IS_END = 1  # flag of a batch that ends the sender's stream: a vector follows
 _BATCH = struct.Struct("<QBH")
 _ACCEPTED = struct.Struct("<QH")

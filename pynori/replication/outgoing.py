@@ -10,12 +10,14 @@ import asyncio
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from datetime import datetime
-from typing import Any
+from functools import partial
+from typing import Any, TypeVar
 
 from pynori import limits
 from pynori.documents.database import Database, Outgoing
 from pynori.errors import PynoriError
 from pynori.replication import messages
+from pynori.replication.contents import send_contents
 from pynori.replication.discovery import find_instance
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
@@ -23,6 +25,7 @@ from pynori.runtime import log
 from pynori.runtime.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.clock import Clock
 
+Message = TypeVar("Message")
 OPERATION = "replication"
 VERSION = 1
 INTERNAL, EXTERNAL = "Internal", "External"  # kinds of links: within a group, or from outside
@@ -159,7 +162,7 @@ class OutgoingLink:
         channel = await connect(url, OPERATION, hello, connection.take, connection.end)
         try:
             async with asyncio.timeout(limits.CHANNEL_OPEN_MS / 1_000):
-                start = await self._start()
+                start = await self._next_of(connection.replies)
             sender = Sender(start, self._database.last_etag)
             self._failure = ""
             self._told = ""
@@ -173,13 +176,12 @@ class OutgoingLink:
         finally:
             channel.close()
 
-    async def _start(self) -> Accepted:
-        connection = self._connection
-        while not connection.replies:
-            connection.raise_if_lost()
+    async def _next_of(self, received: list[Message]) -> Message:
+        while not received:
+            self._connection.raise_if_lost()
             self._changed.clear()
             await self._changed.wait()
-        return connection.replies.pop(0)
+        return received.pop(0)
 
     # ---- the stream
 
@@ -212,6 +214,8 @@ class OutgoingLink:
             found = await self._loop.run_in_executor(
                 None, self._items, sender, limits.REPLICATION_BATCH_ITEMS_MAX
             )
+        if found.contents:
+            await send_contents(database.contents, found.contents, partial(self._ask, channel))
         batch = sender.read(
             found.items, found.last_etag, found.vector if found.ended else "", found.frame, self._loop.time()
         )
@@ -226,15 +230,22 @@ class OutgoingLink:
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
-        payload = messages.encode_batch(batch)
+        self.sent = batch.position
+        self.sent_batches += 1
+        await self._send_message(channel, messages.BATCH, messages.encode_batch(batch))
+
+    async def _ask(self, channel: Channel, kind: int, payload: bytes) -> bytes:
+        """Send a message about contents, and wait for its answer."""
+        await self._send_message(channel, kind, payload)
+        return await self._next_of(self._connection.wanted)
+
+    async def _send_message(self, channel: Channel, kind: int, payload: bytes) -> None:
         if len(payload) > limits.STREAM_CHUNK_SIZE_BYTES:
             flags, payload = await self._loop.run_in_executor(None, packed, payload)
         else:
             flags, payload = packed(payload)
-        self.sent = batch.position
-        self.sent_batches += 1
         self.sent_bytes += len(payload)
-        channel.send_packed(messages.BATCH, flags, payload)
+        channel.send_packed(kind, flags, payload)
         await channel.drain()
 
     async def _wait(self, due_at: float) -> None:
@@ -256,10 +267,11 @@ class OutgoingLink:
 class _Connection:
     """The messages of one connection that the link has not read yet."""
 
-    __slots__ = ("_changed", "is_extended", "lost", "own", "replies")
+    __slots__ = ("_changed", "is_extended", "lost", "own", "replies", "wanted")
 
     def __init__(self, changed: asyncio.Event) -> None:
         self.replies: list[Accepted] = []
+        self.wanted: list[bytes] = []
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
         self.is_extended = False  # the receiver knows extensions
@@ -268,6 +280,8 @@ class _Connection:
     def take(self, kind: int, payload: bytes) -> None:
         if kind == messages.ACCEPTED:
             self.replies.append(messages.decode_accepted(payload))
+        elif kind == messages.WANTED:
+            self.wanted.append(payload)
         elif kind == messages.OWN:
             self.own = messages.decode_own(payload)
         elif kind == messages.EXTENDED:

@@ -169,16 +169,17 @@ _ROWS: Final = (
     Function("average", (Role.FACET,), (Argument.OTHER,), "one field"),
     Function("suggest", (Role.TERMS,), (Argument.SUGGESTED, Argument.VALUE, Argument.VALUE),
              "a field, a word or an array of words, and options", optional=1),
+    # Counters
+    Function("counter", (Role.SELECT,), (Argument.OTHER,) * 2, "at most a document, and a name", optional=1),
+    Function("counterRaw", (Role.SELECT,), (Argument.OTHER,) * 2, "at most a document, and a name", optional=1),
+    Function("counters", (Role.INCLUDE,), (Argument.OTHER,), "at most a document, and names", optional=1, repeats=True),
     # Includes
     Function("highlight", (Role.INCLUDE,), (Argument.HIGHLIGHTED, Argument.VALUE, Argument.VALUE, Argument.VALUE),
              "a field, the length of fragments, their number, and options", optional=1),
     Function("explanations", (Role.INCLUDE,), (Argument.VALUE,), "at most options", optional=1),
     Function("timings", (Role.INCLUDE,)),
     # What clients may ask for, and the database does not keep
-    _unkept("counter", Role.SELECT),
-    _unkept("counterRaw", Role.SELECT),
     _unkept("timeseries", Role.SELECT, Role.INCLUDE),
-    _unkept("counters", Role.INCLUDE),
     _unkept("revisions", Role.INCLUDE),
 )  # fmt: skip
 

@@ -25,6 +25,7 @@ from pynori.runtime.tasks import Tasks
 from pynori.server import open_files
 from pynori.server.ongoing import TASK_TYPES
 from pynori.server.open_databases import OpenDatabases
+from pynori.server.time_rules import rules_of
 
 
 class Instances:
@@ -73,12 +74,14 @@ class Instances:
     def stays_loaded(self, name: str) -> bool:
         """Whether others count on a database without asking for it: its other instances, a task, the supervisor.
 
-        So does one that is being made, disabled or deleted, until that is done.
+        So does one with a time rule, and one that is being made, disabled or deleted, until that is done.
         """
         if not self.is_wanted(name) or self._state.files.is_unmade(name):
             return True
         record = self._state.records.shared(name)
         if len(self._state.records.instances(name)) > 1 or record["Topology"]["ReplicationFactor"] > 1:
+            return True
+        if rules_of(record):
             return True
         return any(not task.get("Disabled") for kind in TASK_TYPES for task in record.get(kind.list_name) or ())
 

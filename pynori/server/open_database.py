@@ -25,6 +25,7 @@ from pynori.server.operations import Operations
 from pynori.server.part import Part
 from pynori.server.record_checks import why_failed
 from pynori.server.replication import DatabaseReplication
+from pynori.server.time_rules import TimeRules
 
 P = TypeVar("P", bound=Part)
 UNFOLLOWED = "a record that cannot be followed"  # as an owner of tombstones
@@ -59,6 +60,7 @@ class OpenDatabase:
         self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
+        self.time_rules = self._part(TimeRules(database, clock))
         self.changes = self._part(ChangeFeed(database, self.indexes, state))
         self.operations = self._part(Operations(clock, self.changes.operation_changed))
 

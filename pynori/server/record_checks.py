@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.cluster.records import DEFAULTS, NULLABLE, Record
+from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
@@ -21,6 +22,7 @@ from pynori.server.bodies import (
     not_supported,
     typed,
 )
+from pynori.server.time_rules import checked_configuration
 
 # Fields of a record that switch on what the server would not do: lists of tasks, and single configurations.
 MISSING_TASKS = {
@@ -30,9 +32,6 @@ MISSING_TASKS = {
     **dict.fromkeys(("QueueSinks", "CdcSinks"), "sinks"),
 }
 MISSING_CONFIGURATIONS = {
-    "Expiration": "documents that expire",
-    "Refresh": "documents that are refreshed",
-    "DataArchival": "archived documents",
     "RevisionsForConflicts": "revisions",
 }
 RECORD_TYPES = {
@@ -74,6 +73,9 @@ def _typed_record(given: Mapping[str, Any]) -> Record:
     ):
         if record.get(field):
             record[field] = checked(record[field])
+    for rule in TIME_RULES:
+        if record.get(rule.record_field) is not None:
+            record[rule.record_field] = checked_configuration(rule, record[rule.record_field])
     for string in (record.get("RavenConnectionStrings") or {}).values():
         checked_connection_string(string)
     for field in ("Sorters", "Analyzers"):

@@ -13,6 +13,9 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 DEFAULT_URL = "http://127.0.0.1:8080"
 # Commands, queries, and queries within a line, whose collections begin with a capital letter.
 EXAMPLE = re.compile(r"```(sh|rql)\n(.*?)```|`(from (?:[A-Z@]|index )[^`]+)`", re.DOTALL)
+SAMPLE_PAGES = (
+    "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "time-rules",
+)  # fmt: skip
 SERVE = re.compile(r"^pynori serve --url (\S+)", re.MULTILINE)
 # What a reader has beside the page: an eye for errors, and patience until a server answers.
 PRELUDE = """
@@ -47,7 +50,7 @@ def perform(commands: str, url: str, directory: Path) -> None:
 def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
     """Each command ends with 0, and each query has a result."""
     with serve("--sample", "--RunInMemory=true") as server:
-        for name in ("documents", "queries", "analyzers", "csharp", "javascript", "clients"):
+        for name in SAMPLE_PAGES:
             for kind, block, in_line in EXAMPLE.findall(page(name)):
                 if kind == "sh":
                     perform(block.replace(DEFAULT_URL, server.url), server.url, tmp_path)

@@ -17,7 +17,7 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
     [
         (CREATE, {"Disabled": "no"}, "'Disabled' must be true or false, but is \"no\""),
         (CREATE, {"Encrypted": True}, "'Encrypted' asks for encrypted files"),
-        (CREATE, {"Expiration": {}}, "'Expiration' asks for"),
+        (CREATE, {"Expiration": {"DeleteFrequencyInSec": 0}}, "'DeleteFrequencyInSec' must be"),
         (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": False}}}}, "'Revisions' asks for"),
         (CREATE, {"PeriodicBackups": [{"Name": "nightly"}]}, "'PeriodicBackups' asks for backups"),
         (CREATE, {"Sharding": {"Shards": {"0": {}}}}, "'Sharding' asks for"),

@@ -170,7 +170,7 @@ def test_wrong_commands(run, open_api, monkeypatch) -> None:
             for message, words in (
                 ("watch", "malformed"),
                 ('{"Command":"see-docs"}', "'see-docs'"),
-                (['{"Command":"watch', '-counters"}'], "cannot watch 'counters'"),
+                (['{"Command":"watch', '-weather"}'], "cannot watch 'weather'"),
                 ('{"Command":"watch-doc"}', "'Param'"),
                 ('{"Command":"watch-indexes"}', "CHANGES_TOPICS_MAX"),
             ):

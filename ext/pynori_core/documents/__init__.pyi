@@ -224,6 +224,7 @@ EMPTY_FRAME: bytes
 
 @final
 class Outgoing:
+    contents: bytes
     frame: bytes
     items: int
     skipped: int
@@ -260,6 +261,8 @@ class DocumentSnapshot:
         self, collection: str, *, start: int = 0, count: int = ..., descending: bool = False,
         ends_snapshot: bool = False,
     ) -> SnapshotScan: ...  # fmt: skip
+    def index_archived(self, rule: int) -> None: ...
+    def indexes(self, document: StoredDocument) -> bool: ...
     def of_collection_since(
         self, collection: str, etag: int, *, count: int = ..., ends_snapshot: bool = False
     ) -> SnapshotScan: ...

@@ -10,12 +10,9 @@ from pynori_core.base cimport (
 )
 from pynori_core.encoding cimport (
     BLITTABLE_OBJECT, BLITTABLE_STRING, BlittableValue, Builder, blittable_get, blittable_root, blittable_string,
-    blittable_validate,
+    blittable_count, blittable_validate,
 )
 from pynori_core.trees cimport SET_ALL, IndexEntry, RowScan, scan_next, scan_start, table_find
-
-cdef extern from "pynori_scan.h":
-    size_t utf8_valid "pyn_utf8_valid"(const uint8_t* text, size_t size) noexcept nogil
 
 cdef extern from *:
     """
@@ -283,10 +280,33 @@ cdef int send(Sender* sender, VectorEntry* vector, int* vector_count) noexcept n
     return OK if vector_count[0] >= 0 else -vector_count[0]
 
 
+cdef bytes frame_contents(const Output* frame):
+    """A ContentName for each attachment in a frame that was made here, also for those that revisions list."""
+    cdef bytearray names = bytearray()
+    cdef size_t offset = sizeof(FrameHeader)
+    cdef const FrameItem* item
+    cdef const uint8_t* body
+    cdef BlittableValue listed
+    cdef ContentName content
+    cdef size_t index
+    while offset < frame.size:
+        item = <const FrameItem*>(frame.data + offset)
+        offset += item.size
+        body = frame.data + offset - item.body_size
+        if item.kind == ITEM_ATTACHMENT and attachment_decode(body, item.body_size) != NULL:
+            names += (<const char*>body)[:sizeof(ContentName)]
+        elif item.flags & ITEM_HAS_ATTACHMENTS and metadata_get(body, item.body_size, "@attachments", &listed):
+            for index in range(blittable_count(&listed)):
+                if content_listed(&listed, index, &content):
+                    names += (<const char*>&content)[:sizeof(ContentName)]
+    return bytes(names)
+
+
 @cython.final
 cdef class Outgoing:
     """Items of one snapshot for another instance, and how far they reach."""
     cdef readonly bytes frame
+    cdef readonly bytes contents       # that the receiver needs before the frame: digest and size (u64) of each
     cdef readonly Py_ssize_t items
     cdef readonly Py_ssize_t skipped
     cdef readonly uint64_t last_etag
@@ -341,6 +361,7 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         if exception is not None:
             raise exception
         made = Outgoing.__new__(Outgoing)
+        made.contents = frame_contents(&sender.output) if sender.extended else b""
         made.frame = PyBytes_FromStringAndSize(<const char*>sender.output.data, <Py_ssize_t>sender.output.size)
     finally:
         store_leave(store)

@@ -22,10 +22,20 @@ cdef enum StoreClosing:
     STORE_CLOSING = 1
     STORE_FORKED = 2               # this is a child of the process that opened it: nothing may be done any more
 
+cdef enum ArchivedRule:            # which documents an index holds
+    ARCHIVED_EXCLUDED = 0
+    ARCHIVED_INCLUDED = 1
+    ARCHIVED_ONLY = 2
+
 cdef struct Snapshot:              # stays where it is from begin to end: the trees point at its txn
     Txn txn
     DocumentTables tables
     Hints* hints                   # of the database, or NULL: every read by id goes down the tree
+    uint8_t archived               # ArchivedRule of the index that reads a DocumentSnapshot, or a view of it
+
+
+cdef inline bint snapshot_indexes(const Snapshot* snapshot, const Item* item) noexcept nogil:
+    return snapshot.archived != (ARCHIVED_EXCLUDED if item.header.flags & ITEM_ARCHIVED else ARCHIVED_ONLY)
 
 
 @cython.final

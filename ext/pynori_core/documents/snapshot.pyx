@@ -10,6 +10,7 @@ from pynori_core.base cimport (
 
 cdef void snapshot_view(const Snapshot* snapshot, Snapshot* view) noexcept nogil:
     view.txn = snapshot.txn
+    view.archived = snapshot.archived
     view.hints = snapshot.hints
     error_clear(&view.txn.error)
     tables_bind(&snapshot.tables, &view.txn, &view.tables)
@@ -130,6 +131,14 @@ cdef class DocumentSnapshot:
         finally:
             output_release(&unused)
             self.leave()
+
+    def index_archived(self, uint8_t rule):
+        """Say which documents the index holds that reads this snapshot: an ArchivedRule."""
+        self.snapshot.archived = rule
+
+    def indexes(self, StoredDocument document not None) -> bool:
+        """Whether that index holds a document."""
+        return snapshot_indexes(&self.snapshot, &document.item)
 
     def counts(self) -> tuple:
         """(documents, tombstones, last etag)."""

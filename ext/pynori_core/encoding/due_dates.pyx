@@ -36,25 +36,30 @@ cdef inline int two_digits(const uint8_t* text) noexcept nogil:
 
 
 cdef bint is_moment(const uint8_t* text, size_t size) noexcept nogil:
-    """2026-12-31T23:59:59, then up to seven digits behind a point, then Z or an offset as +01:00 or +0100."""
-    cdef const uint8_t* here = text + 19
+    cdef const uint8_t* here = text + 16
     cdef const uint8_t* end = text + size
     cdef const uint8_t* minutes = end - 2
     cdef int year, month, days
-    if size < 19 or not has_digits(text, "0000-00-00T00:00:00"):
+    if size < 10 or not has_digits(text, "0000-00-00"):
         return False
     year = two_digits(text) * 100 + two_digits(text + 2)
     month = two_digits(text + 5)
     days = 31 - (month == 4 or month == 6 or month == 9 or month == 11)
     if month == 2:
         days = 29 if year % 4 == 0 and (year % 100 != 0 or year % 400 == 0) else 28
-    if year == 0 or not 1 <= month <= 12 or not 1 <= two_digits(text + 8) <= days \
-            or two_digits(text + 11) > 23 or two_digits(text + 14) > 59 or two_digits(text + 17) > 59:
+    if year == 0 or not 1 <= month <= 12 or not 1 <= two_digits(text + 8) <= days:
         return False
-    if here < end and here[0] == c'.':
-        here += 1
-        while here < end and here - text < 27 and c'0' <= here[0] <= c'9':
+    if size == 10:
+        return True
+    if size < 16 or not (has_digits(text + 10, "T00:00") or has_digits(text + 10, " 00:00")) \
+            or two_digits(text + 11) > 23 or two_digits(text + 14) > 59:
+        return False
+    if end - here >= 3 and has_digits(here, ":00") and two_digits(here + 1) <= 59:
+        here += 3
+        if here < end and here[0] == c'.':
             here += 1
+            while here < end and c'0' <= here[0] <= c'9':
+                here += 1
     if here == end:
         return True
     if here[0] == c'Z':
@@ -79,10 +84,6 @@ cdef bint due_date_wrong(const Builder* builder, const uint8_t** text, size_t* s
             continue
         if date.type == BLITTABLE_STRING:
             blittable_string(&date, text, size)
-            if not is_moment(text[0], size[0]):
+            if size[0] and not is_moment(text[0], size[0]):
                 return True
-        elif date.type == BLITTABLE_NULL:
-            text[0] = <const uint8_t*>b""
-            size[0] = 0
-            return True
     return False

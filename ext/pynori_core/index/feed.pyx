@@ -4,7 +4,7 @@ from libc.stdint cimport uint16_t
 from libc.string cimport memset
 
 from pynori_core.base cimport E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_clear, error_set, output_append
-from pynori_core.documents cimport item_decode, kind_traits
+from pynori_core.documents cimport item_decode, kind_traits, snapshot_indexes
 from pynori_core.encoding cimport FIELD_STRING, blittable_root
 from pynori_core.expressions cimport set_blittable
 from pynori_core.trees cimport RowScan, scan_next, scan_start
@@ -141,7 +141,7 @@ cdef int feed_items(Feed* feed, uint64_t set_id, uint8_t kind) noexcept nogil:
                 feed.more = True
                 break
             feed.documents += 1
-            if kind_traits(kind).indexed:
+            if kind_traits(kind).indexed and snapshot_indexes(feed.snapshot, &item):
                 code = feed_one(feed, &item)
             else:
                 code = batch_document(feed.batch, item.id, item.header.id_size)

@@ -13,6 +13,7 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, identifier_key, item_decode, kind_traits,
+    snapshot_indexes,
     snapshot_exception, snapshot_view,
 )
 from pynori_core.index cimport fed_of, feed_set, raise_txn
@@ -689,7 +690,7 @@ cdef int groups_walk(GroupFeed* feed) noexcept nogil:
                 break
             feed.documents += 1
             mapped_begin(feed.state)
-            if kind_traits(feed.kind).indexed:
+            if kind_traits(feed.kind).indexed and snapshot_indexes(feed.snapshot, &item):
                 code = feed.map(feed, &item)
                 if code == E_EXPRESSION:
                     mapped_begin(feed.state)

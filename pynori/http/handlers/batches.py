@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Callable, Iterable, Sequence
+from contextlib import closing
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any
@@ -15,14 +16,19 @@ from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Database
 from pynori.documents.patch import DeleteCommand
+from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
 from pynori.errors import BadRequest, InvalidArgument, InvalidJson, LimitExceeded, TimeoutExpired, Unavailable
+from pynori.http.attachment_commands import MoveAttachment, PutAttachment
+from pynori.http.body import BodyBroken, BufferedBody
 from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Put, Step, check_kinds
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
+from pynori.http.intake import claim_of
+from pynori.http.multipart import Parts
 from pynori.http.plain_batches import OPENING, plain_answer, plain_batch
 from pynori.http.request import Request
-from pynori.http.response import Deferred, Reply, Response
+from pynori.http.response import Answer, Deferred, Reply, Response, settle
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries.timespan import timespan_ms
 from pynori.runtime import gil
@@ -58,13 +64,43 @@ def post(request: Request) -> Reply:
         return post_long_body(request, database)
     if (plain := plain_batch(request.body)) is not None:
         return post_planned(request, lambda: Deferred(database.submit(plain), plain_answer))
-    batch = parse(request.body)
+    return run(request, database, parse(request.body))
+
+
+async def post_parts(request: Request) -> Answer:
+    """A batch with attachments: the first part has the commands, and each further one the content of an attachment."""
+    database = request.open_database().database
+    assert request.stream is not None
+    parts = Parts(request.stream, request.fields[b"content-type"])
+    body = BufferedBody(request.route.body_size_bytes_max)
+    if await parts.next():
+        async for piece in parts.pieces():
+            body.push(piece)
+            await claim_of(request).hold(body.size)
+    request.body = body.take()
+    batch = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, lambda: parse(request.body))
+    with closing(Uploads(database.contents)) as uploads:
+        for put in (command for command in batch.commands if isinstance(command, PutAttachment)):
+            put.check()
+            try:
+                if not await parts.next():
+                    raise BodyBroken("the body has no part for it")
+                put.take(await uploads.take(parts.pieces()))
+            except BodyBroken as error:
+                raise BodyBroken(f"attachment '{put.name}' of document '{put.id}' did not arrive: {error}") from None
+        if await parts.next():
+            raise BadRequest("the body has more parts than its AttachmentPUT commands need")
+        await uploads.store()
+        return await settle(run(request, database, batch))
+
+
+def run(request: Request, database: Database, batch: CommandList) -> Reply:
     commands = batch.commands
     if batch.transaction_mode == "ClusterWide":
         return cluster_batches.post(request, commands)
     if identified(commands):
         return post_identities(request, database, commands)
-    if any(map(deletes_prefix, commands)):
+    if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
         return post_large(Waits.of(request), database, commands)
     return post_planned(request, lambda: execute(database, commands))
 
@@ -231,7 +267,7 @@ def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Def
             found = list(islice(rest, len(own)))
             if isinstance(command, Delete) and command.id_prefixed:
                 shapes.append(command.answer_prefix(found))
-            elif isinstance(command, CheckReads):
+            elif isinstance(command, CheckReads | MoveAttachment):
                 shapes.append(command.answer(found))
             else:
                 shapes += map(command.answer, found)

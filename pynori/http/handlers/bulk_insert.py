@@ -10,6 +10,8 @@ The answer to a success has no body at all; clients take any body for a failure.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
+from contextlib import closing
 from itertools import groupby
 from typing import Any
 
@@ -18,6 +20,7 @@ from pynori_core.bulk import add_commands
 from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import CommandResult, Database
+from pynori.documents.uploads import Uploads, check_size
 from pynori.documents.view import key
 from pynori.errors import (
     BulkInsertAborted,
@@ -26,9 +29,11 @@ from pynori.errors import (
     LimitExceeded,
     OperationCanceled,
     PynoriError,
-    UnknownCommand,
 )
+from pynori.http.attachment_commands import PutAttachment
+from pynori.http.batch_command import Extending
 from pynori.http.body import BodyBroken, BodyStream
+from pynori.http.bulk_body import BulkBody
 from pynori.http.commands import BulkCommand, Named, Put, check_kinds
 from pynori.http.handlers.identities import resolve_identities
 from pynori.http.intake import claim_of
@@ -47,6 +52,8 @@ from pynori.runtime import gil
 from pynori.server.operations import Operation
 
 COMMAND_OVERHEAD_BYTES = 4096  # of a command beside its document: id, type, change vector
+EXTENDING = "commands"
+TALLIES = ("AttachmentsProcessed", "CountersProcessed", "TimeSeriesProcessed")
 SERVER_OWNED = ("@id", "@change-vector", "@last-modified", "@flags", "@attachments", "@counters", "@timeseries")
 decode_commands = msgspec.json.Decoder(list[BulkCommand]).decode
 decode_names = msgspec.json.Decoder(list[Named]).decode
@@ -108,17 +115,21 @@ class Insert:
         self.committed = 0
         self.skipped = 0
         self.turn_end_ms = 0.0
+        self.body: BulkBody | None = None  # once it runs
+        # What is no document, by its name in the progress; under EXTENDING, the number of its commands.
+        self.batch_tallies, self.under_way_tallies, self.tallies = Counter[str](), Counter[str](), Counter[str]()
 
     async def run(self, stream: BodyStream) -> None:
+        self.body = BulkBody(stream)
         while not self.framer.ended:
-            data = await stream.read()
+            data = await self.body.text(self.framer.between)
             self.operation.check_killed()
             if not data:
                 raise BulkInsertProtocolViolation("the body ended before the closing bracket of its array")
             await self.take(data)
             await self.keep_budget()
             # Whoever sends slowly does not wait for a full batch: what is there goes while the disk is free.
-            if len(self.batch) and stream.buffered == 0 and (self.under_way is None or self.under_way.done()):
+            if len(self.batch) and self.body.is_idle and (self.under_way is None or self.under_way.done()):
                 await self.commit()
         await self.commit()
         await self.confirm()
@@ -197,6 +208,9 @@ class Insert:
         return text
 
     async def add(self, command: BulkCommand, is_large: bool = False) -> None:
+        if isinstance(command, PutAttachment):
+            await self.add_attachment(command)
+            return
         if self.skip_unchanged and command.id and self.is_unchanged(command, command.id):
             self.skipped += 1
             return
@@ -204,9 +218,34 @@ class Insert:
             await asyncio.to_thread(command.add, self.batch)
         else:
             command.add(self.batch)
-        if self.keeps_ids and command.id:
+        if isinstance(command, Extending):
+            self.tally(command)
+        elif self.keeps_ids and command.id:
             self.batch_ids.add(key(command.id))
         await self.commit_if_full()
+
+    async def add_attachment(self, command: PutAttachment) -> None:
+        """Read the content that follows the command."""
+        command.check()
+        size_bytes = command.content_length
+        if self.body is None or not self.body.is_marked or size_bytes is None or size_bytes < 0:
+            raise BulkInsertProtocolViolation(
+                f"the AttachmentPUT command for '{command.id}' must state in 'ContentLength' how many bytes follow it"
+            )
+        check_size(size_bytes)
+        with closing(Uploads(self.database.contents)) as uploads:
+            command.take(upload := await uploads.take(self.body.content(size_bytes)))
+            await uploads.store()
+            command.add(self.batch)
+            self.tally(command)
+            if len(upload.inline) < size_bytes:
+                await self.commit()
+                await self.confirm()  # its content is held until then
+        await self.commit_if_full()
+
+    def tally(self, command: Extending) -> None:
+        self.batch_tallies[EXTENDING] += 1
+        self.batch_tallies[command.tally] += command.tally_count()
 
     async def commit_if_full(self) -> None:
         if len(self.batch) >= BULK_INSERT_COMMIT_COMMANDS or self.batch.size_bytes >= BULK_INSERT_COMMIT_SIZE_BYTES:
@@ -237,7 +276,8 @@ class Insert:
         """Submit the batch as soon as the one before is written."""
         await self.confirm()
         if len(self.batch):
-            self.under_way_count = len(self.batch)
+            self.under_way_count = len(self.batch) - self.batch_tallies.pop(EXTENDING, 0)
+            self.under_way_tallies, self.batch_tallies = self.batch_tallies, Counter()
             self.under_way_bytes = self.batch.size_bytes
             self.under_way = self.database.submit(self.batch)
             self.under_way_ids = self.batch_ids
@@ -250,6 +290,7 @@ class Insert:
             self.under_way = None
             self.under_way_bytes = 0
             self.committed += self.under_way_count
+            self.tallies += self.under_way_tallies
             self.batch_count += 1
             position = {"BatchCount": self.batch_count, "LastProcessedId": results[-1].id}
             self.operation.progress = self.progress(self.committed) | position
@@ -257,11 +298,9 @@ class Insert:
 
     def progress(self, documents: int) -> dict[str, Any]:
         return {
-            "Total": documents + self.skipped,
+            "Total": documents + self.skipped + self.tallies.total(),
             "DocumentsProcessed": documents + self.skipped,
-            "AttachmentsProcessed": 0,
-            "CountersProcessed": 0,
-            "TimeSeriesProcessed": 0,
+            **{name: self.tallies[name] for name in TALLIES},
         }
 
 
@@ -283,8 +322,6 @@ def read_commands(text: bytes) -> list[BulkCommand]:
             check_kinds(decode_names(text))
             raise
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        if b'"AttachmentPUT"' in text:
-            raise UnknownCommand("the server does not know the command type 'AttachmentPUT'") from None
         raise BulkInsertProtocolViolation(f"the body is not an array of commands: {error}") from None
 
 

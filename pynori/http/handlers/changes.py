@@ -22,7 +22,7 @@ from pynori.http.head import WEBSOCKET
 from pynori.http.request import Request
 from pynori.http.response import Upgrade, encode_json, field
 from pynori.runtime import log
-from pynori.server.changes.feed import ChangeFeed
+from pynori.server.changes.feed import NAME_SEPARATOR, ChangeFeed
 
 FEATURES = b'{"TopologyChange":true,"AggressiveCachingChange":true}'
 HANDSHAKE_FIELDS = (b"connection", b"upgrade", b"sec-websocket-key", b"sec-websocket-version")
@@ -35,10 +35,11 @@ class Command(msgspec.Struct, rename="pascal"):
     command: str
     command_id: int | None = None
     param: str | int | None = None
+    params: list[str] | None = None  # in its place: the id of a document, and the name of something that it carries
 
 
 def connect(request: Request) -> Upgrade:
-    """Open a WebSocket that reports changes of documents, indexes, operations and the topology."""
+    """Open a WebSocket that reports changes of documents, counters, indexes, operations and the topology."""
     opened = request.open_database()
     opened.changes.check_room()
     fields = request.fields
@@ -105,7 +106,8 @@ class ChangesConnection(asyncio.Protocol):
         if verb not in ("watch", "unwatch"):
             raise InvalidArgument(f"'{command.command[:40]}' begins neither with 'watch-' nor with 'unwatch-'")
         run = self._feed.watch if verb == "watch" else self._feed.unwatch
-        run(self, subject, None if command.param is None else str(command.param))
+        name = None if command.param is None else str(command.param)
+        run(self, subject, NAME_SEPARATOR.join(command.params) if command.params else name)
 
     # ---- messages
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from pynori.documents.kinds import Kind
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
 from pynori.http.shapes import size_shape
@@ -52,9 +53,9 @@ def summary_shape(request: Request) -> dict[str, Any]:
         "CountOfDocumentsConflicts": statistics.conflicts,
         "CountOfTombstones": statistics.tombstones,
         "CountOfConflicts": statistics.versions,
-        "CountOfAttachments": 0,
-        "CountOfUniqueAttachments": 0,
-        "CountOfCounterEntries": 0,
+        "CountOfAttachments": database.extension_count(Kind.ATTACHMENT),
+        "CountOfUniqueAttachments": database.contents.used_count(),
+        "CountOfCounterEntries": database.extension_count(Kind.COUNTER),
         "CountOfTimeSeriesSegments": 0,
         "Indexes": indexes,
         "DatabaseChangeVector": statistics.change_vector,

@@ -12,7 +12,7 @@ from pynori.errors import InvalidQuery
 from pynori.indexes.auto import COUNT_FIELD
 from pynori.queries.json_text import encode, split_part
 from pynori.queries.plan.grouping import AGGREGATIONS, aggregation_of, grouped_path, is_whole_key
-from pynori.rql.ast import Call, Literal, Parameter, Path, Query, SelectField, is_id
+from pynori.rql.ast import Call, Literal, Parameter, Path, Query, SelectField, declared_functions, is_id
 
 
 def names_of(fields: Sequence[SelectField], query: Query) -> list[str]:
@@ -42,6 +42,8 @@ def _name(selected: SelectField, query: Query) -> str:
     if isinstance(expression, Call):
         if query.group_by:
             return _group_name(expression, query)
+        if expression.name in ("counter", "counterRaw") and expression.name not in declared_functions(query):
+            return _name(SelectField(expression.arguments[-1]), query)
         return "id()" if is_id(expression) else expression.name
     if isinstance(expression, Literal):
         return expression.value if isinstance(expression.value, str) else encode(expression.value).decode()

@@ -26,6 +26,7 @@ from pynori.queries.json_text import (
 from pynori.queries.match.rows import Row
 from pynori.queries.plan.grouping import grouped_path, is_whole_key, key_names
 from pynori.queries.request import ProjectionBehavior
+from pynori.queries.results.counters import counter_getter
 from pynori.queries.results.group_script import field_script, group_script
 from pynori.queries.results.names import names_of
 from pynori.queries.values import Values
@@ -301,6 +302,9 @@ class Fields:
         constant = encode(self._sources.values.of(call))
         return lambda row: constant
 
+    def _counter_getter(self, call: Call) -> Getter:
+        return counter_getter(call, self._query, self._sources.values)
+
     def _score_getter(self, call: Call) -> Getter:
         return lambda row: encode(row.score)
 
@@ -322,6 +326,8 @@ class Fields:
 GETTERS: Final[dict[str, Callable[[Fields, Call], Getter]]] = {
     "id": Fields._id_getter,
     "getMetadata": Fields._metadata_getter,
+    "counter": Fields._counter_getter,
+    "counterRaw": Fields._counter_getter,
     "score": Fields._score_getter,
     **dict.fromkeys(values.FUNCTIONS, Fields._constant_getter),
 }

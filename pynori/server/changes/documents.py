@@ -8,10 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from contextlib import closing
 
 from pynori import limits
 from pynori.documents.database import Database, StreamItem
-from pynori.errors import PynoriError
+from pynori.documents.kinds import Kind
+from pynori.errors import PynoriError, with_our_errors
+from pynori.server.changes.extensions import WATCHED_KINDS
 
 HOLDER = "changes"  # of tombstones
 
@@ -28,6 +31,7 @@ class DocumentChanges:
         self._fail = fail
         self._next_step: asyncio.Handle | None = None
         self.reads_items = False  # False: a report is empty, and says only that something has changed
+        self.reads_extensions = False  # also what documents carry
         self._advance(database.last_etag)
         database.listen(self._committed)
 
@@ -47,7 +51,7 @@ class DocumentChanges:
             last_etag = self._database.last_etag
             if last_etag == self._etag:
                 return
-            items = self._database.heads_since(self._etag, limits.CHANGES_ITEMS_STEP) if self.reads_items else []
+            items = self._read() if self.reads_items else []
         except PynoriError as error:
             self._fail(str(error))
             return
@@ -55,6 +59,17 @@ class DocumentChanges:
         if len(items) == limits.CHANGES_ITEMS_STEP:
             self._next_step = asyncio.get_running_loop().call_soon(self._step)
         self._report(items)
+
+    @with_our_errors
+    def _read(self) -> list[StreamItem]:
+        """The next heads. Rows that clients can watch come with their bodies."""
+        if not self.reads_extensions:
+            return self._database.heads_since(self._etag, limits.CHANGES_ITEMS_STEP)
+        with closing(self._database.snapshot()) as snapshot:
+            return [
+                snapshot.extensions_since(Kind[head.kind], head.etag - 1, 1)[0] if head.kind in WATCHED_KINDS else head
+                for head in snapshot.heads_since(self._etag, limits.CHANGES_ITEMS_STEP, extensions=True)
+            ]
 
     def _advance(self, etag: int) -> None:
         self._etag = etag

@@ -19,6 +19,7 @@ from pynori.documents.database import Database, StreamItem
 from pynori.errors import InvalidArgument, LimitExceeded, Overloaded
 from pynori.indexes.indexes import Indexes
 from pynori.server.changes.documents import DocumentChanges
+from pynori.server.changes.extensions import WATCHED_KINDS, WatchedKind
 from pynori.server.changes.indexes import IndexChanges
 from pynori.server.operations import Operation
 from pynori.server.part import Part
@@ -26,8 +27,13 @@ from pynori.text.filters import lower
 
 Topic = tuple[str, str]
 
-NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation")
-PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching")
+PLAIN_OF_KINDS = {each.everything for each in WATCHED_KINDS.values()}
+NAMED_OF_KINDS = {
+    name for each in WATCHED_KINDS.values() for name in (each.by_name, each.by_document, each.by_document_and_name)
+}
+NAME_SEPARATOR = "\n"  # between the id of a document and a name; no id has it
+NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF_KINDS)
+PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching", *PLAIN_OF_KINDS)
 DOCUMENT_CHANGES = {"DOCUMENT": "Put", "TOMBSTONE": "Delete", "CONFLICT": "Conflict"}  # by the kind of an item
 CACHE_CHANGE = b'{"Type":"AggressiveCacheChange"}'
 
@@ -111,11 +117,13 @@ class ChangeFeed(Part):
     def _follow_watched(self) -> None:
         """Start or stop following documents and indexes, as the topics need it."""
         watched = {subject for subject, by_name in self._watchers.items() if by_name and not self._closed}
-        reads_items = bool(watched & {"docs", "doc", "prefix", "collection"})
+        reads_extensions = bool(watched & (PLAIN_OF_KINDS | NAMED_OF_KINDS))
+        reads_items = reads_extensions or bool(watched & {"docs", "doc", "prefix", "collection"})
         if reads_items or "aggressive-caching" in watched:
             if self._document_changes is None:
                 self._document_changes = DocumentChanges(self._database, self._documents_changed, self._end_all)
             self._document_changes.reads_items = reads_items
+            self._document_changes.reads_extensions = reads_extensions
         elif self._document_changes is not None:
             self._document_changes.stop()
             self._document_changes = None
@@ -145,6 +153,10 @@ class ChangeFeed(Part):
     def _documents_changed(self, items: list[StreamItem]) -> None:
         self._expire_caches()
         for item in items:
+            if item.kind in WATCHED_KINDS:
+                self._extension_changed(WATCHED_KINDS[item.kind], item)
+            if item.kind not in DOCUMENT_CHANGES:
+                continue
             id = lower(item.id)
             prefixes = [("prefix", id[:length]) for length in self._prefix_lengths]
             if watchers := self._watching(("docs", ""), ("doc", id), ("collection", lower(item.collection)), *prefixes):
@@ -153,6 +165,16 @@ class ChangeFeed(Part):
                     "ChangeVector": item.change_vector,
                 }  # fmt: skip
                 _publish(watchers, "DocumentChange", change)
+
+    def _extension_changed(self, kind: WatchedKind, item: StreamItem) -> None:
+        change = kind.describe(item)
+        if change is None:
+            return
+        id, name = lower(item.id), lower(change["Name"])
+        both = (kind.by_document_and_name, id + NAME_SEPARATOR + name)
+        if watchers := self._watching((kind.everything, ""), (kind.by_name, name), (kind.by_document, id), both):
+            change |= {"DocumentId": item.id, "CollectionName": item.collection, "ChangeVector": item.change_vector}
+            _publish(watchers, kind.message, change)
 
     def _index_changed(self, name: str, change: str) -> None:
         self._expire_caches()

@@ -1,0 +1,126 @@
+"""Contents in the writer: store chunks, count who names a content, drop the chunks of one that nobody names.
+
+A content is either used, with a count, or noted as unused. The last reference drops nothing: that could be gigabytes,
+and somebody may be reading them. The sweeper of pynori/documents/contents.py asks for it, some chunks at a time.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcpy, strlen
+
+from pynori_core.base cimport E_NOT_FOUND, OK
+from pynori_core.documents cimport (
+    CHUNK_SIZE, DIGEST_SIZE, ITEM_CONTENT, ITEM_NOTE, CommandFailure, ContentName, ExtensionWalk, Item,
+    extension_next, extension_resume,
+)
+
+cdef enum:
+    CONTENT_ID_SIZE = 64               # the digest in hexadecimal
+    CHUNK_NAME_SIZE = 4                # its number, big endian
+    CHUNKS_DROPPED_MAX = 16            # by one command
+
+cdef const char* CONTENTS_USED = "contents/used"
+cdef const char* CONTENTS_UNUSED = "contents/unused"
+cdef const char* CONTENTS_TOTAL = "contents/total"
+cdef const char* CONTENT_ID_DIGITS = "0123456789abcdef"
+
+
+cdef int count_read(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t* count) noexcept nogil:
+    cdef Item note
+    cdef int code = row_find(writer, ITEM_NOTE, <const uint8_t*>id, strlen(id), name, size, &note)
+    count[0] = 0
+    if code == OK and note.body_size == sizeof(uint64_t):
+        memcpy(count, note.body, sizeof(uint64_t))
+    return code
+
+
+cdef int count_write(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t count) noexcept nogil:
+    """A count of 0 has no note."""
+    cdef Owner notes
+    cdef int code = owner_open(writer, &notes, <const uint8_t*>id, strlen(id))
+    if code != OK:
+        return code
+    if count == 0:
+        return extension_erase(writer, &notes, ITEM_NOTE, name, size)
+    return extension_put(writer, &notes, ITEM_NOTE, name, size, <const uint8_t*>&count, sizeof(uint64_t))
+
+
+cdef int content_retain(Writer* writer, const uint8_t* digest, int change) noexcept nogil:
+    """Count one reference more (1) or fewer (-1). The digest must not lie in a page."""
+    cdef uint64_t count, total
+    cdef int code = count_read(writer, CONTENTS_USED, digest, DIGEST_SIZE, &count)
+    if code != OK or (count == 0 and change < 0):
+        return code
+    code = count_write(writer, CONTENTS_USED, digest, DIGEST_SIZE, count + change)
+    if code != OK or (count and count + change):
+        return code
+    code = count_write(writer, CONTENTS_UNUSED, digest, DIGEST_SIZE, change < 0)
+    if code == OK:
+        code = count_read(writer, CONTENTS_TOTAL, digest, 0, &total)
+    if code == OK and (total or change > 0):
+        code = count_write(writer, CONTENTS_TOTAL, digest, 0, total + change)
+    return code
+
+
+cdef int chunk_store(Writer* writer, Owner* content, const uint8_t* name, const uint8_t* data,
+                     size_t size) noexcept nogil:
+    """Write a chunk unless it is there. Without data: E_NOT_FOUND unless it is there."""
+    cdef Item chunk
+    cdef int code = row_find(writer, ITEM_CONTENT, content.key, content.key_size, name, CHUNK_NAME_SIZE, &chunk)
+    if code != OK or chunk.body_size:
+        return code
+    return extension_put(writer, content, ITEM_CONTENT, name, CHUNK_NAME_SIZE, data, size) if size else E_NOT_FOUND
+
+
+cdef int content_complete(Writer* writer, const ContentName* named, const uint8_t* data, size_t size) noexcept nogil:
+    """`chunk_store` for the last chunk, which is written last and dropped first."""
+    cdef uint8_t id[CONTENT_ID_SIZE]
+    cdef uint8_t name[CHUNK_NAME_SIZE]
+    cdef Owner content
+    cdef int index, code
+    if named.size == 0:
+        return OK
+    for index in range(CONTENT_ID_SIZE):
+        id[index] = CONTENT_ID_DIGITS[named.digest[index // 2] >> (0 if index % 2 else 4) & 15]
+    for index in range(CHUNK_NAME_SIZE):
+        name[index] = <uint8_t>((named.size - 1) // CHUNK_SIZE >> 24 - 8 * index)
+    code = owner_open(writer, &content, id, CONTENT_ID_SIZE)
+    return code if code != OK else chunk_store(writer, &content, name, data, size)
+
+
+cdef int contents_execute(Writer* writer, Owner* content, const uint8_t* payload, size_t size,
+                          CommandFailure* failure) noexcept nogil:
+    """The payload is the digest, then the name and the bytes of a chunk to store. The digest alone drops chunks."""
+    cdef size_t offset = DIGEST_SIZE + CHUNK_NAME_SIZE
+    cdef uint64_t count
+    cdef int code
+    if size != DIGEST_SIZE and not offset < size <= offset + CHUNK_SIZE:
+        return refuse_payload(failure)
+    code = count_read(writer, CONTENTS_USED, payload, DIGEST_SIZE, &count)
+    if code != OK:
+        return code
+    if size == DIGEST_SIZE:
+        code = E_NOT_FOUND if count else content_drop(writer, content)
+        return count_write(writer, CONTENTS_UNUSED, payload, DIGEST_SIZE, 0) if code == E_NOT_FOUND else code
+    if count == 0:
+        code = count_write(writer, CONTENTS_UNUSED, payload, DIGEST_SIZE, 1)
+    return code if code != OK else chunk_store(writer, content, payload + DIGEST_SIZE, payload + offset, size - offset)
+
+
+cdef int content_drop(Writer* writer, Owner* content) noexcept nogil:
+    """Drop the last chunks; E_NOT_FOUND: none is left."""
+    cdef ExtensionWalk walk
+    cdef uint32_t left = CHUNKS_DROPPED_MAX
+    cdef int code = OK
+    owner_walk(writer, content, ITEM_CONTENT, &walk)
+    walk.backwards = True
+    while code == OK and left:
+        left -= 1
+        code = extension_next(&walk)
+        if code == OK:
+            extension_resume(&walk)
+            code = extension_erase(writer, content, ITEM_CONTENT, walk.item.name, walk.item.name_size)
+    return code
+
+
+HOOKS[<int>ITEM_CONTENT].execute = contents_execute

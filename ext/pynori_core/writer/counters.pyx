@@ -1,0 +1,233 @@
+"""Counters in the writer: run operations, merge what other instances send, list names.
+
+An instance changes only its own share of a counter. Of two concurrent versions, each share is taken from the one that
+has seen more of its instance. So increments add up, and a deletion removes the shares that it has seen.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport INT64_MAX, INT64_MIN, int64_t, uint8_t, uint16_t, uint32_t
+from libc.string cimport memcmp, memcpy
+
+from pynori_core.base cimport (
+    E_CONCURRENCY, E_INVALID, E_NOT_FOUND, OK, Output, output_append, output_byte, output_clear,
+)
+from pynori_core.documents cimport (
+    DATABASE_ID_SIZE, ITEM_COUNTER, VECTOR_ENTRIES_MAX, CommandFailure, CounterHeader, CounterRow, CounterShare,
+    ExtensionWalk, Item, VectorEntry, counter_decode, extension_next, item_vector, vector_etag,
+)
+from pynori_core.encoding cimport Builder, builder_integer, builder_name, builder_string
+
+cdef extern from *:
+    ctypedef long long Int128 "__int128"
+
+cdef enum CounterAction:               # as in pynori/documents/counters.py
+    COUNTER_INCREMENT = 1
+    COUNTER_PUT = 2
+    COUNTER_DELETE = 3
+    COUNTER_GET = 4
+    COUNTER_GET_ALL = 5
+    COUNTER_EXPECT = 6
+    COUNTER_EXPECT_NONE = 7
+
+cdef packed struct CounterOperation:   # then the name
+    uint8_t action
+    uint16_t name_size
+    int64_t number
+
+
+cdef Int128 counter_sum(const CounterRow* row) noexcept nogil:
+    cdef Int128 total = 0
+    cdef size_t index
+    for index in range(row.count):
+        total += row.shares[index].value
+    return total
+
+
+cdef inline int64_t within_64_bits(Int128 number) noexcept nogil:
+    return INT64_MAX if number > INT64_MAX else INT64_MIN if number < INT64_MIN else <int64_t>number
+
+
+cdef void counter_begin(Output* body, const uint8_t* name, size_t name_size, bint is_new) noexcept nogil:
+    cdef CounterHeader header = CounterHeader(<uint16_t>name_size, is_new)
+    output_clear(body)
+    output_append(body, &header, sizeof(CounterHeader))
+    output_append(body, name, name_size)
+
+
+cdef void counter_answer(Writer* writer, const uint8_t* body, uint32_t size) noexcept nogil:
+    output_append(&writer.answer, &size, sizeof(uint32_t))
+    output_append(&writer.answer, body, size)
+
+
+# ---- operations
+
+cdef int counters_execute(Writer* writer, Owner* owner, const uint8_t* payload, size_t size,
+                          CommandFailure* failure) noexcept nogil:
+    """The answer: a byte that says whether a counter came or went, then size and body of each that is answered."""
+    cdef const CounterOperation* operation
+    cdef Spelt name
+    cdef int code = OK
+    output_byte(&writer.answer, 0)
+    while code == OK and size:
+        operation = <const CounterOperation*>payload
+        if size < sizeof(CounterOperation) or size - sizeof(CounterOperation) < operation.name_size:
+            return refuse_payload(failure)
+        if operation.action == COUNTER_GET_ALL:
+            code = counters_each(writer, owner, NULL, False)
+            counter_answer(writer, NULL, 0)
+        elif spelt_set(&name, payload + sizeof(CounterOperation), operation.name_size):
+            code = counter_execute(writer, owner, operation, &name, failure)
+        else:
+            return refuse_payload(failure)
+        payload += sizeof(CounterOperation) + operation.name_size
+        size -= sizeof(CounterOperation) + operation.name_size
+    if writer.answer.size:
+        writer.answer.data[0] = owner.relist
+    return code if code != OK else writer.answer.failure
+
+
+cdef int counter_execute(Writer* writer, Owner* owner, const CounterOperation* operation, const Spelt* name,
+                         CommandFailure* failure) noexcept nogil:
+    cdef Item item
+    cdef CounterRow row
+    cdef uint8_t action = operation.action
+    cdef int code = row_find(writer, ITEM_COUNTER, owner.key, owner.key_size, name.key, name.key_size, &item)
+    if code != OK:
+        return code
+    counter_decode(item.body, item.body_size, &row)
+    if action == COUNTER_GET:
+        counter_answer(writer, item.body, <uint32_t>item.body_size)
+        return OK
+    if action == COUNTER_EXPECT or action == COUNTER_EXPECT_NONE:
+        if (row.count > 0) == (action == COUNTER_EXPECT) and within_64_bits(counter_sum(&row)) == operation.number:
+            return OK
+        refuse_named(failure, E_CONCURRENCY, "Counter '%.*s' of document '%.*s' has changed since it was read", name,
+                     owner.id, owner.id_size)
+        failure.detail.offset = REFUSAL_COUNTER_MOVED
+        return E_CONCURRENCY
+    if not COUNTER_INCREMENT <= action <= COUNTER_DELETE:
+        return refuse_payload(failure)
+    # Counters never conflict, so they go on counting under a document that does.
+    code = OK if owner.conflicted else owner_require(writer, owner, failure)
+    if code != OK or (action == COUNTER_DELETE and row.count == 0):
+        return code
+    output_clear(&writer.scratch)
+    if action != COUNTER_DELETE and not counter_incremented(
+            writer, &row, name, operation.number - (counter_sum(&row) if action == COUNTER_PUT else 0)):
+        refuse_named(failure, E_INVALID, "Could not increment counter '%.*s' from document '%.*s': its value would "
+                     "not fit 64 bits", name, owner.id, owner.id_size)
+        failure.detail.offset = REFUSAL_COUNTER_OVERFLOW
+        return E_INVALID
+    if writer.scratch.failure != OK:
+        return writer.scratch.failure
+    if action == COUNTER_INCREMENT:
+        counter_answer(writer, writer.scratch.data, <uint32_t>writer.scratch.size)
+    owner.relist |= row.count == 0 or action == COUNTER_DELETE
+    return extension_put(writer, owner, ITEM_COUNTER, name.key, name.key_size, writer.scratch.data, writer.scratch.size)
+
+
+cdef bint counter_incremented(Writer* writer, const CounterRow* row, const Spelt* name, Int128 delta) noexcept nogil:
+    """Make the body of the next row in `writer.scratch`; False: the value or this instance's share would overflow."""
+    cdef Output* body = &writer.scratch
+    cdef CounterShare own
+    cdef Int128 total = counter_sum(row) + delta
+    cdef Int128 share = delta
+    cdef size_t before = 0
+    cdef size_t behind
+    own.made.etag = writer.state.last_etag + 1
+    own.made.tag = writer.tables.tag
+    memcpy(own.made.id, writer.tables.database_id, DATABASE_ID_SIZE)
+    while before < row.count and memcmp(row.shares[before].made.id, own.made.id, DATABASE_ID_SIZE) < 0:
+        before += 1
+    behind = before
+    if before < row.count and memcmp(row.shares[before].made.id, own.made.id, DATABASE_ID_SIZE) == 0:
+        share += row.shares[before].value
+        behind += 1
+    own.value = within_64_bits(share)
+    if own.value != share or (total > INT64_MAX and delta > 0) or (total < INT64_MIN and delta < 0):
+        return False
+    counter_begin(body, row.name if row.count else name.text, row.name_size if row.count else name.size, not row.count)
+    output_append(body, row.shares, before * sizeof(CounterShare))
+    output_append(body, &own, sizeof(CounterShare))
+    if behind < row.count:
+        output_append(body, row.shares + behind, (row.count - behind) * sizeof(CounterShare))
+    return True
+
+
+# ---- other instances
+
+cdef int counters_receive(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
+    return extension_accept(writer, owner, arrival, counters_merge)
+
+
+cdef int counters_merge(Writer* writer, const Item* here, const Arrival* arrival, Output* body) noexcept nogil:
+    cdef CounterRow ours, theirs
+    cdef const CounterRow* spelling
+    cdef const CounterShare* share
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef int vector_count = item_vector(&writer.tables, here, vector)
+    cdef size_t left = 0
+    cdef size_t right = 0
+    cdef size_t kept = 0
+    cdef int order
+    cdef bint stays
+    counter_decode(here.body, here.body_size, &ours)
+    counter_decode(arrival.body, arrival.body_size, &theirs)
+    spelling = &ours if ours.name_size > theirs.name_size or (
+        ours.count and ours.name_size == theirs.name_size and memcmp(ours.name, theirs.name, ours.name_size) < 0
+    ) else &theirs
+    counter_begin(body, spelling.name, spelling.name_size, False)
+    while left < ours.count or right < theirs.count:
+        order = 1 if left == ours.count else -1 if right == theirs.count \
+            else memcmp(ours.shares[left].made.id, theirs.shares[right].made.id, DATABASE_ID_SIZE)
+        if order < 0 or (order == 0 and ours.shares[left].made.etag > theirs.shares[right].made.etag):
+            share = &ours.shares[left]
+            stays = order == 0 or share.made.etag > vector_etag(arrival.vector, arrival.vector_count, share.made.id)
+        else:
+            share = &theirs.shares[right]
+            stays = order == 0 or share.made.etag > vector_etag(vector, vector_count, share.made.id)
+        if stays:
+            output_append(body, share, sizeof(CounterShare))
+            kept += 1
+        left += order <= 0
+        right += order >= 0
+    if kept == 0:
+        output_clear(body)
+    return body.failure
+
+
+# ---- lists
+
+cdef int counters_each(Writer* writer, Owner* owner, Builder* builder, bint with_values) noexcept nogil:
+    """Give each counter of a document to a builder, or to the answer when there is none."""
+    cdef ExtensionWalk walk
+    cdef CounterRow row
+    cdef int code
+    owner_walk(writer, owner, ITEM_COUNTER, &walk)
+    while True:
+        code = extension_next(&walk)
+        if code != OK:
+            return OK if code == E_NOT_FOUND else code
+        if not counter_decode(walk.item.body, walk.item.body_size, &row):
+            continue
+        if builder == NULL:
+            counter_answer(writer, walk.item.body, <uint32_t>walk.item.body_size)
+        elif with_values:
+            builder_name(builder, <const char*>row.name, row.name_size)
+            builder_integer(builder, within_64_bits(counter_sum(&row)))
+        else:
+            builder_string(builder, <const char*>row.name, row.name_size)
+
+
+cdef int counters_names(Writer* writer, Owner* owner, Builder* builder) noexcept nogil:
+    return counters_each(writer, owner, builder, False)
+
+
+cdef int counters_snapshot(Writer* writer, Owner* owner, Builder* builder) noexcept nogil:
+    return counters_each(writer, owner, builder, True)
+
+
+HOOKS[<int>ITEM_COUNTER].execute = counters_execute
+HOOKS[<int>ITEM_COUNTER].receive = counters_receive
+HOOKS[<int>ITEM_COUNTER].names = counters_names
+HOOKS[<int>ITEM_COUNTER].snapshot = counters_snapshot

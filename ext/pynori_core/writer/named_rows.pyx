@@ -1,0 +1,59 @@
+"""What counters and attachments share: a row is found by a name in any case, and a refusal says which row is meant."""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t
+
+from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_set
+from pynori_core.documents cimport ID_SIZE_MAX, CommandFailure, Item, extension_find, identifier_key
+
+cdef enum:
+    SHOWN_SIZE_MAX = 64                # bytes of a name or an id in a refusal, which has to hold both
+    REFUSAL_COUNTER_OVERFLOW = 10      # keys of REFUSALS in pynori/errors.py
+    REFUSAL_NO_ATTACHMENT = 11
+    REFUSAL_COUNTER_MOVED = 12
+
+cdef struct Spelt:                     # a name or an id
+    const uint8_t* text
+    size_t size
+    uint8_t key[768]                   # ID_KEY_SIZE_MAX
+    size_t key_size
+
+
+cdef bint spelt_set(Spelt* spelt, const uint8_t* text, size_t size) noexcept nogil:
+    """False: no row can have it."""
+    spelt.text = text
+    spelt.size = size
+    spelt.key_size = identifier_key(text, size, spelt.key) if 0 < size <= ID_SIZE_MAX else 0
+    return spelt.key_size > 0
+
+
+cdef int shown_size(const uint8_t* text, size_t size) noexcept nogil:
+    """How many bytes of a text a refusal shows: whole characters."""
+    if size > SHOWN_SIZE_MAX:
+        size = SHOWN_SIZE_MAX
+        while size and text[size] & 0xC0 == 0x80:
+            size -= 1
+    return <int>size
+
+
+cdef int row_find(Writer* writer, uint8_t kind, const uint8_t* key, size_t key_size, const uint8_t* name,
+                  size_t name_size, Item* item) noexcept nogil:
+    """As extension_find, but a missing row looks like a deletion."""
+    cdef int code = extension_find(&writer.tables, kind, key, key_size, name, name_size, item)
+    if code != E_NOT_FOUND:
+        return code
+    item.body = NULL
+    item.body_size = 0
+    return OK
+
+
+cdef int refuse_named(CommandFailure* failure, int code, const char* format, const Spelt* name, const uint8_t* id,
+                      size_t id_size) noexcept nogil:
+    """format: has a %.*s for the name, then one for the id."""
+    error_set(&failure.detail, code, format, shown_size(name.text, name.size), name.text, shown_size(id, id_size), id)
+    return code
+
+
+cdef int refuse_payload(CommandFailure* failure) noexcept nogil:
+    error_set(&failure.detail, E_INVALID, b"the payload of the command does not have the form of its kind")
+    return E_INVALID

@@ -1,0 +1,140 @@
+"""Attachments: named files under a document. This module reads their rows and makes their commands.
+
+A row names its content by hash and size; `contents.py` keeps the bytes. The engine's writer runs the commands
+(`writer/attachments.pyx`). EXTENSIONS.md has the formats.
+"""
+
+from __future__ import annotations
+
+import struct
+from enum import IntEnum
+from typing import Any, NamedTuple
+
+import msgspec
+from pynori_core.documents import CommandResult, DocumentSnapshot
+
+from pynori.documents.contents import Content
+from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.names import checked_name, find_named
+from pynori.documents.uploads import Upload
+from pynori.errors import LimitExceeded
+from pynori.limits import NAME_SIZE_BYTES_MAX
+from pynori.text.filters import lower
+
+_HEADER = struct.Struct("<32sQH")  # of a row: digest, size of the content, size of the name
+_ORDER = struct.Struct("<B?IIII")  # of a command: action, whether it expects a vector, the sizes of four texts
+
+
+class _Action(IntEnum):
+    """The numbers are those of `writer/attachments.pyx`."""
+
+    PUT = 1
+    DELETE = 2
+    COPY = 3
+    COPY_IF_THERE = 4
+
+
+class Attachment(NamedTuple):
+    """One attachment of a document or of a revision."""
+
+    name: str
+    content_type: str
+    content: Content
+    change_vector: str
+
+    @classmethod
+    def of(cls, body: bytes, change_vector: str) -> Attachment:
+        """body: of its row."""
+        digest, size_bytes, name_size = _HEADER.unpack_from(body)
+        texts = body[_HEADER.size :]
+        return cls(texts[:name_size].decode(), texts[name_size:].decode(), Content(digest, size_bytes), change_vector)
+
+    @classmethod
+    def written(cls, result: CommandResult) -> Attachment:
+        """The attachment that a put or a copy has made."""
+        change_vector, _, body = result.payload.partition(b"\0")
+        return cls.of(body, change_vector.decode("ascii"))
+
+    def detail(self) -> dict[str, Any]:
+        """The attachment as clients read it."""
+        return {
+            "Name": self.name,
+            "ChangeVector": self.change_vector,
+            "Hash": self.content.hash,
+            "ContentType": self.content_type,
+            "Size": self.content.size_bytes,
+        }
+
+
+def find_attachment(snapshot: DocumentSnapshot, id: str, name: str) -> Attachment | None:
+    item = find_named(snapshot, Kind.ATTACHMENT, id, name)
+    return None if item is None else Attachment.of(item.body, item.change_vector)
+
+
+class _Listed(msgspec.Struct, rename="pascal"):
+    name: str
+    content_type: str
+    hash: bytes  # base64 in JSON
+    size: int
+
+
+class _Metadata(msgspec.Struct):
+    attachments: list[_Listed] = msgspec.field(default_factory=list, name="@attachments")
+
+
+class _Revision(msgspec.Struct):
+    metadata: _Metadata = msgspec.field(default_factory=_Metadata, name="@metadata")
+
+
+def listed_attachments(json: bytes, change_vector: str) -> list[Attachment]:
+    """The attachments in the metadata of a revision, which has no rows for them."""
+    listed = msgspec.json.decode(json, type=_Revision).metadata.attachments
+    return [Attachment(each.name, each.content_type, Content(each.hash, each.size), change_vector) for each in listed]
+
+
+def find_in_revision(snapshot: DocumentSnapshot, id: str, name: str, change_vector: str) -> Attachment | None:
+    revision = snapshot.revision(change_vector)
+    if revision is None or revision.deleted or lower(revision.id) != lower(id):
+        return None
+    listed = listed_attachments(revision.json, revision.change_vector)
+    return next((each for each in listed if lower(each.name) == lower(name)), None)
+
+
+# ---------------------------------------------------------------- commands
+# expected: the change vector that the attachment must have; "": there must be none; None: any.
+
+
+def check_texts(id: str, name: str, content_type: str) -> None:
+    """Refuse a wrong put before its content is read. Raises: InvalidArgument, LimitExceeded."""
+    checked_name(name, "an attachment", id)
+    if len(content_type.encode()) > NAME_SIZE_BYTES_MAX:
+        limit = f"NAME_SIZE_BYTES_MAX ({NAME_SIZE_BYTES_MAX})"
+        raise LimitExceeded(f"the content type of attachment '{name}' of document '{id}' has more bytes than {limit}")
+
+
+def put_attachment(
+    id: str, name: str, content_type: str, upload: Upload, expected: str | None = None
+) -> ExtensionCommand:
+    check_texts(id, name, content_type)
+    row = _HEADER.pack(*upload.content, len(name.encode())) + (name + content_type).encode()
+    return _command(_Action.PUT, id, name, expected, row, upload.inline)
+
+
+def delete_attachment(id: str, name: str, expected: str | None = None) -> ExtensionCommand:
+    return _command(_Action.DELETE, id, name, expected)
+
+
+def copy_attachment(
+    source_id: str, source_name: str, id: str, name: str, expected: str | None = None, if_there: bool = False
+) -> ExtensionCommand:
+    """The copy must not exist yet. expected: of the source. if_there: a missing source is no error."""
+    source = checked_name(source_name, "an attachment", source_id)
+    return _command(_Action.COPY_IF_THERE if if_there else _Action.COPY, id, name, expected, source_id.encode(), source)
+
+
+def _command(
+    action: _Action, id: str, name: str, expected: str | None, first: bytes = b"", second: bytes = b""
+) -> ExtensionCommand:
+    texts = (checked_name(name, "an attachment", id), (expected or "").encode(), first, second)
+    payload = b"".join((_ORDER.pack(action, expected is not None, *map(len, texts)), *texts))
+    return ExtensionCommand(Kind.ATTACHMENT, id, payload, grows=action is not _Action.DELETE)

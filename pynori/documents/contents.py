@@ -1,0 +1,164 @@
+"""The contents of attachments: stored once under their hash, in chunks, and dropped when nothing names them.
+
+The writer counts the attachments and revisions that name a content (`writer/contents.pyx`). A large content is stored
+in transactions of its own, before the one that names it. So it is unused for a while, and whoever stores or reads a
+content over several commits holds it. The sweeper drops what is neither used nor held, also after a crash.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import hashlib
+import struct
+from collections import Counter
+from collections.abc import AsyncGenerator, Iterable, Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+
+from pynori import limits
+from pynori.documents.kinds import Kind
+from pynori.errors import Corrupt, with_our_errors
+from pynori.runtime import log
+from pynori.runtime.tasks import Tasks
+
+CHUNK_SIZE_BYTES = 511 * 1024  # part of the format: with its row, a chunk fills 512 KB of pages
+HASH_SIZE_BYTES = 32
+# Ids of the notes that the writer keeps: references by hash, hashes without any, and the number of used contents.
+USED, UNUSED, TOTAL = "contents/used", "contents/unused", "contents/total"
+CHUNK_NUMBER = struct.Struct(">I")
+
+
+class Content(NamedTuple):
+    """What names a content."""
+
+    digest: bytes  # BLAKE2b-256
+    size_bytes: int
+
+    @property
+    def hash(self) -> str:
+        """The digest as clients know it."""
+        return base64.b64encode(self.digest).decode("ascii")
+
+    @property
+    def chunk_count(self) -> int:
+        return -(-self.size_bytes // CHUNK_SIZE_BYTES)
+
+
+def new_hasher() -> hashlib.blake2b:
+    return hashlib.blake2b(digest_size=HASH_SIZE_BYTES)
+
+
+def is_stored(snapshot: DocumentSnapshot, content: Content) -> bool:
+    """Whether all chunks are there."""
+    return snapshot.extension_count(Kind.CONTENT, content.digest.hex()) == content.chunk_count
+
+
+def noted_count(snapshot: DocumentSnapshot, id: str, name: bytes = b"") -> int:
+    """The number in one of the writer's notes; 0: there is none."""
+    note = snapshot.extension(Kind.NOTE, id, name)
+    return 0 if note is None else int.from_bytes(note.body, "little")
+
+
+def read_chunk(snapshot: DocumentSnapshot, content: Content, number: int) -> bytes:
+    """Raises: Corrupt when it is missing."""
+    item = snapshot.extension(Kind.CONTENT, content.digest.hex(), CHUNK_NUMBER.pack(number))
+    if item is None or len(item.body) != min(CHUNK_SIZE_BYTES, content.size_bytes - number * CHUNK_SIZE_BYTES):
+        raise Corrupt(f"chunk {number} of the content with the hash {content.hash} is missing; store the file again")
+    return item.body
+
+
+def read_content(snapshot: DocumentSnapshot, content: Content) -> bytes:
+    """A whole content in memory. Raises: Corrupt."""
+    return b"".join(read_chunk(snapshot, content, number) for number in range(content.chunk_count))
+
+
+class ContentDatabase(Protocol):
+    """The part of a database that its contents use."""
+
+    name: str
+
+    @property
+    def directory(self) -> Path | None: ...
+    @property
+    def growth_refused(self) -> str | None: ...
+    def snapshot(self) -> DocumentSnapshot: ...
+    def checkpoint(self) -> None: ...
+    def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]: ...
+
+
+class Contents:
+    """The contents of one database. Belongs to its event loop, on which it sweeps until `stop`."""
+
+    def __init__(self, database: ContentDatabase) -> None:
+        self.database = database
+        self._held = Counter[bytes]()
+        self._dropping = asyncio.Lock()  # taken while a drop is on its way to the writer
+        self._tasks = Tasks()
+        self._tasks.start(f"contents of {database.name}", self._run())
+
+    async def stop(self) -> None:
+        await self._tasks.cancel()
+
+    @with_our_errors
+    def used_count(self) -> int:
+        """How many different contents attachments and revisions name."""
+        with closing(self.database.snapshot()) as snapshot:
+            return noted_count(snapshot, TOTAL)
+
+    @contextmanager
+    def held(self, contents: Iterable[Content]) -> Iterator[None]:
+        """Keep the sweeper away from these contents."""
+        digests = Counter(each.digest for each in contents)
+        self._held.update(digests)
+        try:
+            yield
+        finally:
+            self._held -= digests
+
+    async def missing(self, contents: Iterable[Content]) -> list[Content]:
+        """Those of some held contents that are not stored whole. The others stay so while they are held."""
+        async with self._dropping:
+            with closing(self.database.snapshot()) as snapshot:
+                return [each for each in dict.fromkeys(contents) if not with_our_errors(is_stored)(snapshot, each)]
+
+    async def read(self, content: Content, start: int, end: int) -> AsyncGenerator[bytes, None]:
+        """The bytes of a held content from `start` up to `end`. A slow reader keeps no snapshot open."""
+        while start < end:
+            number, offset = divmod(start, CHUNK_SIZE_BYTES)
+            if content.size_bytes <= limits.STREAM_CHUNK_SIZE_BYTES:
+                chunk = self._chunk(content, number)
+            else:
+                chunk = await asyncio.to_thread(self._chunk, content, number)
+            piece = chunk[offset : offset + end - start]
+            start += len(piece)
+            yield piece
+
+    @with_our_errors
+    def _chunk(self, content: Content, number: int) -> bytes:
+        with closing(self.database.snapshot()) as snapshot:
+            return read_chunk(snapshot, content, number)
+
+    async def sweep(self) -> None:
+        """Drop all contents that are neither used nor held, in steps between which other writes pass."""
+        while True:
+            async with self._dropping:
+                with closing(self.database.snapshot()) as snapshot:
+                    notes = snapshot.extensions(Kind.NOTE, UNUSED, count=len(self._held) + limits.CONTENT_DROPS_STEP)
+                batch = Batch()
+                for note in [each for each in notes if each.name not in self._held][: limits.CONTENT_DROPS_STEP]:
+                    batch.extend(Kind.CONTENT, note.name.hex(), note.name, grows=False)
+                if not len(batch):
+                    return
+                await self.database.submit(batch)
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(limits.CONTENT_SWEEP_INTERVAL_MS / 1_000)
+            try:
+                await self.sweep()
+            except Exception as error:  # a busy queue or a full disk; the next round tries again
+                log.error("attachments", f"dropping unused contents failed: {error}", db=self.database.name)

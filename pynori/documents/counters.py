@@ -1,0 +1,158 @@
+"""Counters: numbers under a document that change without it. This module reads their rows and makes their commands.
+
+A counter has one share for each instance that has incremented it, and its value is their sum. The engine's writer
+changes and merges the shares (`writer/counters.pyx`). EXTENSIONS.md has the bytes.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from enum import IntEnum
+from typing import Any
+
+from pynori_core.documents import CommandResult, DocumentSnapshot, StreamItem, format_database_id
+
+from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.names import checked_name, find_named
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.limits import INCLUDED_COUNTERS_MAX
+
+ALL_COUNTERS = "@all_counters"  # among the names to include
+VALUE_MIN, VALUE_MAX = -(2**63), 2**63 - 1
+_HEADER = struct.Struct("<H?")  # of a row: size of the name, whether this is the counter's first version
+_SHARE = struct.Struct("<QI16sq")  # etag, tag, database id, value
+_OPERATION = struct.Struct("<BHq")  # action, size of the name, number
+
+
+class CounterAction(IntEnum):
+    """What an operation does; the numbers are those of `writer/counters.pyx`."""
+
+    INCREMENT = 1
+    PUT = 2  # increment by what is missing to the number
+    DELETE = 3
+    GET = 4
+    GET_ALL = 5
+    EXPECT = 6  # refuse the transaction unless the counter has this value
+    EXPECT_NONE = 7
+
+
+CounterOperation = tuple[CounterAction, str, int]  # with the counter's name and a number
+
+
+class Counter:
+    """One counter, as a row holds it."""
+
+    __slots__ = ("_shares", "is_new", "name")
+
+    def __init__(self, body: bytes) -> None:
+        size, is_new = _HEADER.unpack_from(body)
+        self.is_new: bool = is_new
+        self.name = body[_HEADER.size : _HEADER.size + size].decode("utf-8", "replace")
+        self._shares: list[tuple[int, int, bytes, int]] = list(_SHARE.iter_unpack(body[_HEADER.size + size :]))
+
+    @classmethod
+    def of(cls, item: StreamItem) -> Counter:
+        return cls(item.body)
+
+    @property
+    def value(self) -> int:
+        """The sum of the shares. Instances that could not see each other may have pushed it to a bound of 64 bits."""
+        return max(VALUE_MIN, min(VALUE_MAX, sum([share[3] for share in self._shares])))
+
+    @property
+    def shares(self) -> dict[str, int]:
+        """What each instance has added, by its node's tag and its id."""
+        return {f"{_tag_text(tag)}-{format_database_id(id)}": value for _, tag, id, value in self._shares}
+
+    @property
+    def change_vector(self) -> str:
+        return ", ".join(f"{_tag_text(tag)}:{etag}-{format_database_id(id)}" for etag, tag, id, _ in self._shares)
+
+    def detail(self, id: str, name: str = "", with_shares: bool = False) -> dict[str, Any]:
+        """The counter as clients read it. name: as the client has spelt it."""
+        return {
+            "DocumentId": id,
+            "CounterName": name or self.name,
+            "TotalValue": self.value,
+            "CounterValues": self.shares if with_shares else None,
+        }
+
+
+def _tag_text(tag: int) -> str:
+    return tag.to_bytes(4, "big").rstrip(b"\0").decode("ascii", "replace")
+
+
+def find_counter(snapshot: DocumentSnapshot, id: str, name: str) -> Counter | None:
+    item = find_named(snapshot, Kind.COUNTER, id, name)
+    return None if item is None else Counter.of(item)
+
+
+def counter_value(snapshot: DocumentSnapshot, id: str, name: str) -> int | None:
+    found = find_counter(snapshot, id, name)
+    return None if found is None else found.value
+
+
+def counters_of(snapshot: DocumentSnapshot, id: str) -> list[Counter]:
+    """All counters of a document, in the order of their lower-cased names."""
+    return [Counter.of(item) for item in snapshot.extensions(Kind.COUNTER, id)]
+
+
+def counter_details(
+    snapshot: DocumentSnapshot, id: str, names: Sequence[str], with_shares: bool = False
+) -> list[dict[str, Any] | None]:
+    """The named counters as clients read them, None for each that is missing; without names, all."""
+    if not names:
+        return [each.detail(id, "", with_shares) for each in counters_of(snapshot, id)]
+    found = ((find_counter(snapshot, id, name), name) for name in names)
+    return [None if each is None else each.detail(id, name, with_shares) for each, name in found]
+
+
+def included_counters(snapshot: DocumentSnapshot, wanted: Mapping[str, Sequence[str]]) -> dict[str, Any]:
+    """`CounterIncludes` of an answer. wanted: names by the id of their document. Raises: LimitExceeded."""
+    included, count = {}, 0
+    for id, names in wanted.items():
+        included[id] = counter_details(snapshot, id, () if ALL_COUNTERS in names else names)
+        count += len(included[id])
+        check_included(count)
+    return included
+
+
+def check_included(count: int) -> None:
+    """Raises: LimitExceeded."""
+    if count > INCLUDED_COUNTERS_MAX:
+        raise LimitExceeded(f"the answer includes more counters than INCLUDED_COUNTERS_MAX ({INCLUDED_COUNTERS_MAX})")
+
+
+def counter_command(id: str, operations: Iterable[CounterOperation]) -> ExtensionCommand:
+    """The command that runs operations on the counters of one document. Raises: InvalidArgument, LimitExceeded."""
+    parts = []
+    for action, name, number in operations:
+        spelt = b"" if action is CounterAction.GET_ALL else checked_name(name, "a counter", id)
+        if not VALUE_MIN <= number <= VALUE_MAX:
+            raise InvalidArgument(f"the number for counter '{name}' of document '{id}' does not fit 64 bits")
+        parts.append(_OPERATION.pack(action, len(spelt), number) + spelt)
+    return ExtensionCommand(Kind.COUNTER, id, b"".join(parts), refuses_first=len(parts) == 1)
+
+
+def operations_of(command: ExtensionCommand) -> Iterator[CounterOperation]:
+    """What `counter_command` was given."""
+    offset = 0
+    while offset < len(command.payload):
+        action, size, number = _OPERATION.unpack_from(command.payload, offset)
+        offset += _OPERATION.size + size
+        yield CounterAction(action), command.payload[offset - size : offset].decode(), number
+
+
+def answered_counters(result: CommandResult) -> Iterator[Counter | None]:
+    """For each INCREMENT and GET its counter or None; for GET_ALL all counters and then None."""
+    answer, offset = result.payload, 1
+    while offset < len(answer):
+        size = int.from_bytes(answer[offset : offset + 4], "little")
+        offset += 4 + size
+        yield Counter(answer[offset - size : offset]) if size else None
+
+
+def changed_names(result: CommandResult) -> bool:
+    """Whether the command has made or deleted a counter, which gives the document a new change vector."""
+    return bool(result.payload[0])

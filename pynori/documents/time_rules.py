@@ -1,0 +1,156 @@
+"""Time rules: a document expires, is refreshed or is archived at the moment that its metadata names.
+
+The writer knows nothing of them. A sweep reads the documents that are new since the last one, and notes their moments
+in the order of time. Then it takes the notes that are due. A note is only a hint: the document decides, and the write
+states the change vector that was read. So a document that was given more time stays.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from contextlib import closing
+from dataclasses import dataclass
+from datetime import UTC, datetime
+
+import msgspec
+from pynori_core.base import EngineError
+from pynori_core.documents import Batch, DocumentSnapshot, key_of
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind, note_command
+from pynori.errors import Conflict, with_our_errors
+from pynori.runtime import log
+from pynori.runtime.clock import wire_ticks
+
+TICKS_SIZE_BYTES = 8  # in front of the document's key in the name of a note
+DAY = re.compile(r"\d{4}-\d\d-\d\d")
+EMPTY_FRACTION = re.compile(r"\.(?!\d)")
+_properties_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+@dataclass(frozen=True, slots=True)
+class TimeRule:
+    """One of the three rules."""
+
+    name: str  # in paths
+    moment_property: str  # of a document's metadata
+    record_field: str  # holds its configuration
+    interval_field: str  # of the configuration, in seconds
+
+    @property
+    def notes_id(self) -> str:
+        """The id of its notes, and the name of its position in the item stream."""
+        return f"due/{self.name}"
+
+
+EXPIRATION = TimeRule("expiration", "@expires", "Expiration", "DeleteFrequencyInSec")
+REFRESH = TimeRule("refresh", "@refresh", "Refresh", "RefreshFrequencyInSec")
+ARCHIVAL = TimeRule("data-archival", "@archive-at", "DataArchival", "ArchiveFrequencyInSec")
+TIME_RULES = (EXPIRATION, REFRESH, ARCHIVAL)
+
+
+def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None:
+    """When a rule is due for a document; None: never. A moment without a zone is in UTC, and a day is its start."""
+    json = snapshot.json(id, True)
+    if not isinstance(json, bytes) or rule.moment_property.encode() not in json:
+        return None
+    try:
+        text = msgspec.json.decode(_properties_of(_properties_of(json)["@metadata"])[rule.moment_property], type=str)
+        moment = datetime.fromisoformat(EMPTY_FRACTION.sub("", text))
+    except (KeyError, ValueError, msgspec.DecodeError):
+        return None
+    return max(0, wire_ticks(moment.replace(tzinfo=moment.tzinfo or UTC))) if DAY.match(text) else None
+
+
+class Sweeper:
+    """Applies one rule to one database. Belongs to its event loop, which gets a turn after each step."""
+
+    def __init__(self, database: Database, rule: TimeRule) -> None:
+        self._database = database
+        self._rule = rule
+        self._read_etag = 0  # up to here all moments are noted; the stored position may be behind it
+
+    async def sweep(self, now: datetime, documents_max: int) -> int:
+        """Apply the rule to documents that are due, the oldest first; returns their number. Raises: PynoriError."""
+        await self._note_new_moments()
+        done, step = 0, limits.TIME_RULE_DOCUMENTS_STEP
+        while done < documents_max:
+            batch, count = self._due_batch(wire_ticks(now), min(step, documents_max - done))
+            if not len(batch):
+                break
+            try:
+                await self._database.submit(batch)
+            except Conflict:
+                # Somebody has written one of the documents. Smaller batches get past one that is written all the time.
+                if step == 1:
+                    await self._database.submit(self._due_batch(wire_ticks(now), 1, notes_only=True)[0])
+                step = max(1, step // 2)
+            else:
+                done += count
+                step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
+        return done
+
+    async def _note_new_moments(self) -> None:
+        database, name = self._database, self._rule.notes_id
+        self._read_etag = max(self._read_etag, database.position(name))
+        last_etag = database.last_etag
+        while self._read_etag < last_etag:
+            batch, etag = self._new_notes()
+            if len(batch) or etag - database.position(name) > limits.TIME_RULE_POSITION_ETAGS:
+                batch.set_position(name, etag)
+                await database.submit(batch)
+            else:
+                await asyncio.sleep(0)
+            self._read_etag = etag
+
+    @with_our_errors
+    def _new_notes(self) -> tuple[Batch, int]:
+        """The notes for the next documents of the item stream, and the etag up to which they reach."""
+        batch = Batch()
+        with closing(self._database.snapshot()) as snapshot:
+            heads = snapshot.heads_since(self._read_etag, limits.TIME_RULE_DOCUMENTS_STEP)
+            for head in heads:
+                if (ticks := due_ticks(snapshot, head.id, self._rule)) is not None:
+                    name = ticks.to_bytes(TICKS_SIZE_BYTES, "big") + key_of(head.id)
+                    note_command(self._rule.notes_id, name, head.id.encode()).add(batch)
+            return batch, heads[-1].etag if heads else snapshot.counts()[2]
+
+    @with_our_errors
+    def _due_batch(self, now_ticks: int, count: int, notes_only: bool = False) -> tuple[Batch, int]:
+        """The batch that ends up to `count` notes, and the number of its documents.
+
+        notes_only: the documents stay. That is for one that was just written: the next sweep notes it again.
+        """
+        batch, changed = Batch(), set[bytes]()
+        last = (now_ticks + 1).to_bytes(TICKS_SIZE_BYTES, "big")
+        with closing(self._database.snapshot()) as snapshot:
+            for note in snapshot.extensions(Kind.NOTE, self._rule.notes_id, last=last, count=count):
+                id, key = note.body.decode(), note.name[TICKS_SIZE_BYTES:]
+                ticks = None if notes_only or key in changed else due_ticks(snapshot, id, self._rule)
+                if ticks is not None and ticks <= now_ticks:
+                    try:
+                        self._apply(batch, snapshot, id)
+                        changed.add(key)
+                    except EngineError as error:
+                        if len(batch):
+                            break  # perhaps the batch is full: the document begins the next one
+                        log.warn(self._rule.name, f"document '{id}' stays as it is: {error}", db=self._database.name)
+                note_command(note.id, note.name, b"").add(batch)
+                if batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX:
+                    break
+        return batch, len(changed)
+
+    def _apply(self, batch: Batch, snapshot: DocumentSnapshot, id: str) -> None:
+        stored = snapshot.head(id) if self._rule is EXPIRATION else snapshot.get(id)
+        assert stored is not None
+        if self._rule is EXPIRATION:
+            batch.delete(stored.id, stored.change_vector)
+            return
+        properties = _properties_of(stored.json)
+        metadata = _properties_of(properties["@metadata"])
+        del metadata[self._rule.moment_property]
+        if self._rule is ARCHIVAL:
+            metadata["@archived"] = msgspec.Raw(b"true")
+        batch.put(stored.id, msgspec.json.encode({**properties, "@metadata": metadata}), stored.change_vector)

@@ -1,0 +1,146 @@
+"""Takes in the contents of attachments, in bounded memory.
+
+The hash of a content is known only at its end. Until then its bytes wait in a file without a name beside the database.
+So a stream that breaks off leaves nothing, and a content that is stored already is not written again. Small contents
+stay in memory, and travel in the command that names them.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import errno
+import tempfile
+from collections.abc import AsyncIterable, Iterator
+from contextlib import ExitStack, contextmanager, suppress
+from typing import IO, NamedTuple
+
+from pynori_core.documents import Batch
+
+from pynori import limits
+from pynori.documents.contents import CHUNK_NUMBER, CHUNK_SIZE_BYTES, Content, Contents, new_hasher
+from pynori.documents.kinds import Kind
+from pynori.errors import DiskFull, PayloadTooLarge, StorageFailed, with_our_errors
+
+
+class Upload(NamedTuple):
+    """A content that has arrived."""
+
+    content: Content
+    inline: bytes  # all of it; b"": `Uploads.store` writes it
+
+
+def check_size(size_bytes: int) -> None:
+    """Raises: PayloadTooLarge."""
+    if size_bytes > limits.ATTACHMENT_SIZE_BYTES_MAX:
+        limit = f"ATTACHMENT_SIZE_BYTES_MAX ({limits.ATTACHMENT_SIZE_BYTES_MAX})"
+        raise PayloadTooLarge(f"the attachment is larger than {limit}")
+
+
+class Uploads:
+    """The contents for one transaction, one after the other. Close it when the transaction is written."""
+
+    def __init__(self, contents: Contents, inline_bytes_max: int = limits.UPLOAD_STEP_SIZE_BYTES) -> None:
+        """inline_bytes_max: of all contents that travel in their commands."""
+        self._contents = contents
+        self._inline_bytes_left = inline_bytes_max
+        self._holds = ExitStack()
+        self._file: IO[bytes] | None = None
+        self._file_size_bytes = 0
+        self._offsets: dict[Content, int] = {}  # in the file
+        # Of the content that is arriving:
+        self._hasher = new_hasher()
+        self._waiting = bytearray()  # neither hashed nor in the file
+        self.size_bytes = 0
+
+    def close(self) -> None:
+        self._holds.close()
+        if self._file is not None:
+            with suppress(OSError):  # a full disk refuses the last bytes, which nobody needs any more
+                self._file.close()
+
+    async def take(self, pieces: AsyncIterable[bytes]) -> Upload:
+        """Take in one whole content. Raises: as `write`, and what the pieces raise."""
+        async for piece in pieces:
+            await self.write(piece)
+        return await self.finish()
+
+    async def write(self, piece: bytes) -> None:
+        """Take in the next bytes of a content. Raises: PayloadTooLarge, StorageFailed."""
+        self.size_bytes += len(piece)
+        check_size(self.size_bytes)
+        self._waiting += piece
+        if len(self._waiting) > CHUNK_SIZE_BYTES:
+            await self._spool()
+
+    async def finish(self) -> Upload:
+        """End a content; the next bytes begin another. Raises: StorageFailed."""
+        inline = b""
+        if self.size_bytes <= min(CHUNK_SIZE_BYTES, self._inline_bytes_left):
+            inline, self._waiting = bytes(self._waiting), bytearray()
+            self._inline_bytes_left -= len(inline)
+            self._hasher.update(inline)
+        else:
+            await self._spool()
+        content = Content(self._hasher.digest(), self.size_bytes)
+        if len(inline) < content.size_bytes:
+            self._offsets[content] = self._file_size_bytes - content.size_bytes
+        self._hasher, self.size_bytes = new_hasher(), 0
+        return Upload(content, inline)
+
+    async def store(self) -> None:
+        """Write those contents of the file that the database lacks, and hold all of them. Raises: PynoriError."""
+        if not self._offsets:
+            return
+        self._holds.enter_context(self._contents.held(self._offsets))
+        missing = await self._contents.missing(self._offsets)
+        chunks = ((content, number) for content in missing for number in range(content.chunk_count))
+        database, steps = self._contents.database, 0
+        while len(batch := await asyncio.to_thread(self._next_batch, chunks)):
+            await database.submit(batch)
+            steps += 1
+            if steps % limits.UPLOAD_CHECKPOINT_STEPS == 0:
+                await asyncio.to_thread(database.checkpoint)  # changed pages stay in memory until one
+
+    async def _spool(self) -> None:
+        if reason := self._contents.database.growth_refused:
+            raise DiskFull(reason)
+        if self._file is None:
+            folder = self._contents.database.directory
+            self._file = tempfile.SpooledTemporaryFile(  # noqa: SIM115
+                limits.UPLOAD_STEP_SIZE_BYTES, dir=None if folder is None else str(folder)
+            )
+        data, self._waiting = self._waiting, bytearray()
+        self._file_size_bytes += len(data)
+        if len(data) <= limits.STREAM_CHUNK_SIZE_BYTES:
+            self._append(self._file, data)
+        else:
+            await asyncio.to_thread(self._append, self._file, data)
+
+    def _append(self, file: IO[bytes], data: bytearray) -> None:
+        self._hasher.update(data)
+        with _disk_errors():
+            file.write(data)
+
+    @with_our_errors
+    def _next_batch(self, chunks: Iterator[tuple[Content, int]]) -> Batch:
+        assert self._file is not None
+        batch, size_bytes = Batch(), 0
+        for content, number in chunks:
+            start = number * CHUNK_SIZE_BYTES
+            with _disk_errors():
+                self._file.seek(self._offsets[content] + start)
+                chunk = self._file.read(min(CHUNK_SIZE_BYTES, content.size_bytes - start))
+            batch.extend(Kind.CONTENT, content.digest.hex(), content.digest + CHUNK_NUMBER.pack(number) + chunk)
+            size_bytes += len(chunk)
+            if size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES or len(batch) >= limits.BULK_INSERT_COMMIT_COMMANDS:
+                break
+        return batch
+
+
+@contextmanager
+def _disk_errors() -> Iterator[None]:
+    try:
+        yield
+    except OSError as error:
+        failure = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageFailed
+        raise failure(f"the temporary file of an attachment failed: {error.strerror}") from error

@@ -1,0 +1,194 @@
+"""Attachments: streamed in and out, whole or as a range, one or many."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import AsyncGenerator, Sequence
+from contextlib import aclosing, closing
+from typing import Literal
+from urllib.parse import quote
+
+import msgspec
+
+from pynori.documents.attachments import (
+    Attachment,
+    check_texts,
+    delete_attachment,
+    find_attachment,
+    find_in_revision,
+    put_attachment,
+)
+from pynori.documents.contents import Content, Contents
+from pynori.documents.uploads import Uploads, check_size
+from pynori.errors import Corrupt, InvalidArgument, LimitExceeded
+from pynori.http.request import Request
+from pynori.http.response import (
+    Answer,
+    Deferred,
+    Reply,
+    Response,
+    StreamResponse,
+    encode_json,
+    etag_field,
+    field,
+    field_value,
+    json_response,
+)
+from pynori.limits import DOCUMENTS_PER_REQUEST_MAX
+from pynori.server.bodies import not_supported
+
+RANGE = re.compile(rb"bytes=\s*(\d{0,19})-(\d{0,19})\s*", re.IGNORECASE)
+# Whatever a user has stored, a browser saves it, and runs nothing of it under this server's name.
+FIXED_FIELDS = b"Accept-Ranges: bytes\r\nX-Content-Type-Options: nosniff\r\nContent-Security-Policy: sandbox\r\n"
+Span = tuple[Content, int, int]  # with the offsets of its start and its end
+
+
+class Source(msgspec.Struct, rename="pascal"):
+    """Whose attachment a POST asks for."""
+
+    type: Literal["Document", "Revision"]
+    change_vector: str | None = None
+
+
+class NamedAttachment(msgspec.Struct, rename="pascal"):
+    """One attachment among many."""
+
+    document_id: str
+    name: str
+
+
+class AttachmentList(msgspec.Struct, rename="pascal"):
+    """The body of a request about many attachments."""
+
+    attachments: list[NamedAttachment]
+    attachment_type: Literal["Document"] = "Document"
+
+
+async def put(request: Request) -> Response:
+    """Store the body as an attachment of a document."""
+    database = request.open_database().database
+    id, name, content_type = request.required("id"), request.required("name"), request.text("contenttype")
+    check_texts(id, name, content_type)
+    check_size(int(request.fields.get(b"content-length", b"0")))
+    if "remoteat" in request.query:
+        raise not_supported("remoteAt", "attachments in remote storage")
+    assert request.stream is not None
+    with closing(Uploads(database.contents)) as uploads:
+        while piece := await request.stream.read():
+            await uploads.write(piece)
+        command = put_attachment(id, name, content_type, await uploads.finish(), request.etag(b"if-match"))
+        await uploads.store()
+        (result,) = await database.extend(command)
+    return json_response(described(id, Attachment.written(result)), 201)
+
+
+def delete(request: Request) -> Reply:
+    """Delete an attachment."""
+    command = delete_attachment(request.required("id"), request.required("name"), request.etag(b"if-match"))
+    return Deferred(request.open_database().database.extend(command), lambda results: Response(204))
+
+
+async def get(request: Request) -> Answer:
+    """Return the content of an attachment, or a range of it."""
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        found = find_attachment(snapshot, request.required("id"), request.required("name"))
+    return await download(request, found)
+
+
+async def post(request: Request) -> Answer:
+    """Return the content that an attachment has in a revision."""
+    source = request.decoded(Source)
+    if source.type == "Document":
+        return await get(request)
+    if not source.change_vector:
+        raise InvalidArgument("the body must name the revision in 'ChangeVector'")
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        found = find_in_revision(snapshot, request.required("id"), request.required("name"), source.change_vector)
+    return await download(request, found)
+
+
+async def get_many(request: Request) -> Answer:
+    """Return a JSON object that lists those of the named attachments that exist, and behind it their contents."""
+    database = request.open_database().database
+    with closing(database.snapshot()) as snapshot:
+        found = [
+            (each.document_id, attachment)
+            for each in named_attachments(request)
+            if (attachment := find_attachment(snapshot, each.document_id, each.name)) is not None
+        ]
+    listing = encode_json({"AttachmentsMetadata": [described(*each) for each in found]})
+    return await stream(database.contents, listing, [(each.content, 0, each.content.size_bytes) for _, each in found])
+
+
+def delete_many(request: Request) -> Reply:
+    """Delete the named attachments in one transaction."""
+    commands = [delete_attachment(each.document_id, each.name) for each in named_attachments(request)]
+    return Deferred(request.open_database().database.extend(*commands), lambda results: Response(200))
+
+
+def named_attachments(request: Request) -> list[NamedAttachment]:
+    named = request.decoded(AttachmentList).attachments
+    if len(named) > DOCUMENTS_PER_REQUEST_MAX:
+        limit = f"DOCUMENTS_PER_REQUEST_MAX ({DOCUMENTS_PER_REQUEST_MAX})"
+        raise LimitExceeded(f"the request names more attachments than {limit}")
+    return named
+
+
+def described(id: str, attachment: Attachment) -> dict[str, object]:
+    return {**attachment.detail(), "DocumentId": id, "RemoteParameters": None}
+
+
+async def download(request: Request, attachment: Attachment | None) -> Answer:
+    if attachment is None:
+        return Response(404)
+    fields = etag_field(attachment.change_vector)
+    if request.etag(b"if-none-match") == attachment.change_vector:
+        return Response(304, fields=fields)
+    content = attachment.content
+    wanted = wanted_range(request, attachment)
+    start, end = wanted or (0, content.size_bytes)
+    if wanted is not None:
+        if start >= end:
+            return Response(416, fields=fields + field("Content-Range", f"bytes */{content.size_bytes}"))
+        fields += field("Content-Range", f"bytes {start}-{end - 1}/{content.size_bytes}")
+    file_name = quote(attachment.name.rpartition("/")[2], safe="")
+    fields += field("Content-Disposition", f"attachment; filename=\"{file_name}\"; filename*=UTF-8''{file_name}")
+    fields += field("Attachment-Hash", content.hash) + field("Attachment-Size", str(content.size_bytes))
+    answer = await stream(request.open_database().database.contents, b"", [(content, start, end)])
+    answer.status, answer.fields = 200 if wanted is None else 206, fields + FIXED_FIELDS
+    # Clients read an empty field for an attachment without a type. To a listener, b"" stands for no field.
+    answer.content_type = field_value(attachment.content_type).encode("ascii") or b" "
+    return answer
+
+
+def wanted_range(request: Request, attachment: Attachment) -> tuple[int, int] | None:
+    """Start and end of the one range that a request asks for; None: it gets everything, as RFC 9110 allows."""
+    found = RANGE.fullmatch(request.fields.get(b"range", b""))
+    if found is None or request.etag(b"if-range") not in (None, attachment.change_vector):
+        return None
+    (first, last), size_bytes = found.groups(), attachment.content.size_bytes
+    if not first:
+        return (max(0, size_bytes - int(last)), size_bytes) if last else None
+    if not last:
+        return int(first), size_bytes
+    return (int(first), min(int(last) + 1, size_bytes)) if int(first) <= int(last) else None
+
+
+async def stream(contents: Contents, beginning: bytes, spans: Sequence[Span]) -> StreamResponse:
+    """An answer that holds its contents from now on, so it stays whole when they are deleted. Raises: Corrupt."""
+    named = [content for content, _, _ in spans]
+
+    async def pieces() -> AsyncGenerator[bytes, None]:
+        with contents.held(named):
+            for lost in await contents.missing(named):
+                raise Corrupt(f"the content with the hash {lost.hash} is missing; store the file again")
+            yield b""
+            yield beginning
+            for span in spans:
+                async with aclosing(contents.read(*span)) as chunks:
+                    async for chunk in chunks:
+                        yield chunk
+
+    begun = pieces()
+    await anext(begun)
+    return StreamResponse(begun, size_bytes=len(beginning) + sum(end - start for _, start, end in spans))

@@ -1,0 +1,28 @@
+"""The configurations of expiration, refresh and archiving. The path names the rule."""
+
+from __future__ import annotations
+
+from pynori.documents.time_rules import TIME_RULES, TimeRule
+from pynori.http.handlers.databases import setting
+from pynori.http.request import Request
+from pynori.http.response import Response, json_response
+from pynori.http.router import segments
+from pynori.server.time_rules import checked_configuration
+
+
+def get(request: Request) -> Response:
+    """Return the configuration of this time rule."""
+    configuration = request.open_database().record.get(rule_of(request).record_field)
+    return Response(404) if configuration is None else json_response(configuration)
+
+
+async def post(request: Request) -> Response:
+    """Switch this time rule on or off, and set how often it runs."""
+    rule, state = rule_of(request), request.server.state
+    configuration = checked_configuration(rule, request.json_object())
+    await state.records.update(request.database_name, setting(**{rule.record_field: configuration}))
+    return json_response({"RaftCommandIndex": state.raft_index})
+
+
+def rule_of(request: Request) -> TimeRule:
+    return next(rule for rule in TIME_RULES if rule.name in segments(request.route.path))

@@ -1,0 +1,105 @@
+"""Brings the contents of attachments to the receiver of a link, ahead of the batch that names them.
+
+The sender offers hashes, the receiver says which it lacks, and only those travel. Both ends hold the contents
+meanwhile. So an attachment never arrives without its bytes, and bytes that are there are not sent again.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections import deque
+from collections.abc import Awaitable, Callable, Iterable
+from contextlib import ExitStack, aclosing, closing
+
+from pynori import limits
+from pynori.documents.contents import USED, Content, Contents, noted_count
+from pynori.documents.uploads import Uploads
+from pynori.errors import InvalidArgument, OperationFailed
+from pynori.replication import messages
+from pynori.runtime import log
+
+_NAME = struct.Struct("<32sQ")  # digest and size
+Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a message of a kind, and gives the receiver's answer
+
+
+def _encode(contents: Iterable[Content]) -> bytes:
+    return b"".join(_NAME.pack(*each) for each in contents)
+
+
+def _decode(payload: bytes) -> list[Content]:
+    if len(payload) % _NAME.size:
+        raise InvalidArgument(f"a list of contents cannot have {len(payload)} bytes")
+    return [Content(*each) for each in dict.fromkeys(_NAME.iter_unpack(payload))]
+
+
+async def send_contents(contents: Contents, names: bytes, ask: Ask) -> None:
+    """Return when the receiver has stored the contents that `Outgoing.contents` names. Raises: PynoriError."""
+    named = _decode(names)
+    with contents.held(named):
+        lost = set(await contents.missing(named))
+        for each in lost:
+            _report_lost(contents, each)
+        waiting = bytearray()
+        for content in _decode(await ask(messages.OFFER, _encode(each for each in named if each not in lost))):
+            async with aclosing(contents.read(content, 0, content.size_bytes)) as chunks:
+                async for chunk in chunks:
+                    waiting += chunk
+                    if len(waiting) >= limits.REPLICATION_BATCH_SIZE_BYTES_MAX:
+                        await ask(messages.BYTES, bytes(waiting))
+                        waiting.clear()
+        if waiting:
+            await ask(messages.BYTES, bytes(waiting))
+
+
+def _report_lost(contents: Contents, content: Content) -> None:
+    """Damage must not stop all replication. But a batch whose content was just dropped has to be read again."""
+    with closing(contents.database.snapshot()) as snapshot:
+        if not noted_count(snapshot, USED, content.digest):
+            raise OperationFailed("an attachment was deleted while it was being sent")
+    log.error("replication", f"the content {content.hash} is missing, and cannot be sent", db=contents.database.name)
+
+
+class ContentReceiver:
+    """The receiving end, for one batch at a time."""
+
+    def __init__(self, contents: Contents) -> None:
+        self._contents = contents
+        self._open = ExitStack()
+        self._uploads: Uploads | None = None
+        self._wanted: deque[Content] = deque()  # the first one is arriving
+
+    async def answer(self, kind: int, payload: bytes) -> bytes:
+        """Take an Offer or Bytes; returns the payload of the answer. Raises: PynoriError."""
+        if kind == messages.BYTES:
+            await self._take(payload)
+            return b""
+        self.release()
+        offered = _decode(payload)
+        self._open.enter_context(self._contents.held(offered))
+        self._uploads = self._open.enter_context(closing(Uploads(self._contents, inline_bytes_max=0)))
+        self._wanted = deque(await self._contents.missing(offered))
+        return _encode(self._wanted)
+
+    def check_complete(self) -> None:
+        """Raises: InvalidArgument when a batch may not come yet."""
+        if self._wanted:
+            raise InvalidArgument(f"a batch came before the content {self._wanted[0].hash}")
+
+    def release(self) -> None:
+        """Let go of the contents: their batch is written, or the link has ended."""
+        self._open.close()
+
+    async def _take(self, data: bytes) -> None:
+        uploads, offset = self._uploads, 0
+        while offset < len(data):
+            if uploads is None or not self._wanted:
+                raise InvalidArgument("the sender sent bytes of a content that nobody has asked for")
+            content = self._wanted[0]
+            piece = data[offset : offset + content.size_bytes - uploads.size_bytes]
+            offset += len(piece)
+            await uploads.write(piece)
+            if uploads.size_bytes == content.size_bytes:
+                if (await uploads.finish()).content != self._wanted.popleft():
+                    raise InvalidArgument(f"the bytes of the content {content.hash} have another hash")
+                if not self._wanted:
+                    await uploads.store()

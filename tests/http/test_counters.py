@@ -1,0 +1,168 @@
+"""Counters over HTTP: operations, refusals, includes, queries, patches and notifications."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from tests.http.test_attachments import DB, batch, metadata
+from tests.http.test_changes import watching
+
+
+@pytest.fixture
+def posts(run, open_api) -> Callable[..., None]:
+    """Runs steps against the post `a` with 5 likes, and its author `b` with 2 fans."""
+
+    async def main(steps: Callable[[Any], Awaitable[None]]) -> None:
+        async with open_api() as api:
+            await api.json("PUT", f"{DB}/docs?id=a", {"By": "b", "@metadata": {"@collection": "Posts"}}, 201)
+            await api.json("PUT", f"{DB}/docs?id=b", {}, 201)
+            await change(api, "a", ("Increment", "Likes", 5))
+            await change(api, "b", ("Increment", "fans", 2))
+            await steps(api)
+
+    return lambda steps: run(main(steps))
+
+
+def operations(id: str, *given: tuple[Any, ...]) -> dict[str, Any]:
+    fields = ("Type", "CounterName", "Delta")
+    return {"DocumentId": id, "Operations": [dict(zip(fields, each, strict=False)) for each in given]}
+
+
+async def change(api: Any, id: str, *given: tuple[Any, ...], status: int = 200) -> Any:
+    return await api.json("POST", f"{DB}/counters", {"Documents": [operations(id, *given)]}, status)
+
+
+def totals(details: list[Any]) -> list[int | None]:
+    return [each and each["TotalValue"] for each in details]
+
+
+async def values(api: Any, id: str) -> dict[str, int]:
+    found = await api.json("GET", f"{DB}/counters?docId={id}")
+    return {each["CounterName"]: each["TotalValue"] for each in found["Counters"]}
+
+
+async def patch(api: Any, script: str, status: int = 200) -> Any:
+    return await api.json("PATCH", f"{DB}/docs?id=a", {"Patch": {"Script": script}}, status)
+
+
+def test_operations(posts) -> None:
+    """Each sees those before it. Only a counter that comes or goes changes the document, and all go with it."""
+
+    async def steps(api: Any) -> None:
+        before = await metadata(api, "a")
+        saved = await batch(api, {"Type": "Counters", "Counters": operations("A", ("Increment", "LIKES"))})
+        assert (saved["Results"][0]["DocumentChangeVector"], await metadata(api, "a")) == (None, before)
+        given = [("Get", "likes"), ("Delete", "likes"), ("Get", "likes"), ("Increment", "Z", -2), ("Put", "z", 9)]
+        done = await change(api, "a", *given, ("Increment", "b", 0), ("GetAll",), ("Get", "b"))
+        assert totals(done["Counters"]) == [6, None, -2, 0, 0, 9, 0]
+        after = await metadata(api, "a")
+        assert after["@counters"] == ["b", "Z"] and after["@change-vector"] != before["@change-vector"]
+        await batch(api, {"Type": "DELETE", "Id": "a"}, {"Type": "PUT", "Id": "a", "Document": {}})
+        assert await values(api, "a") == {}
+        assert await api.json("POST", f"{DB}/counters", {"Documents": []}) == {"Counters": []}
+
+    posts(steps)
+
+
+def test_a_refusal_names_its_cause_and_changes_nothing(posts) -> None:
+    """Also not what came before it in the request."""
+
+    async def steps(api: Any) -> None:
+        for id, operation, status, words in (
+            ("none", ("Delete", "x"), 500, "'none'"), ("a", ("Increment", "likes", 2**63 - 1), 500, "CounterOverflow"),
+            ("a", ("Increment", "x", 2**63), 400, "64 bits"), ("a", ("Increment", "x", 1.5), 400, "Delta"),
+            ("a", ("Increment", ""), 400, "no name"), ("a", ("Double", "x"), 400, "Double"),
+        ):  # fmt: skip
+            assert words in (await change(api, id, ("Increment", "likes"), operation, status=status))["Error"]
+        assert "'value' must be a number" in (await patch(api, "incrementCounter(this, 'x', this.No)", 500))["Error"]
+        query = {"Query": "from Posts as p select { n: incrementCounter(p, 'x') }"}
+        assert "only a patch" in (await api.json("POST", f"{DB}/queries", query, 500))["Error"]
+        assert await values(api, "a") == {"Likes": 5}
+
+    posts(steps)
+
+
+def test_includes_and_projections(posts) -> None:
+    """Loads and queries bring counters along, and an increment ends a cached load."""
+
+    async def steps(api: Any) -> None:
+        target = f"{DB}/docs?id=A&id=none&counter=likes&counter=x"
+        first = await api.call("GET", target)
+        assert totals(json.loads(first.body)["CounterIncludes"]["a"]) == [5, None]
+        await api.json("GET", target, None, 304, if_none_match=first.fields["etag"])
+        await change(api, "a", ("Increment", "likes"))
+        await api.json("GET", target, None, 200, if_none_match=first.fields["etag"])
+        for select in (
+            "counter('likes'), counter(u, 'fans')",
+            "{likes: counter(p, 'likes'), fans: counter(u, 'fans')}",
+        ):
+            query = f"from Posts as p load p.By as u select {select} include counters('x'), counters(p.By)"
+            found = await api.json("POST", f"{DB}/queries", {"Query": query})
+            assert (found["Results"][0]["likes"], found["Results"][0]["fans"]) == (6, 2)
+            assert found["IncludedCounterNames"] == {"a": ["x"], "b": []}
+            assert [totals(each) for each in found["CounterIncludes"].values()] == [[None], [2]]
+
+    posts(steps)
+
+
+def test_patches(posts) -> None:
+    """A script reads its own changes and those of its batch; concurrent scripts do not interleave."""
+
+    async def steps(api: Any) -> None:
+        assert (await patch(api, "incrementCounter(this, 'likes')"))["Status"] == "NotModified"
+        assert (await patch(api, "incrementCounter(this, 'new')"))["Status"] == "Patched"
+        script = "incrementCounter(load('b'), 'x', 2); deleteCounter(this, 'new'); this.n = counter('b', 'X')"
+        await batch(
+            api, {"Type": "Counters", "Counters": operations("b", ("Increment", "x", 40))},
+            {"Type": "PATCH", "Id": "a", "Patch": {"Script": script}},
+        )  # fmt: skip
+        sell = "if (counter(this, 'likes') > 0) { incrementCounter(this, 'likes', -1); this.n++ }"
+        await asyncio.gather(*(patch(api, sell) for _ in range(20)))
+        assert await values(api, "a") == {"Likes": 0}
+        assert (await api.json("GET", f"{DB}/docs?id=a"))["Results"][0]["n"] == 48
+        move = "incrementCounter('b', 'moved', counter(this, 'likes') ?? 0); deleteCounter(this, 'likes')"
+        for _ in range(10):
+            await change(api, "a", ("Increment", "likes"))
+            await asyncio.gather(change(api, "a", ("Increment", "likes")), patch(api, move))
+        assert (await values(api, "b"))["moved"] + sum((await values(api, "a")).values()) == 20
+        missing = {"Patch": {"Script": "this.n = 1"}, "PatchIfMissing": {"Script": "incrementCounter(this, 'n')"}}
+        await api.json("PATCH", f"{DB}/docs?id=c", missing, 201)
+        assert await values(api, "c") == {"n": 1}
+
+    posts(steps)
+
+
+def test_patches_by_query(posts) -> None:
+    """They read and change counters as single patches do."""
+
+    async def steps(api: Any) -> None:
+        for script in ("this.n = counter(this, 'likes')", "incrementCounter(this.By, 'fans', this.n)"):
+            begun = await api.json("PATCH", f"{DB}/queries", {"Query": {"Query": f"from Posts update {{ {script} }}"}})
+            state = f"{DB}/operations/state?id={begun['OperationId']}"
+            while (await api.json("GET", state))["Status"] == "InProgress":
+                await asyncio.sleep(0.01)
+        assert await values(api, "b") == {"fans": 7}
+
+    posts(steps)
+
+
+def test_notifications(posts) -> None:
+    """A watcher hears of the counters that it named, and of no others."""
+
+    async def steps(api: Any) -> None:
+        async with watching(api, "counter NEW") as client:
+            await client.socket.send(json.dumps({"Command": "watch-document-counter", "Params": ["A", "likes"]}))
+            assert (await client.next())["Type"] == "Confirm"
+            await change(api, "b", ("Increment", "likes"), ("Increment", "New", 3))
+            await change(api, "a", ("Increment", "likes"))
+            heard = await client.values(2, "Type", "DocumentId", "Name", "Value")
+            assert heard == [("Put", "b", "New", 3), ("Increment", "a", "Likes", 6)]
+            await change(api, "a", ("Delete", "likes"))
+            assert await client.values(1, "Type", "CollectionName") == [("Delete", "Posts")]
+
+    posts(steps)
