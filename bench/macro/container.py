@@ -3,7 +3,7 @@
     python bench/macro/container.py [--documents 1000000]
 
 Printed for each step: the highest memory of the server and its children without mapped files, which is the part for
-which a container kills. Ends with 1 when that reaches 1 GB.
+which a container kills, and the longest read of another connection. Ends with 1 when the memory reaches 1 GB.
 """
 
 from __future__ import annotations
@@ -61,8 +61,8 @@ def run(server: Pynori, documents: int) -> int:
     }
     highest = 0
     for name, step in heavy.items():
-        seconds, megabytes, _ = measured(server, step)
-        print(f"| {name} | {seconds:.1f} s | {megabytes} MB |", flush=True)
+        seconds, megabytes, waited_ms = measured(server, step)
+        print(f"| {name} | {seconds:.1f} s | {megabytes} MB | {waited_ms:.0f} ms |", flush=True)
         highest = max(highest, megabytes)
     return highest
 

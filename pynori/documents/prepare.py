@@ -14,9 +14,10 @@ from __future__ import annotations
 import asyncio
 from collections import deque
 from collections.abc import Sequence
+from functools import partial
 
 from pynori_core.base import EngineError
-from pynori_core.documents import Batch
+from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.patch import CheckCommand, PatchCommand
 from pynori.documents.requests import Command, Patcher, PatchRequest, Results, append, batch_of, write
@@ -35,6 +36,7 @@ from pynori.errors import (
 from pynori.js.bridge import Load, load_nothing
 from pynori.js.scripts import Scripts
 from pynori.limits import (
+    GIL_STEP_ITEMS,
     PREPARE_GROUP_COMMANDS_MAX,
     PREPARE_GROUP_MS,
     PREPARE_GROUP_SIZE_BYTES_MAX,
@@ -42,6 +44,7 @@ from pynori.limits import (
     PREPARE_TRIES_MAX,
     PREPARE_TURN_MS,
 )
+from pynori.runtime import gil
 from pynori.runtime.clock import Clock
 from pynori.runtime.jobs import Job
 
@@ -129,8 +132,14 @@ class Preparer:
             raise
         position = 0
         for request in group:
-            request.settle(results[position : position + len(request.simple)], self._database)
+            await self._settle(request, results[position : position + len(request.simple)])
             position += len(request.simple)
+
+    async def _settle(self, request: PatchRequest, results: Sequence[CommandResult]) -> None:
+        if len(results) <= GIL_STEP_ITEMS:
+            request.settle(results, self._database)
+        else:
+            request.resolve(await asyncio.to_thread(request.completed, results, self._database))
 
     async def _prepare_group(self, view: PreparedView) -> tuple[list[PatchRequest], Batch]:
         """Take waiting requests, prepare them one over the other, and put their simple commands into one batch.
@@ -157,7 +166,7 @@ class Preparer:
             above = PreparedView(self._database, view)
             try:
                 await self._prepare(request, above)
-                append(batch, request)
+                await gil.run(request.is_large, partial(append, batch, request))
             except BaseException as error:
                 depends = above.saw_unwritten or self._is_on_its_way(above)
                 if depends and isinstance(error, Exception):
@@ -180,6 +189,8 @@ class Preparer:
                 break
             view.merge(above)
             group.append(request)
+            if len(batch) > PREPARE_GROUP_COMMANDS_MAX:
+                break
             size_bytes += request.size_bytes()
             if size_bytes > PREPARE_GROUP_SIZE_BYTES_MAX:
                 break
@@ -203,9 +214,9 @@ class Preparer:
                     self.repeated += 1
                 request.clear()
                 await self._prepare(request, PreparedView(self._database))
-                batch = batch_of([request])
+                batch = await gil.run(request.is_large, partial(batch_of, [request]))
                 try:
-                    request.settle(await self._database.submit(batch) if len(batch) else [], self._database)
+                    await self._settle(request, await self._database.submit(batch) if len(batch) else [])
                     return
                 except PynoriError as error:
                     refusal = error

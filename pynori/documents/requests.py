@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import partial
 
 from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult, guid
@@ -36,7 +37,8 @@ from pynori.documents.view import PreparedDatabase, PreparedView, can_be_stored,
 from pynori.errors import ConcurrencyError, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
 from pynori.js.scripts import Scripts
-from pynori.limits import IDENTITY_TRIES_MAX
+from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.runtime import gil
 from pynori.runtime.jobs import Job
 
 Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand | ExtensionCommand
@@ -65,12 +67,24 @@ class PatchRequest:
         bodies += sum(len(command.payload) for command in self.simple if isinstance(command, ExtensionCommand))
         return bodies + len(self.simple) * SIMPLE_COMMAND_SIZE_BYTES
 
+    @property
+    def is_large(self) -> bool:
+        """Whether work on all its simple commands belongs in a thread."""
+        return len(self.simple) > GIL_STEP_ITEMS or self.size_bytes() > LOOP_BODY_SIZE_BYTES_MAX
+
     def settle(self, results: Sequence[CommandResult], database: PreparedDatabase | None = None) -> None:
         """Resolve the future with the results of the simple commands. database: that has written them."""
+        self.resolve(self.completed(results, database))
+
+    def completed(self, results: Sequence[CommandResult], database: PreparedDatabase | None) -> Results:
+        """The result of each command. Any thread may ask."""
         for patch, position in self.written:
             patch.complete(results[position], None if database is None else database.get)
+        return [results[one] if isinstance(one, int) else one for one in self.results]
+
+    def resolve(self, results: Results) -> None:
         if not self.future.done():
-            self.future.set_result([results[one] if isinstance(one, int) else one for one in self.results])
+            self.future.set_result(results)
 
     def fail(self, error: BaseException) -> None:
         if not self.future.done():
@@ -104,6 +118,7 @@ class Patcher:
         before = EMPTY_DOCUMENT if found is None else found.json
         result = PatchResult(command.id if found is None else found.id, CREATED if found is None else PATCHED)
         result.original = None if found is None else before
+        is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
         reads = ScriptReads(self._database, view)
         if isinstance(script, PatchScript):
             outcome = await self._call(script, before, command.id, view, reads.load, request.job)
@@ -112,8 +127,8 @@ class Patcher:
             result.writes = outcome.writes
             result.loads = [id for id, _ in outcome.references]
         else:
-            result.document = script.apply(before)
-        if found is not None and not is_modified(before, result.document):
+            result.document = await gil.run(is_large, partial(script.apply, before))
+        if found is not None and not await gil.run(is_large, partial(is_modified, before, result.document)):
             result.status = NOT_MODIFIED
             result.change_vector = found.change_vector or ""
             result.last_modified, result.collection = found.last_modified, found.collection

@@ -83,6 +83,10 @@ class Input:
         self.values: dict[str, bytes] = {}  # key -> JSON of the compare-exchange value, or null
         self.loaded_bytes = 0  # of both
 
+    @property
+    def size_bytes(self) -> int:
+        return sum(map(len, self._fields.values())) + self.loaded_bytes
+
     def call(self) -> ProgramCall:
         """The call with the documents that are loaded so far."""
         parts = [b'"%b":%b' % (name.encode(), text) for name, text in self._fields.items()]

@@ -33,6 +33,7 @@ class PlainCalls:
         self._program = program
         self._arguments = arguments
         self._steps = steps_of(program)
+        self._is_proven = False  # the last calls in children were all plain
         self._pause = 0  # batches for which the children are not asked, since calls were not plain
 
     def run(self, documents: Sequence[bytes]) -> list[bytes]:
@@ -63,6 +64,15 @@ class PlainCalls:
 
     def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
         parts = list(_parts(documents))
+        # One part tries the script out, so that one that never ends costs the time of one call.
+        first = 0 if self._is_proven else 1
+        results = self._run_parts(parts[:first])
+        if all(results):
+            results += self._run_parts(parts[first:])
+        self._is_proven = all(results)
+        return results + [b""] * (len(documents) - len(results))
+
+    def _run_parts(self, parts: Sequence[Sequence[bytes]]) -> list[bytes]:
         results = []
         try:
             answers = self._scripts.run_side_by_side(self._program, [self._call(part) for part in parts])

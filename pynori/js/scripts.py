@@ -22,6 +22,7 @@ from pynori.js.engine import Fetch, Program, ProgramCall, ScriptEngine, ScriptLi
 from pynori.js.short import is_short
 from pynori.js.worker import ScriptWorkers
 from pynori.limits import (
+    LOOP_BODY_SIZE_BYTES_MAX,
     SCRIPT_CONTEXTS_MAX,
     SCRIPT_SERVER_TIME_MS_MAX,
     SCRIPT_SHORT_CALLS_MAX,
@@ -101,6 +102,8 @@ class Scripts:
         self, program: Program, input: Input, load: Load, value_of: Load | None = None
     ) -> ScriptOutcome | None:
         """Run one call on the event loop; None when it belongs into a child. Raises JavaScriptError."""
+        if input.size_bytes > LOOP_BODY_SIZE_BYTES_MAX:
+            return None
         try:
             (outcome,) = call_all(self, program, [input], load, value_of)
         except ScriptWouldBlock:

@@ -154,7 +154,9 @@ def patching(
         results: list[object] = []
         try:
             while ids:
-                part = await threads.run(partial(mass.prepare, ids), job) if threads else PatchedPart(ids)
+                # A step of its own lifts a query's time limit: each call of the script has one.
+                prepare = partial((job or jobs.Job()).step, partial(mass.prepare, ids))
+                part = await threads.run(prepare, job) if threads else PatchedPart(ids)
                 results += await write(part, job)
                 ids = ids[len(part.ids) :]
         except JavaScriptParseError as error:

@@ -12,7 +12,7 @@ from pynori_core.base cimport arena_init, arena_release, arena_reset
 
 cdef enum:
     STEPS_MAX = 512                # of one script, and so the depth of `evaluate`
-    RUN_BYTES_MAX = 16777216       # memory for the values of one document; by as much the results of a call may grow
+    RUN_BYTES_MAX = 8388608        # of the values of one call, which bounds its time; by as much its results may grow
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
 cdef enum Operation:
@@ -89,11 +89,13 @@ cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, Outp
     cdef bint are_plain = is_plain_json(arguments)
     cdef const uint8_t* end
     cdef Span line
+    cdef size_t taken_bytes = 0
     while output.failure == OK:
         end = <const uint8_t*>memchr(lines.data, c'\n', lines.size)
         line = lines if end == NULL else Span(lines.data, end - lines.data)
-        if are_plain and is_plain_json(line):
+        if are_plain and taken_bytes < RUN_BYTES_MAX and is_plain_json(line):
             line_run(run, root, line, arguments, output)
+            taken_bytes += run.arena.taken_bytes
         if end == NULL:
             return
         output_byte(output, c'\n')

@@ -19,7 +19,7 @@ cdef enum:
     NUMBER_TEXT_MAX = 40
     SHORT_NUMBER_MAX = 15          # characters; a double holds the digits of such a number
     WRITE_DEPTH_MAX = 32           # of containers that a script has looked into; a circle ends here
-    MEMBERS_FIRST = 16
+    MEMBERS_FIRST = 8
 
 cdef double GREAT = 9007199254740992.0  # from here on the engine keeps a number's text wherever the number goes
 

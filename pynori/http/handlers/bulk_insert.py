@@ -150,7 +150,7 @@ class Insert:
                 for command in commands:
                     await self.add(command, is_large)
                     is_large = False
-                await self.give_way()
+                    await self.give_way()
         await self.give_way()
 
     async def give_way(self) -> None:
