@@ -3,6 +3,7 @@
 from pynori_core.base import DueDateError
 
 cimport cython
+from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdlib cimport calloc, free
@@ -255,7 +256,7 @@ cdef class Batch:
         """Bytes of the records so far."""
         return self.records.size
 
-    def put(self, str id not None, const uint8_t[::1] body not None, str expected_change_vector=None, *,
+    def put(self, str id not None, body not None, str expected_change_vector=None, *,
             str source_change_vector=None, bint exact=False, uint64_t ticks=0):
         """Store a document, given as JSON text.
 
@@ -267,11 +268,15 @@ cdef class Batch:
         agreed on; 0: now.
         Raises: JsonError, InvalidArgument, TooLarge; nothing is added then.
         """
-        cdef size_t size = <size_t>body.shape[0]
+        cdef Py_buffer text            # a memoryview would cost a tenth of a small put
         cdef AgreedOrder agreed
         agreed.last_modified = ticks
-        self.put_text(id, &body[0] if size else <const uint8_t*>b"", size, expected_change_vector, source_change_vector,
-                      &agreed if exact else NULL)
+        PyObject_GetBuffer(body, &text, PyBUF_SIMPLE)
+        try:
+            self.put_text(id, <const uint8_t*>text.buf, <size_t>text.len, expected_change_vector, source_change_vector,
+                          &agreed if exact else NULL)
+        finally:
+            PyBuffer_Release(&text)
 
     cdef int put_text(self, str id, const uint8_t* text, size_t size, str expected, str source,
                       const AgreedOrder* agreed) except -1:
