@@ -1,7 +1,8 @@
 """Feeds an index with a reduce: maps give rows to groups, changed groups are reduced, and each result is an entry.
 
 The entry of a group has the group's id in place of a document's, and stores its result. The index's own environment
-keeps the rows and the partial results. They are committed with the entries.
+keeps the rows and the partial results. They are committed with the entries. The engine puts the entries of plain
+results itself; only the other groups pass through here.
 """
 
 from __future__ import annotations
@@ -51,8 +52,8 @@ def result_of(fed: Fed, program: RowProgram) -> FeedResult:
 
 
 def result_id(group_id: str, number: int) -> str:
-    """The results of a group count on from its id, a hash of 128 bits."""
-    return f"{(int(group_id, 16) + number) % (1 << 128):032x}" if number else group_id
+    """The results of a group count on from its id, taken as the high digits of 128 bits."""
+    return f"{(int(group_id.ljust(32, '0'), 16) + number) % (1 << 128):032x}" if number else group_id
 
 
 class StaticReduceFeeder:
@@ -77,12 +78,11 @@ class StaticReduceFeeder:
         self._groups: ReduceStore | None = None
         self._entries: EntryWriter | None = None
         self._rows: dict[str, ProgramRows | None] = {}  # by lower-case collection
-        self._plain: list[tuple[bytes, int]] | None = None  # fields of a row, when all are kept as they are
+        self._plain: list[tuple[bytes, int]] = []  # fields of a row, when all are kept as they are
 
     def start(self, writer: IndexWriter) -> None:
         self._groups = ReduceStore(writer)
         self._entries = EntryWriter(writer, self._definition.options_of, self._embedder)
-        self._plain = None
         self._is_new = writer.meta(PROGRESS_KEY) is None
 
     def feed(
@@ -126,11 +126,11 @@ class StaticReduceFeeder:
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         assert self._groups is not None and self._entries is not None, "start comes first"
         result = FeedResult(0)
-        # In the order of their keys, so that entries of one batch do not come in that of hashes.
-        for group in sorted(self._groups.reduce(self._reducer.native or self._reducer.reduce), key=key_of):
-            result.documents += 1
+        self._plain = _plain_fields(self._entries, self._reducer.row_fields)
+        function = self._reducer.native or self._reducer.reduce
+        for group in self._groups.reduce(function, self._plain if self._output is None else ()):
             self._group(writer, group, result)
-        self._entries.vectors.finish(result, "Reduce")
+        result.documents = self._groups.reduced_count
         if self._output is not None:
             if self._is_new:
                 self._output.remove_left()
@@ -144,13 +144,15 @@ class StaticReduceFeeder:
         made: list[bytes] = []
         if group.result is not None:
             try:
-                made = self._put_group(group.id, group.result)
+                made = self._put_group(group.entry_id, group.result)
             except (PynoriError, ValueError) as error:
                 result.refuse("", "Reduce", str(error))
         end = len(made)
-        if self._reducer.fans_out or not made:
-            while writer.delete(result_id(group.id, end)) or end == 0:
-                end += 1
+        if not made:
+            writer.put(group.entry_id, [])
+            end = 1
+        while self._reducer.fans_out and writer.delete(result_id(group.entry_id, end)):
+            end += 1
         if self._output is not None:
             for number in range(end):
                 self._output.put(result_id(group.id, number), made[number] if number < len(made) else None)
@@ -158,27 +160,14 @@ class StaticReduceFeeder:
     def _put_group(self, id: str, row: bytes) -> list[bytes]:
         """Put the entries of a group; returns their JSON."""
         assert self._entries is not None
-        if self._reducer.native is not None:
-            if self._plain is None:
-                self._plain = self._plain_fields(self._entries)
-            if self._plain:
-                json = Document.from_bytes(row).to_json()
-                if self._entries.put_reduced_row(id, row, self._plain, json):
-                    return [json]
+        if self._plain:
+            json = Document.from_bytes(row).to_json()
+            if self._entries.put_reduced_row(id, row, self._plain, json):
+                return [json]
         results = self._reducer.entries(row)
         for number, (entry, json) in enumerate(results):
             self._entries.put_reduced(result_id(id, number), entry, json)
         return [json for _, json in results]
-
-    def _plain_fields(self, entries: EntryWriter) -> list[tuple[bytes, int]]:
-        """The name and number of each field of a row; empty when one of them is kept in another way."""
-        fields: list[tuple[bytes, int]] = []
-        for name in self._reducer.row_fields:
-            number = entries.plain_number(name)
-            if number is None:
-                return []
-            fields.append((name.encode(), number))
-        return fields
 
     def _put(
         self, documents: DocumentSnapshot, collection: str, found: Iterable[StoredDocument], result: FeedResult
@@ -203,6 +192,20 @@ class StaticReduceFeeder:
                 if self.references is not None:
                     self.references.note(document.id, outcome.loaded, outcome.values)
         return result
+
+
+def _plain_fields(entries: EntryWriter, names: Iterable[str]) -> list[tuple[bytes, int]]:
+    """The name and number of each field of a result; empty when one of them is kept in another way."""
+    fields: list[tuple[bytes, int]] = []
+    for name in names:
+        try:
+            number = entries.plain_number(name)
+        except ValueError:  # such as a name that is too long; each group reports it
+            return []
+        if number is None:
+            return []
+        fields.append((name.encode(), number))
+    return fields
 
 
 def _put_rows(groups: ReduceStore, id: str, rows: Sequence[tuple[bytes | PynoriError, bytes]]) -> Exception | None:
@@ -280,20 +283,22 @@ class AutoReduceFeeder:
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         assert self._groups is not None and self._entries is not None, "start comes first"
         result = FeedResult(0)
-        for group in sorted(self._groups.reduce(self._paths.reduce), key=key_of):
-            result.documents += 1
+        names = [*self._keys, *self._sums, self._count]
+        is_plain = sorted(names) == sorted({*names, *self._options})  # each is kept once, under a name of its own
+        for group in self._groups.reduce(self._paths.reduce, _plain_fields(self._entries, names) if is_plain else ()):
             if group.result is None:
-                writer.put(group.id, [])
+                writer.put(group.entry_id, [])
                 continue
             try:
                 document = self._document(group.key, group.result)
             except ValueError as error:  # a number in it is beyond a double
-                writer.put(group.id, [])
+                writer.put(group.entry_id, [])
                 result.refuse("", "Reduce", f"{group.key.decode(errors='replace')[:100]}: {error}")
                 continue
             entry = dict(document)
             entry.update((name, document[path]) for name, path, _ in self._kept)
-            self._entries.put_reduced(group.id, entry, msgspec.json.encode(document))
+            self._entries.put_reduced(group.entry_id, entry, msgspec.json.encode(document))
+        result.documents = self._groups.reduced_count
         return result
 
     def _document(self, key: bytes, row: bytes) -> dict[str, Any]:

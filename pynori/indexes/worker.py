@@ -96,7 +96,8 @@ class IndexThreads:
 def _stand_back() -> None:
     """Lower the priority of the calling thread, where the platform can."""
     try:
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), limits.INDEX_THREAD_NICE)
+        serving = os.getpriority(os.PRIO_PROCESS, os.getpid())
+        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), serving + limits.INDEX_THREAD_NICE)
     except (AttributeError, OSError):
         return
 

@@ -9,6 +9,7 @@ from pynori_core.base cimport (
     output_append, output_clear, output_init, output_release, output_reserve, store64,
 )
 from pynori_core.documents cimport identifier_key
+from pynori_core.trees cimport prefetch
 
 cdef enum:
     DOCUMENTS_FIRST = 256
@@ -292,6 +293,8 @@ cdef uint64_t sort_cache(const uint8_t* data, uint32_t size, uint32_t depth) noe
     cdef uint32_t index
     if depth + 8 <= size:
         return load64_be(data + depth)
+    if size >= 8 and depth < size:
+        return load64_be(data + size - 8) << (8 * (depth + 8 - size))
     for index in range(depth, size):
         value |= <uint64_t>data[index] << (56 - 8 * (index - depth))
     return value
@@ -334,48 +337,59 @@ cdef void sort_bytes(SortItem* items, size_t count, uint32_t depth) noexcept nog
 
 
 cdef void sort_deep(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    """Quicksort by the caches; those that are equal get the next 8 bytes and are sorted by them."""
-    cdef SortItem swapped
+    """Quicksort by the caches; those that are equal get the next 8 bytes and are sorted by them.
+
+    The larger part goes on in the loop, so that the stack stays small.
+    """
     cdef uint64_t pivot
-    cdef size_t less, greater, index, equal
+    cdef size_t split
+    cdef bint equal
     while count > SORT_FEW:
-        pivot = middle_of(items[0].cache, items[count // 2].cache, items[count - 1].cache)
-        less = 0
-        index = 0
-        greater = count
-        while index < greater:
-            if items[index].cache < pivot:
-                swapped = items[less]
-                items[less] = items[index]
-                items[index] = swapped
-                less += 1
-                index += 1
-            elif items[index].cache > pivot:
-                greater -= 1
-                swapped = items[greater]
-                items[greater] = items[index]
-                items[index] = swapped
-            else:
-                index += 1
-        equal = greater - less
-        if equal > 1:
-            equal_sort(items + less, equal, depth)
-        # The larger side goes on in this loop, so that the stack stays small.
-        if less < count - greater:
-            sort_deep(items, less, depth)
-            items += greater
-            count -= greater
-        else:
-            sort_deep(items + greater, count - greater, depth)
-            count = less
+        pivot = pivot_of(items, count)
+        split = partition(items, count, pivot - 1) if pivot else 0
+        equal = split == 0             # the pivot is the lowest: split off those that equal it
+        if equal:
+            split = partition(items, count, pivot)
+        if not equal or caches_refill(items, split, depth):
+            if split > count - split:
+                sort_deep(items + split, count - split, depth)
+                count = split
+                depth += 8 * equal
+                continue
+            sort_deep(items, split, depth + 8 * equal)
+        items += split
+        count -= split
     sort_few(items, count, depth)
 
 
-cdef void equal_sort(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
+cdef inline uint64_t pivot_of(const SortItem* items, size_t count) noexcept nogil:
+    """Of three scattered items: ids that count up have patterns that defeat fixed places."""
+    cdef uint64_t dice = (count + items[0].cache + items[0].index) * <uint64_t>0x9E3779B97F4A7C15
+    cdef size_t third = count // 3
+    cdef size_t place = ((dice >> 32) * third) >> 32
+    return middle_of(items[place].cache, items[third + place].cache, items[count - 1 - place].cache)
+
+
+cdef size_t partition(SortItem* items, size_t count, uint64_t highest) noexcept nogil:
+    """Move the items with caches up to `highest` to the front, without a branch; returns their number."""
+    cdef SortItem moved
+    cdef size_t front = 0
     cdef size_t index
-    cdef bint ended = True
     for index in range(count):
-        ended = ended and items[index].size <= depth
+        moved = items[index]
+        items[index] = items[front]
+        items[front] = moved
+        front += moved.cache <= highest
+    return front
+
+
+cdef bint caches_refill(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
+    """False when no item has further bytes."""
+    cdef size_t index
+    cdef bint more = False
+    for index in range(count):
+        if index + SORT_FEW < count:
+            prefetch(items[index + SORT_FEW].data)
+        more |= items[index].size > depth
         items[index].cache = sort_cache(items[index].data, items[index].size, depth)
-    if not ended:
-        sort_deep(items, count, depth + 8)
+    return more

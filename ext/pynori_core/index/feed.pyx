@@ -3,7 +3,7 @@
 from libc.stdint cimport uint16_t
 from libc.string cimport memset
 
-from pynori_core.base cimport E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_clear, error_set, output_append
+from pynori_core.base cimport E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, output_append
 from pynori_core.documents cimport item_decode, kind_traits, snapshot_indexes
 from pynori_core.encoding cimport FIELD_STRING, blittable_root
 from pynori_core.expressions cimport set_blittable
@@ -113,7 +113,8 @@ cdef int feed_one(Feed* feed, const Item* item) noexcept nogil:
     sink.context = feed
     sink.emit = feed_emit
     sink.end_entry = feed_end_entry
-    error_clear(&error)
+    error.code = OK
+    error.text[0] = 0
     code = feed.evaluate(feed.state, &document, &sink, &error)
     if code == OK:
         batch_document_end(feed.batch)

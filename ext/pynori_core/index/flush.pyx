@@ -9,27 +9,27 @@ from pynori_core.base cimport (
 )
 from pynori_core.storage cimport TreeHeader
 from pynori_core.trees cimport (
-    PUT_APPEND, PUT_UPSERT, Cursor, Value, cursor_find_near, cursor_first, cursor_init, cursor_next, cursor_seek_before,
-    cursor_value, tree_delete, tree_header, tree_put,
+    Cursor, Finger, Value, cursor_first, cursor_init, cursor_next, cursor_seek_before, finger_get, finger_init,
+    finger_put, prefetch, tree_delete, tree_header,
 )
 
 cdef enum:
     CHANGES_FIRST = 1024
-    NONE = 0xFFFFFFFF              # no further change
+    CHANGES_MAX = 0xFFFFFFFF
+    AHEAD = 8                      # items for which memory is asked before their turn
 
 cdef const uint8_t* NO_POSITIONS = <const uint8_t*>b"\0"      # of what is in a text field and is no token
 
 cdef struct TermChange:            # one entry comes to a term or leaves it
     PostingChange change
-    uint32_t next                  # of the same term, or NONE
+    uint32_t group
 
 cdef struct TermGroup:             # all changes of one term
     uint64_t hash
     const uint8_t* data
     uint32_t size
     uint32_t field
-    uint32_t first
-    uint32_t last
+    uint32_t end                   # of its changes in Flush.by_term
     uint32_t count
 
 cdef struct Presence:              # entries that get a field or lose it
@@ -50,13 +50,17 @@ cdef struct Flush:
     size_t slot_mask
     Presence* presences            # by field
     uint32_t presence_count
-    SortItem* items
+    SortItem* items                # the documents by key
+    SortItem* by_entry             # the same by their first entry, and new ones as they came
+    uint32_t* by_term              # the changes in the order of their terms
+    uint64_t first_new             # the lowest id that no entry had before
     PostingChange* sorted          # the changes of one term, ascending
     size_t sorted_capacity
     PostingList old
     PostingList merged
     Output blocks                  # values of new blocks
     IdList spare
+    Finger finger                  # in the tree that is being written
     Cursor cursor                  # over terms
     Cursor entries                 # over entries, while they are only read
 
@@ -77,6 +81,8 @@ cdef int batch_flush(IndexBatch* batch, IndexTrees* trees, FlushCounts* counts) 
     if code == OK:
         code = documents_find(&flush)
     if code == OK:
+        entries_number(&flush)
+        documents_order(&flush)
         code = documents_compare(&flush, counts)
     if code == OK:
         code = entries_write(&flush)
@@ -97,9 +103,11 @@ cdef int flush_begin(Flush* flush) noexcept nogil:
     flush.presence_count = flush.trees.state.fields + 1
     flush.presences = <Presence*>calloc(flush.presence_count, sizeof(Presence))
     flush.items = <SortItem*>malloc(flush.batch.count * sizeof(SortItem))
+    flush.by_entry = <SortItem*>malloc(flush.batch.count * sizeof(SortItem))
+    flush.first_new = flush.trees.state.next_entry
     flush.slot_mask = CHANGES_FIRST - 1
     flush.slots = <uint32_t*>calloc(CHANGES_FIRST, 4)
-    if flush.presences == NULL or flush.items == NULL or flush.slots == NULL:
+    if flush.presences == NULL or flush.items == NULL or flush.by_entry == NULL or flush.slots == NULL:
         return E_NO_MEMORY
     return OK
 
@@ -113,6 +121,8 @@ cdef void flush_release(Flush* flush) noexcept nogil:
             free(flush.presences[index].column)
     free(flush.presences)
     free(flush.items)
+    free(flush.by_entry)
+    free(flush.by_term)
     free(flush.slots)
     free(flush.groups)
     free(flush.changes)
@@ -131,7 +141,6 @@ cdef int documents_find(Flush* flush) noexcept nogil:
     cdef IndexBatch* batch = flush.batch
     cdef BatchDocument* document
     cdef const TreeHeader* header = tree_header(&flush.trees.documents)
-    cdef Cursor cursor
     cdef Value value
     cdef size_t index
     cdef uint32_t newest
@@ -156,16 +165,14 @@ cdef int documents_find(Flush* flush) noexcept nogil:
             newest = <uint32_t>index
     if header.entries == 0:
         return OK
-    cursor_init(&cursor, &flush.trees.documents)
+    finger_init(&flush.finger, &flush.trees.documents)
     for index in range(batch.count):
-        document = &batch.documents[flush.items[index].index]
+        document = document_at(flush, flush.items, index)
         if document.superseded:
             continue
-        code = cursor_find_near(&cursor, document.key, document.key_size)
+        code = finger_get(&flush.finger, document.key, document.key_size, &value)
         if code == E_NOT_FOUND:
             continue
-        if code == OK:
-            code = cursor_value(&cursor, &value)
         if code == OK:
             code = document_old(flush, document, &value)
         if code != OK:
@@ -188,8 +195,48 @@ cdef int document_old(Flush* flush, BatchDocument* document, const Value* value)
     return OK
 
 
+cdef void documents_order(Flush* flush) noexcept nogil:
+    """Fill flush.by_entry, so that records, columns and lengths are changed from left to right."""
+    cdef const BatchDocument* document
+    cdef bint ascending = True
+    cdef uint64_t place
+    cdef size_t index
+    for index in range(flush.batch.count):
+        document = &flush.batch.documents[index]
+        place = document.old[0] if document.old_count else flush.first_new + index
+        flush.by_entry[index] = SortItem(place, NULL, 0, <uint32_t>index)
+        ascending &= index == 0 or flush.by_entry[index - 1].cache < place
+    if not ascending:
+        sort_bytes(flush.by_entry, flush.batch.count, 8)
+
+
+cdef void entries_number(Flush* flush) noexcept nogil:
+    """Give entries their ids, in the order in which the documents came."""
+    cdef const BatchDocument* document
+    cdef BatchEntry* entry
+    cdef uint32_t place
+    cdef size_t index
+    for index in range(flush.batch.count):
+        document = &flush.batch.documents[index]
+        entry = document.entries
+        for place in range(0 if document.superseded else document.entry_count):
+            entry.id = document.old[place] if place < document.old_count else flush.trees.state.next_entry
+            flush.trees.state.next_entry += place >= document.old_count
+            entry = entry.next
+
+
+cdef inline BatchDocument* document_at(Flush* flush, const SortItem* order, size_t index) noexcept nogil:
+    """A document of one of the orders; asks memory for those to come."""
+    cdef BatchDocument* documents = flush.batch.documents
+    if index + 2 * AHEAD < flush.batch.count:
+        prefetch(&documents[order[index + 2 * AHEAD].index])
+        prefetch(documents[order[index + AHEAD].index].key)
+        prefetch(documents[order[index + AHEAD].index].entries)
+    return &documents[order[index].index]
+
+
 cdef int documents_compare(Flush* flush, FlushCounts* counts) noexcept nogil:
-    """Give entries their ids, in the order in which the documents came, and note what changes."""
+    """Note what changes."""
     cdef IndexBatch* batch = flush.batch
     cdef BatchDocument* document
     cdef BatchEntry* entry
@@ -198,18 +245,12 @@ cdef int documents_compare(Flush* flush, FlushCounts* counts) noexcept nogil:
     cdef int code = OK
     cursor_init(&flush.entries, &flush.trees.entries)
     for index in range(batch.count):
-        document = &batch.documents[index]
+        document = document_at(flush, flush.by_entry, index)
         if document.superseded:
             continue
         entry = document.entries
         place = 0
         while code == OK and (entry != NULL or place < document.old_count):
-            if entry != NULL:
-                if place < document.old_count:
-                    entry.id = document.old[place]
-                else:
-                    entry.id = flush.trees.state.next_entry
-                    flush.trees.state.next_entry += 1
             code = entry_compare(flush, document.old[place] if place < document.old_count else 0, entry)
             entry = entry.next if entry != NULL else NULL
             place += 1
@@ -232,15 +273,16 @@ cdef int flush_documents(Flush* flush) noexcept nogil:
     cdef size_t index, size
     cdef uint8_t bytes[10]
     cdef int code = OK
+    finger_init(&flush.finger, &flush.trees.documents)
     for index in range(flush.batch.count):
-        document = &flush.batch.documents[flush.items[index].index]
+        document = document_at(flush, flush.items, index)
         if document.superseded or document.entry_count == document.old_count:
             continue
         if document.entry_count == 0:
             code = tree_delete(&flush.trees.documents, document.key, document.key_size)
         elif document.entry_count == 1:
             size = varint_write(bytes, document.entries.id)
-            code = tree_put(&flush.trees.documents, document.key, document.key_size, bytes, size, PUT_UPSERT)
+            code = finger_put(&flush.finger, document.key, document.key_size, bytes, size)
         else:
             output_clear(&flush.blocks)
             before = 0
@@ -251,8 +293,7 @@ cdef int flush_documents(Flush* flush) noexcept nogil:
                 entry = entry.next
             if flush.blocks.failure != OK:
                 return E_NO_MEMORY
-            code = tree_put(&flush.trees.documents, document.key, document.key_size, flush.blocks.data,
-                            flush.blocks.size, PUT_UPSERT)
+            code = finger_put(&flush.finger, document.key, document.key_size, flush.blocks.data, flush.blocks.size)
         if code != OK:
             return code
     return OK
@@ -265,8 +306,9 @@ cdef int entries_write(Flush* flush) noexcept nogil:
     cdef size_t index
     cdef uint32_t place
     cdef int code
+    finger_init(&flush.finger, &flush.trees.entries)
     for index in range(flush.batch.count):
-        document = &flush.batch.documents[index]
+        document = document_at(flush, flush.by_entry, index)
         if document.superseded:
             continue
         entry = document.entries
@@ -274,8 +316,7 @@ cdef int entries_write(Flush* flush) noexcept nogil:
         while entry != NULL:
             if entry.record != NULL:           # else it is there as it is
                 store64_be(key, entry.id)
-                code = tree_put(&flush.trees.entries, key, sizeof(key), entry.record, entry.size,
-                                PUT_UPSERT if place < document.old_count else PUT_APPEND)
+                code = finger_put(&flush.finger, key, sizeof(key), entry.record, entry.size)
                 if code != OK:
                     return code
             entry = entry.next
@@ -454,7 +495,6 @@ cdef int tokens_note(Flush* flush, uint32_t field, uint64_t id, uint64_t old, ui
 
 cdef int change_note(Flush* flush, uint32_t field, const uint8_t* term, size_t size, uint64_t id,
                      const Payload* payload, bint removed) noexcept nogil:
-    cdef TermGroup* group
     cdef TermChange* change
     cdef uint32_t place
     cdef int code = group_find(flush, field, term, size, removed, &place)
@@ -473,14 +513,8 @@ cdef int change_note(Flush* flush, uint32_t field, const uint8_t* term, size_t s
         change.change.payload.size = 1
         change.change.payload.length_min = 0
         change.change.payload.frequency = 1
-    change.next = NONE
-    group = &flush.groups[place]
-    if group.count:
-        flush.changes[group.last].next = <uint32_t>flush.change_count
-    else:
-        group.first = <uint32_t>flush.change_count
-    group.last = <uint32_t>flush.change_count
-    group.count += 1
+    change.group = place
+    flush.groups[place].count += 1
     flush.change_count += 1
     return OK
 
@@ -488,7 +522,7 @@ cdef int change_note(Flush* flush, uint32_t field, const uint8_t* term, size_t s
 cdef bint grow(void** memory, size_t* capacity, size_t item_size) noexcept nogil:
     cdef size_t wanted = capacity[0] * 2 if capacity[0] else <size_t>CHANGES_FIRST
     cdef void* grown = realloc(memory[0], wanted * item_size)
-    if grown == NULL or wanted >= NONE:
+    if grown == NULL or wanted >= CHANGES_MAX:
         return False
     memory[0] = grown
     capacity[0] = wanted
@@ -560,7 +594,9 @@ cdef int terms_write(Flush* flush) noexcept nogil:
     cdef TermGroup* group
     cdef size_t index
     cdef int code = OK
-    if items == NULL:
+    flush.by_term = <uint32_t*>malloc(flush.change_count * 4 + 1)
+    if items == NULL or flush.by_term == NULL:
+        free(items)
         return E_NO_MEMORY
     for index in range(flush.group_count):
         group = &flush.groups[index]
@@ -570,7 +606,12 @@ cdef int terms_write(Flush* flush) noexcept nogil:
         items[index].cache = group_cache(group)
     sort_bytes(items, flush.group_count, 6)
     cursor_init(&flush.cursor, &flush.trees.terms)
+    finger_init(&flush.finger, &flush.trees.terms)
+    changes_order(flush, items)
     for index in range(flush.group_count):
+        if index + AHEAD < flush.group_count:
+            prefetch(&flush.groups[items[index + AHEAD].index])
+            prefetch(items[index + AHEAD].data)
         group = &flush.groups[items[index].index]
         code = group_changes(flush, group)
         if code == OK:
@@ -592,18 +633,36 @@ cdef inline uint64_t group_cache(const TermGroup* group) noexcept nogil:
     return value
 
 
+cdef void changes_order(Flush* flush, const SortItem* groups) noexcept nogil:
+    """Fill flush.by_term: count, then place."""
+    cdef TermGroup* group
+    cdef uint32_t start = 0
+    cdef size_t index
+    for index in range(flush.group_count):
+        group = &flush.groups[groups[index].index]
+        group.end = start
+        start += group.count
+    for index in range(flush.change_count):
+        group = &flush.groups[flush.changes[index].group]
+        flush.by_term[group.end] = <uint32_t>index
+        group.end += 1
+
+
 cdef int group_changes(Flush* flush, const TermGroup* group) noexcept nogil:
-    cdef uint32_t place = group.first
     cdef size_t count = 0
+    cdef size_t place
     cdef bint sorted = True
     if not sorted_reserve(flush, group.count):
         return E_NO_MEMORY
-    while place != NONE:
-        flush.sorted[count] = flush.changes[place].change
+    for place in range(group.end - group.count, group.end):
+        if place + 2 * AHEAD < flush.change_count:
+            prefetch(&flush.changes[flush.by_term[place + 2 * AHEAD]])
+            prefetch(&flush.changes[flush.by_term[place + 2 * AHEAD]].group)
+            prefetch(flush.changes[flush.by_term[place + AHEAD]].change.payload.positions)
+        flush.sorted[count] = flush.changes[flush.by_term[place]].change
         if count and flush.sorted[count].id < flush.sorted[count - 1].id:
             sorted = False
         count += 1
-        place = flush.changes[place].next
     if not sorted:
         qsort(flush.sorted, count, sizeof(PostingChange), change_compare)
     return OK
@@ -672,10 +731,13 @@ cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found
     one of the term. `bound`: where the next block begins."""
     cdef Cursor* cursor = &flush.cursor
     cdef Block block
-    cdef int code = cursor_seek_before(cursor, key, prefix + 8)
+    cdef int code
     found[0] = False
     bound[0] = <uint64_t>-1
     flush.old.count = 0
+    if term_is_new(flush, key, prefix):
+        return OK
+    code = cursor_seek_before(cursor, key, prefix + 8)
     if code == E_NOT_FOUND:
         code = cursor_first(cursor)
     elif code == OK and not at_term(cursor, key, prefix):
@@ -694,6 +756,14 @@ cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found
     if code == OK and at_term(cursor, key, prefix):
         bound[0] = load64_be(cursor.key + prefix)
     return OK if code == E_NOT_FOUND else code
+
+
+cdef inline bint term_is_new(Flush* flush, const uint8_t* key, size_t prefix) noexcept nogil:
+    """True only if the term has no block. A new entry lies behind all blocks, so the key before its own tells."""
+    cdef Value before
+    return (load64_be(key + prefix) >= flush.first_new
+            and finger_get(&flush.finger, key, prefix + 8, &before) == E_NOT_FOUND and before.data != NULL
+            and (before.size != prefix + 8 or memcmp(before.data, key, prefix) != 0))
 
 
 cdef inline bint at_term(const Cursor* cursor, const uint8_t* key, size_t prefix) noexcept nogil:
@@ -739,7 +809,7 @@ cdef int blocks_put(Flush* flush, uint8_t* key, size_t prefix) noexcept nogil:
         memcpy(&size, here, 8)
         memcpy(&taken, here + 8 + size, 8)
         store64_be(key + prefix, flush.merged.ids[start])
-        code = tree_put(&flush.trees.terms, key, prefix + 8, here + 8, size, PUT_UPSERT)
+        code = finger_put(&flush.finger, key, prefix + 8, here + 8, size)
         if code != OK:
             return code
         here += 16 + size
@@ -756,7 +826,6 @@ cdef int presences_write(Flush* flush) noexcept nogil:
     cdef size_t count
     cdef int code
     term[0] = TERM_PRESENCE
-    cursor_init(&flush.cursor, &flush.trees.terms)
     for field in range(flush.presence_count):
         presence = &flush.presences[field]
         if presence.column != NULL:

@@ -10,8 +10,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport FORM_NONE, TIMESTAMP_TEXT_SIZE, StoredDocument, timestamp_format
 from pynori_core.encoding cimport (
-    FIELD_ARRAY, FIELD_INTEGER, FIELD_MISSING, FIELD_OBJECT, FIELD_STRING, blittable_get, blittable_root, json_write,
-    json_write_double, json_write_string,
+    FIELD_ARRAY, FIELD_DOUBLE, FIELD_FALSE, FIELD_INTEGER, FIELD_MISSING, FIELD_OBJECT, FIELD_STRING, FIELD_TRUE,
+    blittable_get, blittable_root, json_write, json_write_double, json_write_string,
 )
 from pynori_core.expressions cimport (
     PROPERTY_HAS_VALUE, PROPERTY_ID, PROPERTY_KEY, PROPERTY_LENGTH, PROPERTY_NONE, PROPERTY_VALUE, VALUE_ENTRY,
@@ -225,8 +225,12 @@ cdef void path_value_write(Output* out, const FieldValue* value) noexcept nogil:
         output_append(out, digits, put_integer(value.integer, digits))
     elif value.blittable.type:
         json_write(out, &value.blittable)
-    else:
+    elif value.kind == FIELD_DOUBLE:
         json_write_double(out, value.number)
+    elif value.kind == FIELD_FALSE:
+        output_append(out, b"false", 5)
+    else:
+        output_append(out, <const char*>b"true" if value.kind == FIELD_TRUE else <const char*>b"null", 4)
 
 
 cdef int pairs_end(void* context) noexcept nogil:

@@ -23,7 +23,8 @@ class RowReduce:
 class ReducedGroup:
     """A group that changed."""
 
-    id: str  # 32 hexadecimal digits, from the key alone: for use as the document id of its entry
+    id: str  # 32 hexadecimal digits, from the key alone
+    entry_id: str  # the document id for its entry: hexadecimal, and the same as long as the group has rows
     key: bytes
     result: bytes | None  # None: the group has no rows any more, or it failed
     error: str | None
@@ -32,6 +33,7 @@ class ReducedGroup:
 class ReduceStore:
     """The rows and partial results of an index, within one of its writers: they are committed together."""
 
+    reduced_count: int  # groups that `reduce` has reduced, yielded or not
     def __init__(self, writer: IndexWriter) -> None: ...
     def put(self, document_id: str, rows: Sequence[tuple[bytes, bytes]]) -> bool:
         """Replace the (key, row) pairs that a document gives. Whether anything changed.
@@ -49,9 +51,15 @@ class ReduceStore:
     def feed_tombstones(
         self, documents: DocumentSnapshot, collection: str | None, since_etag: int, *, documents_max: int = ...
     ) -> Fed: ...
-    def reduce(self, function: ReduceFunction | RowReduce) -> Iterator[ReducedGroup]:
+    def reduce(
+        self, function: ReduceFunction | RowReduce, fields: Sequence[tuple[bytes, int]] = ()
+    ) -> Iterator[ReducedGroup]:
         """Reduce all groups that changed since this object was made or last reduced; go through all of it before the
-        commit. A group whose function failed is reduced as a whole when it changes again."""
+        commit. A group whose function failed is reduced as a whole when it changes again. Groups come by their keys.
+
+        fields: (name, number) of the fields of a RowReduce's results; for a SumReduce the parts of the key, the sums
+        and the count. Then a group with plain values, or without rows, is not yielded: its entry is put natively.
+        """
 
     def rows(self, key: bytes) -> list[bytes]:
         """All rows of a group, in the order in which they came."""

@@ -1,31 +1,30 @@
 """Evaluate maps, keys and reduces of an index with a reduce."""
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize, PyBytes_GET_SIZE
-from cpython.unicode cimport PyUnicode_DecodeUTF8
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from libc.stdint cimport uint8_t, uint32_t
 from libc.stdio cimport snprintf
 from libc.stdlib cimport calloc, free, realloc
 from libc.string cimport memcmp, strlen
 
 from pynori_core.base cimport (
-    E_EXPRESSION, E_NOT_FOUND, E_NO_MEMORY, OK, ErrorDetail, Output, error_set, output_append, output_byte,
+    E_EXPRESSION, E_NO_MEMORY, OK, ErrorDetail, Output, error_set, output_append, output_byte,
 )
 from pynori_core.documents cimport Item
 from pynori_core.encoding cimport (
-    FIELD_FALSE, FIELD_INTEGER, FIELD_NULL, FIELD_STRING, FIELD_TRUE, BlittableValue, blittable_root,
+    FIELD_FALSE, FIELD_INTEGER, FIELD_NULL, FIELD_STRING, FIELD_TRUE, BlittableValue, blittable_get, blittable_root,
+    json_write,
 )
 from pynori_core.expressions cimport (
     VALUE_DATE, VALUE_LIST, VALUE_RECORD, Node, document_input, evaluation_close, evaluation_open, list_items,
     program_run, program_value, python_value, set_blittable, set_list, value_plain,
 )
-from pynori_core.trees cimport Cursor, Value, cursor_next, cursor_value
+from pynori_core.trees cimport Value
 
 cdef enum:
     KEY_PARTS_MAX = 32             # of one object; keys with more go through the interpreter
     KEY_DEPTH_MAX = 8
     ITEMS_FIRST = 256
-    FEW_ROWS = 16                  # reducing so few is not worth giving up the interpreter's lock
 
 cdef bint BY_PYTHON = False        # what key_write answers when the interpreter has to write the key
 
@@ -280,55 +279,41 @@ cdef class ProgramReduce(RowReduce):
             evaluation_close(&self.whole_evaluation)
         free(self.items)
 
-    cdef bytes reduce_job(self, ReduceStore store, Job job):
-        cdef Evaluation* evaluation = &self.whole_evaluation if job.target == 3 else &self.partial_evaluation
+    cdef int reduce_rows(self, Reduction* reduction, bint whole, Value* out) noexcept nogil:
+        cdef Evaluation* evaluation = &self.whole_evaluation if whole else &self.partial_evaluation
+        cdef const char* message = evaluation.work.error.text
+        cdef BlittableValue root
         cdef FieldValue given
-        cdef size_t count = rows_collect(self, store, job)
+        cdef size_t index
         cdef int code
-        if count == 0:
-            return None
-        set_list(&given, VALUE_LIST, self.items, count)
-        if count <= FEW_ROWS:
-            code = program_run(evaluation, &given, NULL, NULL, NULL)
-        else:
-            with nogil:
-                code = program_run(evaluation, &given, NULL, NULL, NULL)
+        for index in range(reduction.row_count):
+            if blittable_root(reduction.rows[index].data, reduction.rows[index].size, &root) != OK:
+                return reduce_corrupt(reduction.state, b"a row is no document")
+            if index == self.capacity and not grow(<void**>&self.items, &self.capacity, sizeof(FieldValue)):
+                return reduce_no_memory(reduction.state)
+            set_blittable(&self.items[index], &root)
+        set_list(&given, VALUE_LIST, self.items, reduction.row_count)
+        code = program_run(evaluation, &given, NULL, NULL, NULL)
         if code == E_NO_MEMORY:
-            raise MemoryError()
-        if code != OK:
-            job.group.error = PyUnicode_DecodeUTF8(evaluation.work.error.text,
-                                                   <Py_ssize_t>strlen(evaluation.work.error.text), "replace")
-            return None
-        if evaluation.documents == NULL or evaluation.documents.next != NULL:
-            job.group.error = "a reduce gives one result for a group"
-            return None
-        return PyBytes_FromStringAndSize(<const char*>evaluation.documents.data,
-                                         <Py_ssize_t>evaluation.documents.size)
+            return reduce_no_memory(reduction.state)
+        if code == OK and evaluation.documents != NULL and evaluation.documents.next == NULL:
+            out[0] = Value(evaluation.documents.data, evaluation.documents.size, 0)
+            return OK
+        if code == OK:
+            message = b"a reduce gives one result for a group"
+        out[0] = Value(<const uint8_t*>message, strlen(message), 0)
+        return E_EXPRESSION
 
-
-cdef size_t rows_collect(ProgramReduce reduce, ReduceStore store, Job job) except? 0:
-    """The rows of a job, where they lie, into reduce.items."""
-    cdef BlittableValue root
-    cdef FieldValue* items
-    cdef Cursor cursor
-    cdef Value value
-    cdef size_t count = 0
-    cdef int code = job_seek(store, job, &cursor)
-    while code == OK and job_inside(job, &cursor):
-        code = cursor_value(&cursor, &value)
-        if code != OK:
-            break
-        if blittable_root(value.data, value.size, &root) != OK:
-            store.writer.checked(reduce_corrupt(&store.state, b"a row is no document"))
-        if count == reduce.capacity:
-            items = <FieldValue*>realloc(reduce.items, (count * 2 + ITEMS_FIRST) * sizeof(FieldValue))
-            if items == NULL:
-                raise MemoryError()
-            reduce.items = items
-            reduce.capacity = count * 2 + ITEMS_FIRST
-        set_blittable(&reduce.items[count], &root)
-        count += 1
-        code = cursor_next(&cursor)
-    if code != OK and code != E_NOT_FOUND:
-        store.writer.checked(code)
-    return count
+    cdef bint result_read(self, const ChangedGroup* group, ResultField* fields, size_t count,
+                          Output* json) noexcept nogil:
+        cdef BlittableValue root, value
+        cdef size_t index
+        if blittable_root(group.result, group.result_size, &root) != OK:
+            return False
+        for index in range(count):
+            if blittable_get(&root, fields[index].name, fields[index].name_size, &value) != OK:
+                return False
+            set_blittable(&fields[index].value, &value)
+            if fields[index].value.kind > FIELD_STRING:
+                return False
+        return json_write(json, &root) == OK

@@ -6,8 +6,11 @@ from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy, memset
 
-from pynori_core.base cimport E_NOT_FOUND, OK, load64, store64
-from pynori_core.trees cimport Cursor, Value, cursor_next, cursor_value
+from pynori_core.base cimport E_INVALID, OK, Output, load64, output_byte, store64
+from pynori_core.encoding cimport json_write_string
+from pynori_core.expressions cimport set_double, set_integer
+from pynori_core.index cimport path_value_write
+from pynori_core.trees cimport Value
 
 cdef enum:
     SUM_HEAD = 8
@@ -48,24 +51,40 @@ cdef class SumReduce(RowReduce):
             raise ValueError(f"at most {SUM_FIELDS_MAX} fields are added up")
         self.fields = fields
 
-    cdef bytes reduce_job(self, ReduceStore store, Job job):
-        cdef uint8_t packed[SUM_HEAD + SUM_SIZE * SUM_FIELDS_MAX]
+    cdef int reduce_rows(self, Reduction* reduction, bint whole, Value* out) noexcept nogil:
         cdef Sums sums
-        cdef Cursor cursor
-        cdef Value value
-        cdef bint any_row = False
-        cdef int code = job_seek(store, job, &cursor)
-        memset(&sums, 0, sizeof(Sums))
-        while code == OK and job_inside(job, &cursor):
-            code = cursor_value(&cursor, &value)
-            if code == OK:
-                if not sums_add(&sums, self.fields, value.data, value.size):
-                    raise ValueError("a row of the group is no row of sums")
-                any_row = True
-                code = cursor_next(&cursor)
-        if code != E_NOT_FOUND:
-            store.writer.checked(code)
-        return (<const char*>packed)[:sums_write(&sums, self.fields, packed)] if any_row else None
+        cdef size_t index
+        sums_clear(&sums, self.fields)
+        for index in range(reduction.row_count):
+            if not sums_add(&sums, self.fields, reduction.rows[index].data, reduction.rows[index].size):
+                return E_INVALID
+        out.data = self.row
+        out.size = sums_write(&sums, self.fields, self.row)
+        return OK
+
+    cdef bint result_read(self, const ChangedGroup* group, ResultField* fields, size_t count,
+                          Output* json) noexcept nogil:
+        """The fields are the parts of the key, the sums, and the count."""
+        cdef size_t keys = count - self.fields - 1
+        cdef Sums sums
+        cdef size_t index
+        sums_clear(&sums, self.fields)
+        if (count < self.fields + 2 or not key_read(group.key, group.key_size, fields, keys)
+                or not sums_add(&sums, self.fields, group.result, group.result_size)):
+            return False
+        for index in range(self.fields):
+            if sums.each[index].kind == SUM_DOUBLE:
+                set_double(&fields[keys + index].value, sums.each[index].number)
+            else:
+                set_integer(&fields[keys + index].value, sums.each[index].integer)
+        set_integer(&fields[count - 1].value, <int64_t>sums.count)
+        for index in range(count):
+            output_byte(json, c',' if index else c'{')
+            json_write_string(json, <const uint8_t*>fields[index].name, fields[index].name_size)
+            output_byte(json, c':')
+            path_value_write(json, &fields[index].value)
+        output_byte(json, c'}')
+        return True
 
     def pack(self, uint64_t count, sums not None):
         """A row."""
@@ -100,6 +119,11 @@ cdef class SumReduce(RowReduce):
             else:
                 found.append(sums.each[index].number)
         return sums.count, found
+
+
+cdef inline void sums_clear(Sums* sums, uint32_t fields) noexcept nogil:
+    sums.count = 0
+    memset(sums.each, 0, fields * sizeof(Sum))
 
 
 cdef void sum_integer(Sum* sum, int64_t value) noexcept nogil:

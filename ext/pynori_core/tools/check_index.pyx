@@ -9,7 +9,7 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_NOT_FOUND, OK, error_clear, error_exception, hash128, hash64, load64_be, store64, store64_be,
+    E_NOT_FOUND, OK, error_clear, error_exception, hash64, load64_be, store64_be,
 )
 from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, identifier_key
 from pynori_core.index cimport (
@@ -18,7 +18,9 @@ from pynori_core.index cimport (
     column_read, entries_decode, entry_field, entry_find, entry_open, field_name, field_term, frequency_class, ids_find,
     ids_init, ids_release, length_read, term_key, term_object, term_prefix64, term_size, trees_open, trees_release,
 )
-from pynori_core.reduce cimport GROUP_SIZE, GroupRecord, RowReference
+from pynori_core.reduce cimport (
+    GROUP_NUMBER_SIZE, GROUP_SIZE, KEY_LISTED_ROOM, GroupRecord, RowReference, key_hash, key_listed,
+)
 from pynori_core.storage cimport Environment, Transaction, Txn
 from pynori_core.trees cimport (
     Cursor, Tree, Value, cursor_first, cursor_init, cursor_next, cursor_seek_before, cursor_value, tree_get,
@@ -417,13 +419,14 @@ cdef class IndexChecker:
         cdef Cursor cursor, row
         cdef Value value
         cdef const GroupRecord* record
-        cdef uint8_t hash[GROUP_SIZE]
-        cdef uint64_t low = 0
-        cdef uint64_t high = 0
+        cdef Tree keys
+        cdef bint numbered = tree_open(self.txn, b"reduce_keys", 11, &keys) == OK
         cdef uint64_t count, last
         cdef int code, row_code
         cursor_init(&cursor, groups)
         cursor_init(&row, rows)
+        if numbered and tree_header(&keys).entries != tree_header(groups).entries:
+            self.finding("X12 violated: there are not as many keys as groups")
         code = cursor_first(&cursor)
         row_code = cursor_first(&row)
         while code == OK and len(self.findings) < FINDINGS_MAX:
@@ -434,11 +437,8 @@ cdef class IndexChecker:
                 self.finding("X12 violated: the record of a group is too short")
                 return 0
             record = <const GroupRecord*>value.data
-            hash128(value.data + sizeof(GroupRecord), value.size - sizeof(GroupRecord), 0, &low, &high)
-            store64(hash, low)
-            store64(hash + 8, high)
-            if memcmp(hash, cursor.key, GROUP_SIZE) != 0:
-                self.finding("X12 violated: a group's number is not the hash of its key")
+            if cursor.key_size != GROUP_SIZE or not key_leads_to(&keys if numbered else NULL, &value, cursor.key):
+                self.finding("X12 violated: the key of a group does not lead to it")
             count = last = 0
             while row_code == OK and memcmp(row.key, cursor.key, GROUP_SIZE) == 0:
                 count += 1
@@ -468,6 +468,19 @@ cdef class IndexChecker:
             code = cursor_next(&cursor)
         self.failed(code)
         return 0
+
+
+cdef bint key_leads_to(Tree* keys, const Value* record, const uint8_t* group) noexcept:
+    """Whether the key in a record belongs to this group: by the tree of keys, or without one by its hash."""
+    cdef const uint8_t* key = record.data + sizeof(GroupRecord)
+    cdef size_t size = record.size - sizeof(GroupRecord)
+    cdef uint8_t made[KEY_LISTED_ROOM]
+    cdef Value number
+    if keys == NULL:
+        key_hash(key, size, made)
+        return memcmp(made, group, GROUP_SIZE) == 0
+    return (tree_get(keys, made, key_listed(key, size, made), &number) == OK and number.size == GROUP_NUMBER_SIZE
+            and memcmp(number.data, group, GROUP_NUMBER_SIZE) == 0 and load64_be(group + GROUP_NUMBER_SIZE) == 0)
 
 
 cdef inline bint ascends(const uint8_t* left, size_t left_size, const uint8_t* right, size_t right_size) noexcept:

@@ -1,0 +1,123 @@
+"""Find a key near the last one, and change its leaf."""
+
+from libc.string cimport memcpy
+
+from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, unlikely
+from pynori_core.storage cimport LEAF_RUN, TREE_INTEGER, BranchEntry, LeafEntry, TreeHeader, txn_modify_range
+
+
+cdef void finger_init(Finger* finger, Tree* tree) noexcept nogil:
+    finger.tree = tree
+    finger.path.depth = 0
+
+
+cdef int finger_get(Finger* finger, const void* key, size_t key_size, Value* value) noexcept nogil:
+    cdef const LeafEntry* before = NULL
+    cdef const uint8_t* leaf = NULL
+    cdef int code = finger_move(finger, <const uint8_t*>key, key_size, &leaf)
+    if code == OK:
+        return tree_value(finger.tree, leaf, finger.near, value)
+    if code == E_NOT_FOUND and finger.path.slots[finger.path.depth - 1] > 0:
+        before = leaf_entry(leaf, finger.near)
+    value.data = leaf_key(before) if before != NULL else NULL
+    value.size = before.key_size if before != NULL else 0
+    return code
+
+
+cdef uint8_t* finger_reserve(Finger* finger, const void* key, size_t key_size, uint64_t value_size) noexcept nogil:
+    cdef Tree* tree = finger.tree
+    cdef const uint8_t* leaf = NULL
+    cdef const LeafEntry* old
+    cdef TreeHeader* header
+    cdef uint8_t* place
+    cdef uint32_t start
+    cdef int code = finger_move(finger, <const uint8_t*>key, key_size, &leaf)
+    if code == OK:
+        old = leaf_entry(leaf, finger.near)
+        if old != NULL and not old.flags & LEAF_RUN and old.value_size == value_size:
+            start = <uint32_t>(leaf_value(old) - leaf)
+            place = txn_modify_range(tree.txn, finger.path.pages[finger.path.depth - 1], start, start + old.value_size)
+            return place + start if place != NULL else NULL
+    if code != E_NOT_FOUND or key_size + value_size > INLINE_SIZE_MAX:
+        return tree_reserve(tree, key, key_size, value_size, PUT_UPSERT)
+    header = header_modify(tree)
+    if unlikely(header == NULL):
+        return NULL
+    header.entries += 1
+    finger.near = finger.path.slots[finger.path.depth - 1]
+    place = leaf_put(tree, &finger.path, leaf, key, key_size, <uint32_t>value_size)
+    return <uint8_t*>leaf_value(<LeafEntry*>place) if place != NULL else NULL
+
+
+cdef int finger_put(Finger* finger, const void* key, size_t key_size, const void* value,
+                    uint64_t value_size) noexcept nogil:
+    cdef uint8_t* place = finger_reserve(finger, key, key_size, value_size)
+    if unlikely(place == NULL):
+        return finger.tree.txn.error.code or E_INVALID
+    if value_size:
+        memcpy(place, value, value_size)
+    return OK
+
+
+cdef int finger_move(Finger* finger, const uint8_t* key, size_t key_size, const uint8_t** leaf) noexcept nogil:
+    """Lead the path to the key, or with E_NOT_FOUND to where it belongs."""
+    cdef Tree* tree = finger.tree
+    cdef Path* path = &finger.path
+    cdef bint found = False
+    cdef int position = -1
+    cdef int code
+    if unlikely(not key_valid(tree, key_size)):
+        return E_INVALID
+    if path.depth and finger.stamp == tree.txn.stamp:
+        leaf[0] = tree_page(tree, path.pages[path.depth - 1], 0)
+        if leaf[0] != NULL:
+            position = finger_search(finger, leaf[0], key, key_size, &found)
+    if position < 0:
+        code = tree_descend(tree, key, key_size, path, leaf, &found)
+        if code != OK:
+            path.depth = 0
+            return code
+        finger.stamp = tree.txn.stamp
+        position = path.slots[path.depth - 1]
+    path.slots[path.depth - 1] = position
+    finger.near = position if found or position == 0 else position - 1
+    return OK if found else E_NOT_FOUND
+
+
+cdef inline int finger_search(Finger* finger, const uint8_t* leaf, const uint8_t* key, size_t key_size,
+                              bint* found) noexcept nogil:
+    """The position of the first entry >= key, if the key belongs to this leaf from `near` on; else negative."""
+    cdef uint32_t count = page_count(leaf)
+    cdef uint32_t position = finger.near
+    cdef const LeafEntry* entry
+    cdef int order
+    while position < count and position < finger.near + 3:
+        entry = leaf_entry(leaf, position)
+        if unlikely(entry == NULL):
+            return -1
+        order = compare_keys(leaf_key(entry), entry.key_size, key, key_size)
+        if order >= 0:
+            found[0] = order == 0
+            return <int>position if order == 0 or position > finger.near else -1
+        position += 1
+    if position == finger.near or not before_next_leaf(finger, key, key_size):
+        return -1
+    if position == count:
+        return <int>count
+    return leaf_search(leaf, finger.tree.flags & TREE_INTEGER, key, key_size, found)
+
+
+cdef bint before_next_leaf(Finger* finger, const uint8_t* key, size_t key_size) noexcept nogil:
+    """Whether the key lies below the separator that ends the finger's leaf."""
+    cdef const Path* path = &finger.path
+    cdef const BranchEntry* separator
+    cdef const uint8_t* page
+    cdef int level
+    for level in range(path.depth - 2, -1, -1):
+        page = tree_page(finger.tree, path.pages[level], path.depth - 1 - level)
+        if unlikely(page == NULL):
+            return False
+        if path.slots[level] < page_count(page):
+            separator = branch_entry(page, path.slots[level])
+            return separator != NULL and compare_keys(branch_key(separator), separator.key_size, key, key_size) > 0
+    return True
