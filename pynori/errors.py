@@ -25,6 +25,7 @@ from pynori_core import base as engine
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
 RAVEN = "Raven.Client.Exceptions."
+CODE_FIELD = "Pynori-Error"  # the header field with the code of an error
 
 
 class PynoriError(Exception):
@@ -63,6 +64,12 @@ class InvalidArgument(BadRequest):
     """An argument is outside its documented bounds."""
 
     code = "invalid_argument"
+
+
+class DocumentDoesNotFit(InvalidArgument):
+    """A document or a value does not have the fields and types of its class. The message names the field."""
+
+    code = "document_does_not_fit"
 
 
 class InvalidJson(BadRequest):
@@ -196,7 +203,7 @@ class TimeoutExpired(RequestTimeout):
 
 
 class OutcomeNotKnown(RequestTimeout):
-    """The cluster has not confirmed a change in time, and may still make it."""
+    """A change was not confirmed. It may have been made, or may still be made."""
 
     status = 500
     code = "outcome_not_known"
@@ -369,6 +376,12 @@ class DatabaseInUse(Unavailable):
     """A process has the files open. The message names it."""
 
     code = "database_in_use"
+
+
+class NodesNotReachable(Unavailable):
+    """No node of a database answers a client. The message names each one with its reason."""
+
+    code = "nodes_not_reachable"
 
 
 class NoLeader(Unavailable):
@@ -686,6 +699,25 @@ def from_engine(error: engine.EngineError) -> PynoriError:
         ours = _FROM_ENGINE.get(type(error), InternalError)(str(error))
     ours.__cause__ = error
     return ours
+
+
+def _classes() -> list[type[PynoriError]]:
+    return [each for each in globals().values() if isinstance(each, type) and issubclass(each, PynoriError)]
+
+
+def error_of_code(code: str, message: str, attributes: dict[str, Any]) -> PynoriError:
+    """The error that another process has raised."""
+    error = next((each for each in _classes() if each.code == code), PynoriError)(message)
+    error.args = (message,)
+    vars(error).update(attributes)
+    return error
+
+
+def code_of_wire_name(wire_name: str, status: int) -> str:
+    """The likeliest code, for the error of a server that tells none."""
+    likeliest_first: list[type[PynoriError]] = [InvalidArgument, ConcurrencyError, *_classes()]
+    named = [each for each in likeliest_first if each.wire_name == wire_name]
+    return min(named, key=lambda each: each.status != status, default=PynoriError).code
 
 
 def with_our_errors(method: Callable[Parameters, Result]) -> Callable[Parameters, Result]:

@@ -405,6 +405,38 @@ CLIENT_TIMEOUT_MS: Final = 60_000  # for each answer of the server
 CLIENT_RESPONSE_SIZE_BYTES_MAX: Final = 64 * MIB  # an answer that is held in memory
 CHUNK_SIZE_BYTES: Final = 256 * KIB  # pieces in which files and streams are read
 
+# ---------------------------------------------------------------- pynori.open
+
+PUT_MANY_DOCUMENTS: Final = 4_096  # of one transaction of put_many
+PUT_MANY_SIZE_BYTES: Final = 4 * MIB  # such a transaction ends with the document that goes beyond it
+SCAN_DOCUMENTS_STEP: Final = 256  # that a scan fetches at a time from another thread or process
+SESSION_REQUESTS_MAX: Final = 30  # more are mostly a loop that reads one document at a time
+ID_RANGE_MIN: Final = 32  # numbers that an embedded database reserves ahead; a crash leaves them unused
+ID_RANGE_MAX: Final = 1_024
+ID_PREFIXES_KEPT: Final = 1_024  # with a range in memory
+TABLE_COLUMNS_MAX: Final = 2_000  # with more, the names are data, and the table would be mostly empty
+TABLE_ROWS_SHOWN: Final = 20
+TABLE_CELL_SHOWN_MAX: Final = 60  # characters
+WATCH_WAIT_MS: Final = 1_000  # of one request for changes; so soon a watch notices that it is closed
+WATCH_ITEMS_STEP: Final = 1_024  # items that one page of changes looks at
+WATCH_PAGE_SIZE_BYTES: Final = 1 * MIB  # a page ends with the document that goes beyond it
+WATCH_TOMBSTONES_KEPT_MS: Final = 24 * 3_600_000  # a node keeps deletions for a watch that has a break
+EMBEDDED_INDEX_WAKE_MS: Final = 250  # from a write to the work of indexes for which no query waits
+ASYNC_THREADS_MAX: Final = 64  # calls of coroutines that one database runs at a time
+LOOP_POOL_THREADS_MAX: Final = 16  # of an event loop inside another program
+FINALIZER_WAIT_MS: Final = 2_000  # for a dropped database to close; it goes on closing after that
+JOIN_POLL_MS: Final = 5  # between two looks for the holder of a folder
+JOIN_TRIES_MAX: Final = 100  # holders that may end during one call
+HOLDER_GRACE_MS: Final = 1_000  # for the last answer, and the last lock, of a holder that ends
+NODE_CONNECT_MS: Final = 5_000  # for a connection, a topology or a probe
+NODE_PROBE_MS: Final = 250  # between two probes of a node
+NODE_PROBING_MS: Final = 10_000  # probes end so long after a client's last request
+NODE_RETURN_WAIT_MS: Final = 50  # a request waits for the preferred node to get the client's writes
+NODE_RETURN_PERIOD_MS: Final = 1_000  # between two such waits
+WRITE_TRIES_MAX: Final = 3  # of a write whose answer was lost
+NEW_DATABASE_COPIES: Final = 3  # of a database that a client makes on a cluster with as many members
+CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB
+
 
 def check() -> None:
     """Raise when two limits contradict each other."""

@@ -16,6 +16,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 PACKAGES = {
     "faiss": "faiss-cpu", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng", "simdjson": "pysimdjson",
 }  # fmt: skip
+OF_FIXTURES = {"pytest", "ravendb"}  # whoever uses the fixtures has them
 STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
 
 
@@ -33,9 +34,9 @@ def imported(folder: Path) -> set[str]:
     return {PACKAGES.get(name, name) for name in found}
 
 
-@pytest.mark.parametrize(("folder", "extra"), [("pynori", ""), ("bench", "bench")])
+@pytest.mark.parametrize(("folder", "extra"), [("pynori", "tables"), ("bench", "bench")])
 def test_what_is_imported_is_installed(folder: str, extra: str) -> None:
     """The requirements of the package, with those of its extra, cover the imports of a folder."""
     wanted = PROJECT["dependencies"] + PROJECT["optional-dependencies"].get(extra, [])
     names = {re.split(r"[^\w-]", requirement, maxsplit=1)[0] for requirement in wanted}
-    assert imported(ROOT / folder) <= names
+    assert imported(ROOT / folder) - OF_FIXTURES <= names

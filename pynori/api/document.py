@@ -1,4 +1,4 @@
-"""Documents of embedded databases: a read gives a dict, and a write takes most objects."""
+"""Documents: a read gives a dict, and a write takes most objects."""
 
 from __future__ import annotations
 
@@ -7,13 +7,18 @@ from collections.abc import Mapping
 from typing import Any
 
 import msgspec
-from pynori_core.documents import StoredDocument
 
-from pynori.errors import InvalidArgument
+from pynori.api.names import collection_of_id, plural
+from pynori.api.records import Stored, Written
+from pynori.api.values import plain, to_json, to_json_with_decimal_texts
+from pynori.errors import InvalidArgument, InvalidJson
 
 METADATA = "@metadata"
 # Properties of the metadata that a Document has as attributes. The database sets them itself.
 OWN_METADATA = ("@id", "@change-vector", "@last-modified")
+WRITE_ID = "@write-id"  # in the metadata: by it a client knows its write again, when the answer was lost
+OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial")  # metadata that is not stored again
+Members = dict[str, Any]  # the properties of a document, most of them as JSON text
 
 
 class Document(dict[str, Any]):
@@ -32,12 +37,13 @@ class Document(dict[str, Any]):
     metadata: dict[str, Any]
 
     @classmethod
-    def of(cls, stored: StoredDocument) -> Document:
-        """The document that the engine has read."""
+    def of(cls, stored: Stored) -> Document:
+        """The document that was read."""
         made = cls(decode(stored.json))
-        made.metadata = made.pop(METADATA)
+        made.metadata = made.pop(METADATA, None) or {}
         for name in OWN_METADATA:
             made.metadata.pop(name, None)
+        made.metadata.pop(WRITE_ID, None)
         made.id = stored.id
         made.change_vector = stored.change_vector
         made.collection = stored.collection
@@ -45,8 +51,12 @@ class Document(dict[str, Any]):
         made.last_modified = stored.last_modified
         return made
 
+    def note(self, written: Written) -> None:
+        """Take over what the database says of the version that was just written."""
+        self.change_vector, self.etag, self.last_modified = written.change_vector, written.etag, written.last_modified
+
     def __repr__(self) -> str:
-        return f"Document({self.id!r}, {super().__repr__()})"
+        return f"Document({self.id!r}, {super().__repr__()})" if self.id else super().__repr__()
 
 
 class GreatNumber(float):
@@ -72,27 +82,83 @@ def number(text: str) -> float:
 
 _decode = msgspec.json.Decoder().decode
 _decode_great = msgspec.json.Decoder(float_hook=number).decode
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def members_of(text: bytes | msgspec.Raw) -> Members:
+    """The properties of a document, each as its JSON text. Raises: InvalidJson."""
+    try:
+        return _decode_members(text)
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise InvalidJson(f"the document is no JSON object: {error}") from error
+
+
+def own_metadata(text: bytes) -> dict[str, Any]:
+    """The metadata of a stored document that a put stores again."""
+    return _without(decode(members_of(text).get(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
+
+
+def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
+    return {name: each for name, each in metadata.items() if name not in names}
+
+
+def body_of(members: Members, collection: str) -> bytes:
+    """The JSON text of properties, whose metadata is a dict. Raises: InvalidArgument."""
+    metadata = _without(members.get(METADATA, {}), OF_ONE_READ) | {"@collection": collection}
+    try:
+        return to_json(members | {METADATA: metadata})
+    except (TypeError, ValueError, RecursionError) as error:
+        raise unwritable(error) from error
+
+
+def with_metadata(body: bytes, name: str, value: str | None) -> bytes:
+    """A document with one property of its metadata set; None: without it."""
+    members = members_of(body)
+    given = bytes(members.get(METADATA, b"null"))
+    metadata = _without({} if given == b"null" else members_of(given), (name,))
+    return to_json(members | {METADATA: metadata if value is None else metadata | {name: value}})
+
+
+def in_collection(body: bytes, collection: str) -> bytes:
+    return with_metadata(body, "@collection", None if collection == "@empty" else collection)
 
 
 def encode(value: Any, collection: str | None) -> bytes | bytearray | memoryview:
-    """The JSON text of a mapping, a dataclass or a msgspec struct. JSON text stays as it is.
+    """The JSON text of a mapping or of the object of a model. JSON text stays as it is.
 
     Raises: InvalidArgument, when the value is not an object, or JSON has no form for a part of it.
     """
-    if type(value) is bytes and collection is None:
-        return value
-    if isinstance(value, bytes | bytearray | memoryview | str):
+    return encode_for(None, value, collection)[0]
+
+
+def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[bytes, bool]:
+    """As `encode`, and whether nobody has named a collection. With an id, that of the class or the id is taken then."""
+    if isinstance(value, _TEXTS):
         if collection is not None:
             raise InvalidArgument('the collection of a JSON document stands in it: {"@metadata":{"@collection":"..."}}')
-        return value.encode() if isinstance(value, str) else value
+        text = value if type(value) is bytes else value.encode() if isinstance(value, str) else bytes(value)
+        return text, text.rfind(b'"@collection"') < 0
     try:
-        body = dict(value) if isinstance(value, Mapping) else msgspec.to_builtins(value)
+        is_mapping = isinstance(value, _MAPPINGS)
+        body = dict(value) if is_mapping else msgspec.to_builtins(value, enc_hook=plain)
         if not isinstance(body, dict):
             raise InvalidArgument(f"a document is a JSON object, and not a {type(value).__name__}")
         if isinstance(value, Document) and value.metadata:
-            body[METADATA] = value.metadata
+            body[METADATA] = _without(value.metadata, OF_ONE_READ)
+        metadata = body.get(METADATA) or {}
+        is_unnamed = collection is None and "@collection" not in metadata
+        if is_unnamed and id is not None:
+            collection = collection_of_id(id) if is_mapping else plural(type(value).__name__)
         if collection is not None:
-            body[METADATA] = {**body.get(METADATA, {}), "@collection": collection}
-        return msgspec.json.encode(body)
-    except (TypeError, ValueError) as error:
-        raise InvalidArgument(f"the value cannot be written as JSON: {error}") from error
+            body[METADATA] = {**metadata, "@collection": collection}
+        return to_json_with_decimal_texts(body), is_unnamed
+    except (TypeError, ValueError, RecursionError) as error:
+        raise unwritable(error) from error
+
+
+_TEXTS = (bytes, bytearray, memoryview, str)
+_MAPPINGS = (dict, Mapping)  # the first is asked much faster
+
+
+def unwritable(error: Exception) -> InvalidArgument:
+    return InvalidArgument(f"the value cannot be written as JSON: {error}")

@@ -3,26 +3,47 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
-from typing import Any, Generic, TypeVar
+from typing import Any, Generic, Protocol, Self, TypeVar
 
 from pynori_core.base import EngineError
-from pynori_core.documents import DocumentSnapshot, SnapshotScan, StreamItem
 
-from pynori.embed.closing import Closing
-from pynori.embed.document import Document
+from pynori.api.closing import Closing
+from pynori.api.document import Document
+from pynori.api.records import Item, Stored
 from pynori.errors import InvalidArgument, from_engine, with_our_errors
 
 Found = TypeVar("Found")
+Other = TypeVar("Other")
+
+
+class ScanSource(Protocol):
+    def __next__(self) -> Any: ...
+    def close(self) -> object: ...
+
+
+class SnapshotSource(Protocol):
+    """A DocumentSnapshot of the engine, in this process or in another."""
+
+    def close(self) -> None: ...
+    def get(self, id: str, *, conflict_raises: bool) -> Stored | None: ...
+    def head(self, id: str, *, conflict_raises: bool) -> Stored | None: ...
+    def counts(self) -> tuple[int, int, int]: ...
+    def collections(self) -> list[tuple[str, int, int, int]]: ...
+    def by_prefix(self, prefix: str, *, start_after: str, ends_snapshot: bool) -> ScanSource: ...
+    def recent(self, *, ends_snapshot: bool) -> ScanSource: ...
+    def of_collection(self, collection: str, *, descending: bool, ends_snapshot: bool) -> ScanSource: ...
+    def items_since(self, etag: int, *, ends_snapshot: bool) -> ScanSource: ...
 
 
 class Scan(Closing, Iterator[Found], Generic[Found]):
     """An iterator over documents, or changes, of one snapshot. Only one thread may use it at a time."""
 
-    __slots__ = ("_made_of", "_scan")
+    __slots__ = ("_kept", "_made_of", "_scan")
 
-    def __init__(self, scan: SnapshotScan, made_of: Callable[[Any], Found]) -> None:
+    def __init__(self, scan: ScanSource, made_of: Callable[[Any], Found]) -> None:
         self._scan = scan
         self._made_of = made_of  # turns what the engine yields into what the caller gets
+        self._kept: object = None
 
     def __next__(self) -> Found:
         try:
@@ -30,43 +51,61 @@ class Scan(Closing, Iterator[Found], Generic[Found]):
         except EngineError as error:
             raise from_engine(error) from error
 
+    def keeping(self, database: object) -> Self:
+        """The scan, which from now on keeps a database open that the program drops."""
+        self._kept = database
+        return self
+
+    def of(self, made_of: Callable[[Stored], Other]) -> Scan[Other]:
+        """The same scan, which makes something else of each document."""
+        return Scan(self._scan, made_of)
+
     def close(self) -> None:
         """End the iteration, and the snapshot if it belongs to this scan. The end of the iteration does the same."""
         self._scan.close()
+        self._kept = None
 
 
 def begin_scan(
-    snapshot: DocumentSnapshot, *, prefix: str | None, collection: str | None, start_after: str, skip: int,
+    snapshot: SnapshotSource, *, prefix: str | None, collection: str | None, start_after: str, skip: int,
     limit: int | None, newest_first: bool, ends_snapshot: bool,
 ) -> Scan[Document]:  # fmt: skip
-    """The scan that the arguments of `EmbeddedDatabase.scan` ask for."""
+    """The scan that the arguments of `Database.scan` ask for."""
     bounds: dict[str, Any] = {"start": skip, "ends_snapshot": ends_snapshot}
     if limit is not None:
         bounds["count"] = limit
-    if skip < 0 or (limit is not None and limit < 0):
-        raise InvalidArgument("skip and limit must not be negative")
+    check_scan(prefix, collection, start_after, skip, limit, newest_first)
     if collection is not None:
-        if prefix is not None or start_after:
-            raise InvalidArgument("a scan takes a prefix or a collection, and not both")
         return Scan(snapshot.of_collection(collection, descending=newest_first, **bounds), Document.of)
     if newest_first:
-        if prefix is not None or start_after:
-            raise InvalidArgument("a scan with newest_first takes no prefix, for it does not go in order of ids")
         return Scan(snapshot.recent(**bounds), Document.of)
     return Scan(snapshot.by_prefix(prefix or "", start_after=start_after, **bounds), Document.of)
 
 
+def check_scan(
+    prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None, newest_first: bool
+) -> None:
+    """Raises: InvalidArgument, when the arguments of a scan do not go together."""
+    if skip < 0 or (limit is not None and limit < 0):
+        raise InvalidArgument("skip and limit must not be negative")
+    if prefix is not None or start_after:
+        if collection is not None:
+            raise InvalidArgument("a scan takes a prefix or a collection, and not both")
+        if newest_first:
+            raise InvalidArgument("a scan with newest_first takes no prefix, for it does not go in order of ids")
+
+
 def begin_changes(
-    snapshot: DocumentSnapshot, since: int, *, limit: int | None, ends_snapshot: bool
-) -> Scan[StreamItem]:
-    """The scan that the arguments of `EmbeddedDatabase.changes` ask for."""
+    snapshot: SnapshotSource, since: int, *, limit: int | None, ends_snapshot: bool
+) -> Scan[Item]:
+    """The scan that the arguments of `Database.changes` ask for."""
     if since < 0 or (limit is not None and limit < 0):
         raise InvalidArgument("since and limit must not be negative")
     count: dict[str, Any] = {} if limit is None else {"count": limit}
     return Scan(snapshot.items_since(since, ends_snapshot=ends_snapshot, **count), same)
 
 
-def same(item: StreamItem) -> StreamItem:
+def same(item: Item) -> Item:
     """The caller gets an item as the engine yields it."""
     return item
 
@@ -79,14 +118,16 @@ def sizes(collections: Iterable[tuple[str, int, int, int]]) -> dict[str, int]:
 class Snapshot(Closing):
     """A view of one commit, for reads that have to agree. Several threads may use it."""
 
-    __slots__ = ("__weakref__", "_snapshot")
+    __slots__ = ("__weakref__", "_kept", "_snapshot")
 
-    def __init__(self, snapshot: DocumentSnapshot) -> None:
+    def __init__(self, snapshot: SnapshotSource, database: object = None) -> None:
+        self._kept = database  # stays open, also when the program drops it
         self._snapshot = snapshot
 
     def close(self) -> None:
         """End the snapshot; its scans then raise an error. An open snapshot keeps old pages in memory."""
         self._snapshot.close()
+        self._kept = None
 
     def get(self, id: str) -> Document | None:
         """The document with this id, or None."""
@@ -125,13 +166,13 @@ class Snapshot(Closing):
         self, *, prefix: str | None = None, collection: str | None = None, start_after: str = "", skip: int = 0,
         limit: int | None = None, newest_first: bool = False,
     ) -> Scan[Document]:  # fmt: skip
-        """As EmbeddedDatabase.scan."""
+        """As Database.scan."""
         return begin_scan(
             self._snapshot, prefix=prefix, collection=collection, start_after=start_after, skip=skip, limit=limit,
             newest_first=newest_first, ends_snapshot=False,
-        )  # fmt: skip
+        ).keeping(self._kept)  # fmt: skip
 
     @with_our_errors
-    def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[StreamItem]:
-        """As EmbeddedDatabase.changes."""
-        return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False)
+    def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:
+        """As Database.changes."""
+        return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False).keeping(self._kept)

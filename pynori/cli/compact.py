@@ -8,7 +8,7 @@ from pathlib import Path
 
 import click
 
-from pynori.cli.files import DIRECTORY, environments, using
+from pynori.cli.files import DIRECTORY, environments, using, whole_file
 from pynori.cli.terminal import say
 
 
@@ -24,7 +24,10 @@ def command(directory: Path) -> None:
     The new files need room beside the old ones. They replace the old ones at the end, so an interruption leaves one of
     both whole. A running server compacts its databases by `POST /admin/compact`.
     """
-    for database in environments(directory.resolve()):
+    found = environments(directory.resolve())
+    for database in found:
+        if database.parent.name == "Indexes" and database.parent.parent in found:
+            continue
         if database.name == "System" and (database.parent / "PYNORI").exists():
             continue
         with using(database):
@@ -37,6 +40,8 @@ def compact_closed(directory: Path) -> tuple[int, int]:
     from pynori_core.documents import DocumentStore
     from pynori_core.tools import Compaction, exchange
 
+    from pynori.embed.store import DEFINITIONS, INDEXES
+    from pynori.runtime.folders import sync_directory
     from pynori.server.compaction import size_bytes
 
     target = directory.with_name(f".compacting-{directory.name}")
@@ -49,6 +54,13 @@ def compact_closed(directory: Path) -> tuple[int, int]:
     ):
         compaction.copy()
         compaction.finish()
+    # A folder of `pynori.open` keeps its definitions at any moment. Indexes that an interruption loses are built anew.
+    if (directory / DEFINITIONS).exists():
+        with whole_file(target / DEFINITIONS) as file:
+            file.write((directory / DEFINITIONS).read_bytes())
+        sync_directory(target)
     exchange(str(directory), str(target))
+    if (target / INDEXES).is_dir():
+        shutil.move(target / INDEXES, directory / INDEXES)
     shutil.rmtree(target)
     return before, size_bytes(directory)

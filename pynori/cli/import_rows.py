@@ -21,7 +21,7 @@ from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
-from pynori.importer.documents import id_prefix
+from pynori.documents.numbers import id_prefix
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.preview import preview
 from pynori.importer.reader import Reader, open_reader

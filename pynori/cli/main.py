@@ -18,6 +18,8 @@ VERBS: dict[str, tuple[str, str]] = {
     "serve": ("serve", "Run the server."),
     "import": ("import_rows", "Store the rows of a CSV, JSON or Excel file in a collection."),
     "export": ("export", "Write the documents of a database as JSON lines."),
+    "query": ("query", "Answer a query as a table, JSON, CSV or Parquet."),
+    "copy": ("copy", "Copy a database from a folder to a server, or back."),
     "explain": ("explain", "Show the plan and the timings of a query."),
     "cluster": ("cluster", "Show and change the nodes of a cluster."),
     "database": ("database", "Show and change databases, and the nodes that hold them."),

@@ -1,1 +1,1 @@
-"""A small client of a server: requests, queries and bulk inserts. The command line uses it."""
+"""Clients of servers: the backend of `pynori.open` for a node or a cluster, and the small one of the command line."""

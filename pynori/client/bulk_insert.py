@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from typing import Any, Protocol
 
 import msgspec
 
@@ -39,10 +40,14 @@ def _reason(client: HttpClient, database: str, operation_id: int, error: Request
     return RequestFailed(error.status, str(result.get("Type") or error.wire_name), str(result["Message"]))
 
 
+class JsonGetter(Protocol):
+    def get_json(self, path: str) -> Any: ...
+
+
 class IdRanges:
     """New ids of one collection, such as `people/1-A`. The server gives each range of numbers to one client only."""
 
-    def __init__(self, client: HttpClient, database: str, prefix: str, ranges: Iterable[IdRange] = ()) -> None:
+    def __init__(self, client: JsonGetter, database: str, prefix: str, ranges: Iterable[IdRange] = ()) -> None:
         self._client = client
         self._database = database
         self._prefix = prefix  # "people/"

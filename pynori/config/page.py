@@ -65,7 +65,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("MERGER_QUEUE_SIZE_BYTES_MAX", "writes of one database that wait", "Repeat the write after a moment."),
         Limit("MERGER_WAIT_MS_MAX", "the wait of the oldest write", "Repeat the write after a moment."),
         Limit("HILO_TRIES_MAX", "tries to take a range of ids", "Repeat the request."),
-        Limit("UPDATE_TRIES_MAX", "tries of an embedded update", "Have fewer threads update the same document."),
+        Limit("UPDATE_TRIES_MAX", "tries of `update` in Python", "Have fewer threads update the same document."),
         Limit("IDENTITY_COUNT_MAX", "identities of one request", "Ask several times."),
         Limit("IDENTITY_NAME_SIZE_BYTES_MAX", "the name of an identity", "Use a shorter name."),
         Limit("IDENTITY_TRIES_MAX", "tries to find a free number for an id", "Repeat the request."),
@@ -170,6 +170,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("IMPORTS_RUNNING_MAX", "imports over HTTP at a time", "Repeat the request when one has ended."),
         Limit("IMPORT_REFUSED_MAX", "rows that the server refuses", "Read the reasons in the file of rejected rows."),
         Limit("CLIENT_RESPONSE_SIZE_BYTES_MAX", "an answer that is held in memory", "Ask for less."),
+    ),
+    "Python": (
+        Limit("SESSION_REQUESTS_MAX", "requests of one session", "Use `get_many`, `include` or `requests_max`."),
+        Limit("TABLE_COLUMNS_MAX", "columns of a table", "Name the properties in a `select`."),
     ),
 }
 WAYS_OUT = {row.name: row.beyond for rows in LIMITS.values() for row in rows}

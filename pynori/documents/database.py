@@ -88,7 +88,12 @@ class DatabaseOptions:
 class Database:
     """An open database; made by `create` or `open`, ended by `close`."""
 
-    def __init__(self, store: DocumentStore, directory: Path | None, name: str, options: DatabaseOptions, clock: Clock):
+    def __init__(
+        self, store: DocumentStore, directory: Path | None, name: str, options: DatabaseOptions, clock: Clock,
+        writer: DocumentWriter | None = None,
+    ) -> None:  # fmt: skip
+        """writer: that of whoever has opened the store, and will close both."""
+        self._owns_store = writer is None
         self.name = name
         self.options = options
         self.node_tag = options.node_tag
@@ -98,7 +103,7 @@ class Database:
         self._reader = DocumentReader(store)
         # For answers in one piece. It raises the engine's errors: TooLarge for what has to be streamed.
         self.bounded = DocumentReader(store, size_bytes_max=limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
-        self._writer = DocumentWriter(store)
+        self._writer = writer or DocumentWriter(store)
         self._loop = asyncio.get_running_loop()
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
         self._puts = PutStart(self._writer, self._dispatcher)
@@ -156,20 +161,25 @@ class Database:
             self._scripts.close()
         await self.contents.stop()
         await self.tombstones.stop()
-        await _in_thread(self._writer.close)
+        if self._owns_store:
+            await _in_thread(self._writer.close)
         self._dispatcher.drain()
         self._dispatcher.release()
         for stream in list(self._streams):
             stream.close()
         for snapshot in list(self._snapshots):
             snapshot.close()
-        while True:
+        while self._owns_store:
             try:
                 await _in_thread(self._store.close)
                 return
             except Overloaded:
                 # A listing in a thread holds a snapshot; new reads are refused by now, so this ends.
                 await asyncio.sleep(limits.CLOSE_POLL_MS / 1_000)
+
+    @property
+    def store(self) -> DocumentStore:
+        return self._store
 
     @property
     def scripts(self) -> Scripts:
@@ -363,6 +373,10 @@ class Database:
         more often than there are commits.
         """
         self._dispatcher.listen(listener)
+
+    def note_commit(self) -> None:
+        """Tell the listeners of a commit that the owner of the writer has made."""
+        self._dispatcher.wake()
 
     def unlisten(self, listener: Callable[[], None]) -> None:
         self._dispatcher.unlisten(listener)

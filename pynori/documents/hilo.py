@@ -17,14 +17,12 @@ import msgspec
 from pynori_core.documents import Batch
 
 from pynori import limits
-from pynori.documents.numbers import NumberedDocuments, free_from
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.runtime.clock import Clock, wire_time
 from pynori.text.filters import lower
 
-ID_PREFIX = "Raven/Hilo/"
-POSITION_PREFIX = "hilo/"  # before a tag
 RANGE_SIZE_MIN = 32
 RANGE_SIZE_MAX = 2**20
 GROW_BELOW_S = 30.0  # a client that comes back sooner gets twice as much

@@ -11,6 +11,8 @@ from typing import Any, Protocol
 
 from pynori.errors import DocumentConflict
 
+ID_PREFIX = "Raven/Hilo/"  # before a tag: the document with the highest number that was given away
+POSITION_PREFIX = "hilo/"  # before a tag: the position with the same
 NEAR_TRIES = 1_000  # so often the very next number is tried; behind a longer row of documents the steps double
 NO_DOCUMENTS = b'{"Results":[]}'
 
@@ -22,6 +24,11 @@ class NumberedDocuments(Protocol):
     def conflict_count(self) -> int: ...
     def head(self, id: str) -> Any: ...
     def list_by_prefix(self, prefix: str, *, page_size: int, metadata_only: bool) -> bytes: ...
+
+
+def id_prefix(collection: str) -> str:
+    """The beginning of ids in a collection, as clients make them: people/ for People, OrderLines/ for OrderLines."""
+    return (collection if sum(letter.isupper() for letter in collection) > 1 else collection.lower()) + "/"
 
 
 def free_from(database: NumberedDocuments, prefix: str, suffix: str, first: int, count: int = 1) -> int:

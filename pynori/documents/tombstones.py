@@ -21,17 +21,26 @@ ETAG_MAX = 2**63 - 1
 class TombstoneCleaner:
     """Cleans one database. Belongs to its event loop."""
 
-    __slots__ = ("_held", "_name", "_submit", "_task")
+    __slots__ = ("_held", "_name", "_submit", "_task", "_until")
 
     def __init__(self, name: str, submit: Callable[[Batch], asyncio.Future[list[CommandResult]]]) -> None:
         self._name = name
         self._submit = submit
         self._held: dict[str, int] = {}
+        self._until: dict[int, int] = {}  # by the minute of the loop's clock at which it ends, an etag that is held
         self._task: asyncio.Task[None] | None = None
 
     def hold(self, owner: str, etag: int) -> None:
         """Keep tombstones with a higher etag for `owner`, until it holds another etag or is released."""
         self._held[owner] = etag
+
+    def hold_a_while(self, etag: int) -> None:
+        """Keep tombstones with a higher etag for WATCH_TOMBSTONES_KEPT_MS, for a reader who may never come back."""
+        loop = asyncio.get_running_loop()
+        minute = int(loop.time() + limits.WATCH_TOMBSTONES_KEPT_MS / 1_000) // 60 + 1
+        if minute not in self._until:
+            loop.call_at(minute * 60, self._until.pop, minute)
+        self._until[minute] = min(etag, self._until.get(minute, etag))
 
     def release(self, owner: str) -> None:
         """Keep no tombstones for `owner`."""
@@ -40,7 +49,7 @@ class TombstoneCleaner:
     @property
     def etag_max(self) -> int:
         """The etag up to which tombstones may be dropped."""
-        return min(self._held.values(), default=ETAG_MAX)
+        return min((*self._held.values(), *self._until.values()), default=ETAG_MAX)
 
     async def purge(self) -> int:
         """Drop all tombstones that may go, in batches between which other writes pass; returns their number."""

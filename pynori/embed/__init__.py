@@ -5,10 +5,10 @@ Programs call `pynori.open`. `docs/embedding.md` has the rules for lifetimes, th
 
 from pynori_core.documents import CommandResult, StreamItem
 
+from pynori.api.document import Document
+from pynori.api.snapshot import Scan, Snapshot
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.embed.database import EmbeddedBatch, EmbeddedDatabase, open_database
-from pynori.embed.document import Document
-from pynori.embed.snapshot import Scan, Snapshot
 
 __all__ = [
     "CommandResult", "DatabaseStatistics", "Document", "EmbeddedBatch", "EmbeddedDatabase", "Scan", "Snapshot",

@@ -8,7 +8,7 @@ from typing import Any
 from pynori_core.base import EngineError
 
 from pynori.config.page import explained
-from pynori.errors import InternalError, PynoriError, from_engine
+from pynori.errors import CODE_FIELD, InternalError, PynoriError, from_engine
 from pynori.http.response import Response, encode_json, field
 
 log = logging.getLogger("pynori.http")
@@ -43,7 +43,7 @@ def as_pynori_error(error: BaseException, url: str) -> PynoriError:
 
 def error_response(error: BaseException, url: str, close: bool = False) -> Response:
     known = as_pynori_error(error, url)
-    fields = b"".join(field(name, value) for name, value in known.headers().items())
+    fields = b"".join(field(name, value) for name, value in {**known.headers(), CODE_FIELD: known.code}.items())
     return Response(known.status, encode_json(error_body(known, url)), fields, close=close)
 
 

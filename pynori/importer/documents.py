@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.documents.numbers import id_prefix
 from pynori.importer.objects.extended import WRAPPER, without_wrappers
 from pynori.importer.objects.faults import explain, with_nulls
 from pynori.importer.options import ImportOptions
@@ -25,11 +26,6 @@ _encode = msgspec.json.Encoder().encode
 
 class Rejected(Exception):
     """Why a row makes no document."""
-
-
-def id_prefix(collection: str) -> str:
-    """The beginning of ids in a collection, as clients make them: people/ for People, OrderLines/ for OrderLines."""
-    return (collection if sum(letter.isupper() for letter in collection) > 1 else collection.lower()) + "/"
 
 
 class DocumentMaker:

@@ -282,6 +282,10 @@ class Indexes:
 
     # ------------------------------------------------------------ from the record to indexes
 
+    def steady(self) -> asyncio.Lock:
+        """While somebody holds it, no index is being made or exchanged."""
+        return self._turn
+
     async def reconcile(self) -> None:
         """Bring what there is into line with the record."""
         async with self._turn:

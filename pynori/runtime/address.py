@@ -9,7 +9,7 @@ An address opens nothing; `sockets.py` listens at it, or dials it.
 from __future__ import annotations
 
 from dataclasses import dataclass
-from urllib.parse import urlsplit
+from urllib.parse import unquote, urlsplit
 
 # Scheme -> its port, for addresses that name none. 0: the scheme has no port of its own.
 PORTS = {"http": 80, "https": 443, "tcp": 0}
@@ -57,6 +57,17 @@ class Address:
 
 
 SERVER = Address("http", "127.0.0.1", 8080)  # the default, for servers and for clients
+
+
+def parse_database_address(text: str) -> tuple[Address, str]:
+    """The server and the database of `http://host:8080/Shop` or `.../databases/Shop`; "": none. Raises: ValueError."""
+    address, parts = Address.parse(text), urlsplit(text)
+    name = parts.path.strip("/").removeprefix("databases/")
+    if parts.username is not None:
+        raise ValueError(f"the address of {address} holds a user, and this version has no authentication")
+    if "/" in name or parts.query or parts.fragment:
+        raise ValueError(f"'{text}' is more than an address of the form http://HOST:PORT/DATABASE")
+    return address, unquote(name)
 
 
 def with_scheme(text: str, scheme: str = "http") -> str:

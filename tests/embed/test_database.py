@@ -119,7 +119,7 @@ def test_batches_are_all_or_nothing(database: EmbeddedDatabase) -> None:
     with pytest.raises(errors.InvalidArgument, match="handed over"):
         batch.commit()
         batch.commit()
-    assert database.collections() == {"A": 2, "@empty": 1} and "a/3" not in database
+    assert database.collections() == {"A": 3} and "a/3" not in database
 
 
 def test_scans_and_snapshots_see_one_moment(database: EmbeddedDatabase) -> None:
@@ -208,11 +208,11 @@ def test_readers_scan_while_others_write_and_close(tmp_path: Path) -> None:
 
 
 def test_a_directory_has_one_opener(database: EmbeddedDatabase) -> None:
-    """A second opener, here or in another process, is refused and told who holds the files."""
+    """A second opener that does not join, here or in another process, is refused and told who holds the files."""
     assert database.directory is not None
     with pytest.raises(errors.DatabaseInUse, match=f"is open already, by process {os.getpid()} "):
-        pynori.open(database.directory)
-    program = f"import pynori; pynori.open({str(database.directory)!r})"
+        pynori.open(database.directory, join=False)
+    program = f"import pynori; pynori.open({str(database.directory)!r}, join=False)"
     other = run(sys.executable, "-c", program)
     assert f"DatabaseInUse: {database.directory} is open already, by process {os.getpid()} " in other.stderr
 
@@ -242,7 +242,7 @@ def test_what_cannot_be_opened_is_refused_by_name(tmp_path: Path) -> None:
     assert [each.name for each in (tmp_path / "papers").iterdir()] == ["a.txt"]
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
-        for url in (f"http://127.0.0.1:{server.getsockname()[1]}/shop", "mem://shop"):
+        for url in (f"ftp://127.0.0.1:{server.getsockname()[1]}/shop", "mem://shop"):
             with pytest.raises(errors.InvalidArgument, match="neither a folder nor mem://"):
                 pynori.open(url)
     with pytest.raises(errors.StorageFailed):

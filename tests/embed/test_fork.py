@@ -81,7 +81,7 @@ def test_a_living_child_keeps_no_lock(tmp_path: Path) -> None:
     try:
         os.read(ready[0], 1)
         with pytest.raises(errors.DatabaseInUse):
-            pynori.open(tmp_path / "db")
+            pynori.open(tmp_path / "db", join=False)
         database.put("a", {})
         database.close()
         with pynori.open(tmp_path / "db") as again:

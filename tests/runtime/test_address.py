@@ -16,6 +16,7 @@ CALLS = {
     **dict.fromkeys(("socket", "create_server", "create_connection", "open_connection", "start_server"), SOCKETS),
     **dict.fromkeys(("create_datagram_endpoint", "sock_connect", "getaddrinfo", "urlopen"), SOCKETS),
 }
+LOCAL = "pynori/runtime/local.py"  # its sockets lie in a folder
 INVENTED = "pynori/server/sample.py"  # its companies have home pages
 
 
@@ -91,6 +92,6 @@ def test_one_file_knows_addresses_and_one_opens_sockets() -> None:
         for line, text, called in strings_and_calls(ast.parse(path.read_text())):
             if name not in (ADDRESSES, INVENTED) and any(f"{scheme}://" in text for scheme in PORTS):
                 wrong.append(f"{name}:{line} writes the scheme of {text!r}: let an Address do it")
-            if CALLS.get(called, name) != name:
+            if CALLS.get(called, name) != name and (name, called) != (LOCAL, "socket"):
                 wrong.append(f"{name}:{line} calls {called}, which {CALLS[called]} does for all")
     assert not wrong, "\n".join(wrong)

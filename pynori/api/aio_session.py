@@ -1,0 +1,112 @@
+"""Sessions for asyncio. Each method is that of `Session`; the calls of several tasks take turns."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Awaitable, Callable, Generator, Iterable
+from typing import Any, Self, TypeVar, overload
+
+from pynori.api.aio_calls import Calls
+from pynori.api.aio_collection import AsyncCollection
+from pynori.api.document import Document
+from pynori.api.models import Key
+from pynori.api.results import Results
+from pynori.api.session import Lazy, Paths, Session
+
+T = TypeVar("T")
+Typed = type[T] | AsyncCollection[T]
+
+
+class AsyncLazy(Awaitable[T]):
+    """A read that waits. The first `await` sends it, together with all other waiting reads of its session."""
+
+    def __init__(self, value: Callable[[], Awaitable[T]]) -> None:
+        self._value = value
+
+    def __await__(self) -> Generator[Any, None, T]:
+        return self._value().__await__()
+
+
+class AsyncSession:
+    """`async with db.session() as session`. Hooks are plain functions, and may run in a thread."""
+
+    def __init__(self, session: Session, calls: Calls) -> None:
+        self.sync = session
+        self.hooks = session.hooks
+        self.changes = session.changes
+        self.id_of = session.id_of
+        self.metadata = session.metadata
+        self._calls = calls
+        self._turn = threading.Lock()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *exception: object) -> None:
+        if kind is None:
+            await self.save()
+
+    @property
+    def requests(self) -> int:
+        return self.sync.requests
+
+    async def _in_turn(self, call: Callable[[], T]) -> T:
+        def run() -> T:
+            with self._turn:
+                return call()
+
+        return await self._calls(run)
+
+    def _lazy(self, lazy: Lazy[T]) -> AsyncLazy[T]:
+        return AsyncLazy(lambda: self._in_turn(lambda: lazy.value))
+
+    @overload
+    async def get(self, kind: str, id: Key, *, include: Paths = ()) -> Document | None: ...
+    @overload
+    async def get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> T | None: ...
+    async def get(self, kind: Any, id: Key, *, include: Paths = ()) -> Any:
+        return await self._in_turn(lambda: self.sync.get(_sync(kind), id, include=include))
+
+    @overload
+    async def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
+    @overload
+    async def get_many(self, kind: Typed[T], ids: Iterable[Key], *, include: Paths = ()) -> list[T | None]: ...
+    async def get_many(self, kind: Any, ids: Iterable[Key], *, include: Paths = ()) -> Any:
+        return await self._in_turn(lambda: self.sync.get_many(_sync(kind), ids, include=include))
+
+    @overload
+    async def query(self, kind: str, condition: str = "", /, **parameters: Any) -> Results[Document]: ...
+    @overload
+    async def query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
+    async def query(self, kind: Any, condition: str = "", /, **parameters: Any) -> Any:
+        return await self._in_turn(lambda: self.sync.query(_sync(kind), condition, **parameters))
+
+    @overload
+    def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> AsyncLazy[Document | None]: ...
+    @overload
+    def lazy_get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> AsyncLazy[T | None]: ...
+    def lazy_get(self, kind: Any, id: Key, *, include: Paths = ()) -> AsyncLazy[Any]:
+        return self._lazy(self.sync.lazy_get(_sync(kind), id, include=include))
+
+    @overload
+    def lazy_query(self, kind: str, condition: str = "", /, **parameters: Any) -> AsyncLazy[Results[Document]]: ...
+    @overload
+    def lazy_query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> AsyncLazy[Results[T]]: ...
+    def lazy_query(self, kind: Any, condition: str = "", /, **parameters: Any) -> AsyncLazy[Any]:
+        return self._lazy(self.sync.lazy_query(_sync(kind), condition, **parameters))
+
+    def lazy_count(self, kind: str | Typed[Any], condition: str = "", /, **parameters: Any) -> AsyncLazy[int]:
+        return self._lazy(self.sync.lazy_count(_sync(kind), condition, **parameters))
+
+    async def put(self, value: Any, *, id: Key | None = None, collection: str | Typed[Any] | None = None) -> str:
+        return await self._in_turn(lambda: self.sync.put(value, id=id, collection=_sync(collection)))
+
+    async def delete(self, what: object) -> None:
+        await self._in_turn(lambda: self.sync.delete(what))
+
+    async def save(self) -> None:
+        await self._in_turn(self.sync.save)
+
+
+def _sync(kind: Any) -> Any:
+    return kind.sync if isinstance(kind, AsyncCollection) else kind

@@ -1,0 +1,101 @@
+"""Batches, and the rule of all writes: a document keeps its collection unless the caller names another."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Sequence
+from types import TracebackType
+from typing import Any, Self
+
+from pynori_core.documents import key_of
+
+from pynori.api.backend import Backend, Command, Transaction
+from pynori.api.document import encode_for, in_collection
+from pynori.api.records import Written, metadata_of
+from pynori.errors import CollectionMismatch, InvalidArgument
+
+
+class Batch:
+    """Puts and deletes that the end of the `with` block writes as one transaction.
+
+    After an exception in the block, nothing is written. After the block, `results` has the result of each command.
+    Collections add to it too: `products.put(product, batch=batch)`.
+    """
+
+    __slots__ = ("_adding", "_is_committed", "_transaction", "_write", "results")
+
+    def __init__(self, write: Callable[[Transaction], Sequence[Written]]) -> None:
+        self._write = write
+        self._transaction = Transaction()
+        self._is_committed = False
+        self._adding = threading.Lock()  # coroutines add from several threads
+        self.results: list[Written] = []
+
+    def __len__(self) -> int:
+        return len(self._transaction.commands)
+
+    def put(
+        self, id: str, value: Any, *, collection: str | None = None, expected_change_vector: str | None = None
+    ) -> None:
+        """Add a put. The arguments are those of `Database.put`."""
+        body, keeps_collection = encode_for(id, value, collection)
+        self.add(Command(id, body, expected_change_vector, keeps_collection))
+
+    def delete(self, id: str, *, expected_change_vector: str | None = None) -> None:
+        """Add a delete. The arguments are those of `Database.delete`."""
+        self.add(Command(id, None, expected_change_vector))
+
+    def add(self, command: Command) -> None:
+        self._check_unused()
+        with self._adding:
+            self._transaction.add(command)
+
+    def commit(self) -> list[Written]:
+        """Write all commands. The `with` block calls this; a batch is committed once."""
+        if self._transaction.commands:
+            self._check_unused()
+            self._is_committed = True
+        self.results = list(self._write(self._transaction))
+        return self.results
+
+    def _check_unused(self) -> None:
+        if self._is_committed:
+            raise InvalidArgument("the batch was handed over already; begin a new one")
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, value: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if kind is None:
+            self.commit()
+
+
+def write(backend: Backend, transaction: Transaction) -> Sequence[Written]:
+    """Write a transaction. The guessed collections are mostly right, so stored ones are read only after a refusal."""
+    try:
+        return backend.write(transaction)
+    except CollectionMismatch:
+        if not any(each.keeps_collection for each in transaction.commands):
+            raise
+    return backend.write(with_stored_collections(backend, transaction.commands))
+
+
+def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Transaction:
+    """The commands, each in the collection that its document has when its turn comes."""
+    transaction = Transaction()
+    collections: dict[bytes, str | None] = {}  # after the commands so far; None: deleted
+    for command in commands:
+        body = command.body
+        if command.id and not command.id.endswith("/"):
+            key = key_of(command.id)
+            if body is not None and command.keeps_collection:
+                if key not in collections:
+                    stored = backend.head(command.id)
+                    collections[key] = None if stored is None else stored.collection
+                if (collection := collections[key]) is not None:
+                    body = in_collection(body, collection)
+            collections[key] = None if body is None else metadata_of(body).collection or "@empty"
+        transaction.add(Command(command.id, body, command.expected))
+    return transaction

@@ -1,0 +1,195 @@
+"""Turns the objects of a collection into documents and back: dicts, dataclasses, attrs, msgspec and pydantic models.
+
+A field `id` of a class is the id of the document. It is stored like any other field, so queries can name it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import re
+import sys
+from collections.abc import Mapping
+from functools import lru_cache
+from pathlib import PurePath
+from typing import Any, Generic, TypeVar, cast, is_typeddict
+from uuid import UUID
+
+import msgspec
+
+from pynori.api.document import METADATA, Document, Members, decode, members_of, own_metadata, unwritable
+from pynori.api.names import NAMES_CACHED, plural
+from pynori.api.records import Stored
+from pynori.api.values import is_pydantic, to_json
+from pynori.errors import DocumentDoesNotFit, InvalidArgument
+
+T = TypeVar("T")
+Key = str | int | UUID  # a whole id, or what follows the prefix of its collection
+ID_FIELDS = ("id", "Id")
+
+
+class Model(Generic[T]):
+    """How documents become dicts. Subclasses make objects."""
+
+    collection: str | None = None  # where its objects go unless the caller says otherwise
+    names: tuple[str, ...] = ()  # of its fields in a document
+
+    def read(self, stored: Stored) -> T:
+        """Raises: DocumentDoesNotFit."""
+        return cast("T", Document.of(stored))
+
+    def members(self, value: Any) -> Members:
+        """The properties of a value. Raises: InvalidArgument."""
+        try:
+            text = to_json(value)
+        except (TypeError, ValueError, RecursionError) as error:
+            raise unwritable(error) from error
+        if not text.startswith(b"{"):
+            raise InvalidArgument(f"a document is a JSON object, and not a {type(value).__name__}")
+        members = members_of(text)
+        if isinstance(value, Document):
+            members[METADATA] = dict(value.metadata)
+        elif METADATA in members:
+            members[METADATA] = msgspec.json.decode(members[METADATA])
+            if not isinstance(members[METADATA], dict):
+                raise InvalidArgument(f"the {METADATA} of a document is an object")
+        return members
+
+    def over(self, members: Members, stored: Stored) -> Members:
+        """The properties of a changed value, with what the stored document has and the value cannot hold."""
+        return {METADATA: own_metadata(stored.json), **members} | _unchanged(members, stored)
+
+    def with_fields(self, value: T, fields: Mapping[str, Any]) -> T:
+        """The value, or a new one, with some fields set. Raises: InvalidArgument."""
+        cast("Document", value).update(fields)
+        return value
+
+    def key_of(self, value: Any, collection: str) -> Key | None:
+        """The id that a value carries."""
+        is_whole = isinstance(value, Document) and "@projection" not in value.metadata
+        return value.id or None if is_whole and value.collection.lower() == collection.lower() else None
+
+    def note_id(self, value: Any, members: Members, id: str) -> None:
+        """Write the id into the field that the value has for it."""
+
+
+class ClassModel(Model[T]):
+    """How documents become the objects of a class."""
+
+    def __init__(self, model: type[T]) -> None:
+        self._fields = fields = _fields_of(model)
+        self._class = model
+        self.collection = plural(model.__name__)
+        self.names = tuple(name for name, _ in fields.values())
+        self._id_field = next((each for each in ID_FIELDS if each in fields), None)
+        self._id_name, id_type = fields[self._id_field] if self._id_field else ("", None)
+        self._id_is_text = re.search(r"\b(str|Any)\b", str(getattr(id_type, "__supertype__", id_type))) is not None
+        try:
+            self._decode = (
+                cast("Any", model).model_validate_json if is_pydantic(model)
+                else msgspec.json.Decoder(model, dec_hook=_from_plain).decode
+            )  # fmt: skip
+        except (TypeError, NameError) as error:
+            raise InvalidArgument(f"documents cannot be read as {model.__name__}: {error}") from error
+
+    def read(self, stored: Stored) -> T:
+        members = members_of(stored.json)
+        members.pop(METADATA, None)
+        if self._id_is_text and stored.id:
+            members[self._id_name] = stored.id
+        return self._made_of(members, f"Document '{stored.id}'" if stored.id else "A result")
+
+    def _made_of(self, members: Members, what: str) -> T:
+        try:
+            made: T = self._decode(to_json(members))
+        except (ValueError, msgspec.ValidationError) as error:
+            raise DocumentDoesNotFit(f"{what} is no {self._class.__name__}: {error}") from error
+        return made
+
+    def members(self, value: Any) -> Members:
+        """Also raises DocumentDoesNotFit, so that nothing is stored that could not be read again."""
+        members = super().members(value)
+        fields = {name: each for name, each in members.items() if name != METADATA}
+        if self._id_is_text and not self.key_of(value, ""):
+            fields[self._id_name] = "new"  # stands for the id that it will get
+        self._made_of(fields, "The value")
+        return members
+
+    def over(self, members: Members, stored: Stored) -> Members:
+        known = self.members(self.read(stored)).keys() | {*self.names, METADATA, *members}
+        others = {name: each for name, each in members_of(stored.json).items() if name not in known}
+        return {METADATA: own_metadata(stored.json)} | members | others
+
+    def with_fields(self, value: T, fields: Mapping[str, Any]) -> T:
+        if not fields:
+            return value
+        if unknown := fields.keys() - self._fields.keys():
+            known = ", ".join(self._fields)
+            raise InvalidArgument(f"{self._class.__name__} has no field '{min(unknown)}'; it has {known}")
+        renamed = {self._fields[attribute][0]: each for attribute, each in fields.items()}
+        return self._made_of(super().members(value) | super().members(renamed), "The value")
+
+    def key_of(self, value: Any, collection: str) -> Key | None:
+        if self._id_field is None:
+            return None
+        key = value.get(self._id_name) if isinstance(value, Mapping) else getattr(value, self._id_field, None)
+        if key is None and not self._id_is_text:
+            raise InvalidArgument(
+                f"new ids are text: declare {self._class.__name__}.{self._id_field} as `str | None`, or give it a value"
+            )
+        return None if key == "" else key
+
+    def note_id(self, value: Any, members: Members, id: str) -> None:
+        if self._id_field is not None and self._id_is_text:
+            members[self._id_name] = id
+            with contextlib.suppress(AttributeError, ValueError):  # a frozen object stays as it is
+                setattr(value, self._id_field, id)
+
+
+DICTS: Model[Any] = Model()
+
+
+def model_of(model: type[T]) -> Model[T]:
+    """Raises: InvalidArgument for a class whose fields are not known."""
+    if not isinstance(model, type):
+        raise InvalidArgument(f"a collection has a name or a class, and not {model!r:.60}")
+    return DICTS if model in (dict, Document) else _class_model(cast("Any", model))
+
+
+@lru_cache(NAMES_CACHED)
+def _class_model(model: type) -> Model[Any]:
+    return ClassModel(model)
+
+
+def _fields_of(model: Any) -> dict[str, tuple[str, Any]]:
+    """By attribute, the name of a field in documents, and its type."""
+    if issubclass(model, msgspec.Struct):
+        return {each.name: (each.encode_name, each.type) for each in msgspec.structs.fields(model)}
+    if is_pydantic(model):
+        return {name: (each.serialization_alias or name, each.annotation) for name, each in model.model_fields.items()}
+    if is_typeddict(model):
+        return {name: (name, each) for name, each in model.__annotations__.items()}
+    if hasattr(model, "__attrs_attrs__"):
+        return {each.name: (each.name, each.type) for each in model.__attrs_attrs__}
+    if hasattr(model, "__dataclass_fields__"):
+        return {each.name: (each.name, each.type) for each in dataclasses.fields(model)}
+    raise InvalidArgument(f"{model.__name__} is no dataclass, no TypedDict, and no model of attrs, msgspec or pydantic")
+
+
+def _unchanged(members: Members, stored: Stored) -> Members:
+    """The stored text of the properties that a dict still has as they were: a float has fewer digits than JSON."""
+    before = members_of(stored.json)
+    differing = [name for name, each in members.items() if name != METADATA and before.get(name, each) != each]
+    return {name: before[name] for name in differing if to_json(decode(before[name])) == bytes(members[name])}
+
+
+def _from_plain(wanted: Any, value: Any) -> Any:
+    """The reverse of `values.plain`, for the fields that msgspec does not know."""
+    wanted = getattr(wanted, "__origin__", wanted)
+    if is_pydantic(wanted):
+        return wanted.model_validate_json(to_json(value))
+    if issubclass(wanted, PurePath):
+        return wanted(value)
+    if wanted.__name__ == "ndarray":
+        return sys.modules[wanted.__module__].array(value)
+    return value

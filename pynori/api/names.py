@@ -1,0 +1,47 @@
+"""The names that nobody has to give: collections from classes and ids, and the beginning of new ids."""
+
+from __future__ import annotations
+
+import re
+from functools import lru_cache
+
+from pynori.errors import InvalidArgument
+
+NAMES_CACHED = 256
+IRREGULAR = {"Child": "Children", "Man": "Men", "Person": "People", "Woman": "Women"}
+_LAST_WORD = re.compile(r"[A-Z]?[^A-Z]*$")
+_NAME = re.compile(r"[^\W\d_](?:[^\W\d]|-){0,63}")  # without digits: a prefix with a number names no kind of things
+
+
+@lru_cache(NAMES_CACHED)
+def plural(class_name: str) -> str:
+    """The collection of a class: Products, Companies, Addresses, SalesPeople. A name such as Settings stays."""
+    name = class_name.partition("[")[0]
+    start = _LAST_WORD.sub("", name)
+    if (irregular := IRREGULAR.get(name[len(start) :])) is not None:
+        return start + irregular
+    if name.endswith("sis"):
+        return name[:-2] + "es"
+    if name.endswith(("ss", "us", "as", "x", "z", "ch", "sh")):
+        return name + "es"
+    if name.endswith("y") and name[-2:-1] not in "aeiou":
+        return name[:-1] + "ies"
+    return name if name.endswith("s") else name + "s"
+
+
+def collection_of_id(id: str) -> str | None:
+    """Users for `users/1`; None for an id that does not begin with a word and a slash."""
+    if not isinstance(id, str):
+        raise InvalidArgument(f"an id is text such as 'users/1', and not {id!r:.60}")
+    prefix, slash, _ = id.partition("/")
+    return _collection_of_prefix(prefix) if slash else None
+
+
+@lru_cache(NAMES_CACHED)
+def _collection_of_prefix(prefix: str) -> str | None:
+    return prefix[0].upper() + prefix[1:] if _NAME.fullmatch(prefix) else None
+
+
+def quoted(name: str) -> str:
+    """A name as a string of RQL."""
+    return "'" + name.replace("\\", "\\\\").replace("'", "\\'") + "'"

@@ -1,0 +1,42 @@
+"""How results and databases show in a notebook. Every text of a document is escaped."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping, Sequence
+from html import escape
+from typing import Any, Protocol
+
+from pynori.api.columns import cell_text, shortened
+
+
+class Browsable(Protocol):
+    def studio(self) -> str: ...
+
+
+def announce(database: Browsable) -> None:
+    """In the kernel of a notebook, print where the page of a database is."""
+    ipython = sys.modules.get("IPython")
+    if ipython is not None and hasattr(ipython.get_ipython(), "kernel"):
+        try:
+            print(f"Browse this database at {database.studio()}")
+        except OSError as error:
+            print(f"This database has no page: {error}")
+
+
+def table_html(columns: Mapping[str, Sequence[Any]], total: int, noun: str, title: str = "") -> str:
+    """total: the number of rows, with those that are not shown. noun: what a row is."""
+    rows = list(zip(*columns.values(), strict=True))
+    head = "".join(f"<th>{_cell(name)}</th>" for name in columns)
+    body = "".join(f"<tr>{''.join(f'<td>{_cell(each)}</td>' for each in row)}</tr>" for row in rows)
+    shown = f"{len(rows):,} of " if len(rows) < total else ""
+    # The classes keep MathJax from reading what stands between two dollar signs.
+    return (
+        f'<div class="tex2jax_ignore mathjax_ignore"><b>{escape(title)}</b>'
+        f"<table><thead><tr>{head}</tr></thead><tbody>{body}</tbody></table>"
+        f"<small>{shown}{total:,} {noun}{'' if total == 1 else 's'}</small></div>"
+    )
+
+
+def _cell(value: Any) -> str:
+    return escape(shortened(cell_text(value)))

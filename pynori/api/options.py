@@ -1,0 +1,57 @@
+"""The keywords of `pynori.open`. Each is allowed for every kind of address, so only the address has to change."""
+
+from __future__ import annotations
+
+import os
+from typing import TYPE_CHECKING, Literal, TypedDict, get_args
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from pynori.vectors.embedder import Embed
+
+ReadBalance = Literal["none", "round_robin", "fastest"]
+CacheMode = Literal["none", "checked", "aggressive"]
+
+
+class Keywords(TypedDict, total=False):
+    """The fields of `Options`, for type checkers."""
+
+    create: bool
+    timeout: float
+    allow_stale: bool
+    embed: Embed | None
+    join: bool
+    read_balance: ReadBalance
+    cache: CacheMode
+    topology_cache: bool | str | os.PathLike[str]
+
+
+class Options(msgspec.Struct, frozen=True, kw_only=True):
+    """How a database is opened."""
+
+    create: bool = True  # make the database where there is none
+    timeout: float = limits.CLIENT_TIMEOUT_MS / 1_000  # seconds of each wait: for an index, a holder, a node
+    allow_stale: bool = False  # queries do not wait for their index
+    embed: Embed | None = None  # turns texts into vectors in the process that holds the files
+    join: bool = True  # share a folder with other processes
+    read_balance: ReadBalance = "none"  # unless the server's client configuration says otherwise
+    cache: CacheMode = "checked"  # of a server's answers
+    topology_cache: bool | str | os.PathLike[str] = True  # its folder; True: the user's cache folder
+
+    def __post_init__(self) -> None:
+        seconds_max = limits.QUERY_WAIT_MS_MAX / 1_000
+        if not isinstance(self.timeout, int | float) or not 0 < self.timeout <= seconds_max:
+            raise InvalidArgument(f"timeout is a number of seconds up to {seconds_max:g}, but was {self.timeout!r}")
+        if self.embed is not None and not callable(self.embed):
+            raise InvalidArgument(f"embed is a function from a list of texts to vectors, but was {self.embed!r:.60}")
+        for name, allowed in (("read_balance", get_args(ReadBalance)), ("cache", get_args(CacheMode))):
+            if getattr(self, name) not in allowed:
+                raise InvalidArgument(f"{name} is one of {', '.join(allowed)}, but was {getattr(self, name)!r}")
+
+    @property
+    def timeout_ms(self) -> int:
+        return max(1, round(self.timeout * 1_000))

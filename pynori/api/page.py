@@ -1,0 +1,132 @@
+"""Shows a database without a server in a browser: the files of the Studio, and the few reads that it asks for.
+
+It listens on loopback, which other users of the machine reach too. So its address holds a secret, which the browser
+keeps as a cookie.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hmac
+import os
+import socket
+from collections.abc import Mapping
+from http.server import BaseHTTPRequestHandler
+from socketserver import ThreadingTCPServer
+from typing import Any
+from urllib.parse import parse_qsl, quote, unquote
+
+import msgspec
+
+import pynori
+from pynori import limits
+from pynori.api.backend import Backend, Query
+from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
+from pynori.runtime import threads
+from pynori.runtime.address import SERVER, Address
+from pynori.runtime.pages import PAGE_FIELDS, START, page_files
+from pynori.runtime.rand import SystemRand
+
+PAGE_SIZE_DEFAULT = 100
+QUERY_SIZE_BYTES_MAX = limits.MIB
+
+
+def page_path(database: str) -> str:
+    return f"{START}#databases/documents?&database={quote(database, safe='')}"
+
+
+class Page(ThreadingTCPServer):
+    """Serves until `close`. Raises: OSError."""
+
+    daemon_threads = True
+
+    def __init__(self, backend: Backend) -> None:
+        super().__init__((SERVER.host, 0), _Handler)
+        port = self.server_address[1]
+        self.backend = backend
+        self.secret = SystemRand().random_bytes(16).hex()
+        self.cookie = f"pynori-{port}={self.secret}"
+        self.url = f"{Address(SERVER.scheme, SERVER.host, port)}/?token={self.secret}"
+        self._process_id = os.getpid()
+        threads.start("page", self.serve_forever)
+
+    def close(self) -> None:
+        if os.getpid() == self._process_id:
+            self.socket.shutdown(socket.SHUT_RDWR)  # wakes its thread
+            self.shutdown()
+        self.server_close()
+
+    @with_our_errors
+    def answer(self, path: str, query: Mapping[str, str], body: bytes) -> Any:
+        """The value for a request; None: there is no such document."""
+        backend = self.backend
+        if path == "/build/version":
+            return {"PynoriVersion": pynori.__version__}
+        if path == "/databases":
+            return {"Databases": [{"Name": backend.name, "State": "Online", "DocumentsCount": backend.count()}]}
+        route = unquote(path).removeprefix(f"/databases/{backend.name}")
+        if route == "/collections/stats":
+            return {"CountOfDocuments": backend.count(), "Collections": backend.collections()}
+        if route == "/queries":
+            asked = msgspec.json.decode(body, type=dict[str, Any]) | {"WaitForNonStaleResults": True}
+            return msgspec.Raw(backend.ask([Query(msgspec.json.encode(asked))])[0])
+        if route == "/docs" and "id" in query:
+            stored = backend.read(query["id"])
+            return None if stored is None else {"Results": [msgspec.Raw(stored.json)], "Includes": {}}
+        if route in ("/docs", "/collections/docs"):
+            start, count = int(query.get("start", 0)), int(query.get("pageSize", PAGE_SIZE_DEFAULT))
+            scan = backend.scan(None, query.get("name"), "", start, count, True)
+            return {"Results": list(scan.of(lambda each: msgspec.Raw(each.json)))}
+        raise RouteNotFound(f"A database without a server does not answer {path}")
+
+
+class _Handler(BaseHTTPRequestHandler):
+    server: Page
+    timeout = limits.CLIENT_TIMEOUT_MS / 1_000
+
+    def log_message(self, format: str, *arguments: Any) -> None:
+        """The output belongs to the program."""
+
+    def handle(self) -> None:
+        with contextlib.suppress(OSError):  # the browser has gone
+            super().handle()
+
+    def do_GET(self) -> None:
+        try:
+            self._answer()
+        except (PynoriError, ValueError, OverflowError, msgspec.DecodeError) as error:
+            self._send(getattr(error, "status", 400), msgspec.json.encode({"Message": str(error)}))
+
+    do_POST = do_GET
+
+    def _answer(self) -> None:
+        page = self.server
+        path, _, rest = self.path.partition("?")
+        query = dict(parse_qsl(rest))
+        size_bytes = int(self.headers.get("Content-Length", 0))
+        if not 0 <= size_bytes <= QUERY_SIZE_BYTES_MAX:
+            raise InvalidArgument(f"a query of this page has at most {QUERY_SIZE_BYTES_MAX:,} bytes")
+        body = self.rfile.read(size_bytes)
+        has_cookie = any(_equals(each.strip(), page.cookie) for each in self.headers.get("Cookie", "").split(";"))
+        if not has_cookie and not _equals(query.get("token", ""), page.secret):
+            raise Forbidden("Open the whole address that db.studio() gives, with its token")
+        if path == "/":
+            cookie = f"{page.cookie}; HttpOnly; SameSite=Lax"
+            self._send(302, b"", {"Location": page_path(page.backend.name), "Set-Cookie": cookie})
+        elif (file := page_files().get(path.removeprefix("/studio/"))) is not None:
+            self._send(200, file.body, {"Content-Type": file.content_type.decode()})
+        else:
+            value = page.answer(path, query, body)
+            self._send(404 if value is None else 200, msgspec.json.encode(value))
+
+    def _send(self, status: int, body: bytes, fields: Mapping[str, str] | None = None) -> None:
+        self.send_response(status)
+        usual = {"Content-Type": "application/json", "Content-Length": str(len(body)), **PAGE_FIELDS}
+        for name, value in {**usual, **(fields or {})}.items():
+            self.send_header(name, value)
+        self.end_headers()
+        self.wfile.write(body)
+
+
+def _equals(given: str, secret: str) -> bool:
+    return hmac.compare_digest(given.encode(), secret.encode())

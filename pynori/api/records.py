@@ -1,0 +1,83 @@
+"""What another process tells of documents and writes, with the attributes of the engine's own objects."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import msgspec
+from pynori_core.documents import CommandResult, StoredDocument, StreamItem
+from pynori_core.encoding import Document as BinaryDocument
+
+
+class Metadata(msgspec.Struct, gc=False):
+    """What the database notes in the `@metadata` of a document."""
+
+    id: str | None = msgspec.field(name="@id", default=None)
+    change_vector: str | None = msgspec.field(name="@change-vector", default=None)
+    collection: str | None = msgspec.field(name="@collection", default=None)
+    last_modified: str | None = msgspec.field(name="@last-modified", default=None)
+    flags: str | None = msgspec.field(name="@flags", default=None)
+    is_projection: Any = msgspec.field(name="@projection", default=False)
+
+
+class _WithMetadata(msgspec.Struct, gc=False):
+    metadata: Metadata = msgspec.field(name="@metadata", default_factory=Metadata)
+
+
+_decode = msgspec.json.Decoder(_WithMetadata).decode
+
+
+def metadata_of(text: bytes | msgspec.Raw) -> Metadata:
+    return _decode(text).metadata
+
+
+class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
+    """As the engine's StoredDocument."""
+
+    id: str
+    change_vector: str
+    collection: str
+    last_modified: str
+    flags: str
+    json: bytes
+    etag: int = 0  # JSON does not tell it
+
+    @classmethod
+    def of(cls, text: bytes | msgspec.Raw, known: Metadata | None = None) -> ReceivedDocument:
+        """The document whose JSON text, with its metadata, this is. known: the metadata, if it is read already."""
+        known = known or metadata_of(text)
+        return cls(
+            known.id or "", known.change_vector or "", known.collection or "@empty", known.last_modified or "",
+            known.flags or "", bytes(text),
+        )  # fmt: skip
+
+    @property
+    def body(self) -> BinaryDocument:
+        return BinaryDocument.from_json(self.json, document=True)
+
+
+class ReceivedItem(ReceivedDocument, frozen=True):
+    """As the engine's StreamItem."""
+
+    kind: str = "DOCUMENT"
+    transaction: int = 0
+
+
+class ReceivedResult(msgspec.Struct, frozen=True, array_like=True):
+    """As the engine's CommandResult. A server does not tell `etag` and `transaction`."""
+
+    kind: str
+    id: str
+    change_vector: str = ""
+    collection: str = ""
+    last_modified: str = ""
+    flags: str = ""
+    deleted: bool = False
+    etag: int = 0
+    transaction: int = 0
+    purged: int = 0
+
+
+Stored = StoredDocument | ReceivedDocument
+Item = StreamItem | ReceivedItem
+Written = CommandResult | ReceivedResult

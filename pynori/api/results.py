@@ -1,0 +1,164 @@
+"""The answer to a query: a list of objects, and a table. It keeps the JSON, and makes either when it is first used."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from functools import cached_property
+from typing import Any, Generic, TypeVar, overload
+
+import msgspec
+
+from pynori import limits
+from pynori.api.document import Document, decode
+from pynori.api.models import model_of
+from pynori.api.options import Options
+from pynori.api.records import ReceivedDocument, Stored, metadata_of
+from pynori.errors import DocumentDoesNotFit, RequestTimeout
+
+T = TypeVar("T")
+Other = TypeVar("Other")
+
+
+class Answer(msgspec.Struct, rename="pascal"):
+    """The answer to a load or a query."""
+
+    results: list[msgspec.Raw]
+    includes: dict[str, msgspec.Raw] = {}
+    total_results: int = 0
+    index_name: str | None = None
+    is_stale: bool = False
+    highlightings: Any = None
+    explanations: Any = None
+    timings: Any = None
+
+
+read_answer = msgspec.json.Decoder(Answer).decode
+
+
+def fresh_answer(text: bytes, options: Options) -> Answer:
+    """Raises: RequestTimeout, when the index lacks writes and the options do not allow that."""
+    answer = read_answer(text)
+    if answer.is_stale and not options.allow_stale:
+        raise RequestTimeout(
+            f"The index '{answer.index_name}' has not caught up within {options.timeout:g} s. Ask again, or open the "
+            "database with a longer timeout or with allow_stale=True"
+        )
+    return answer
+
+
+def received(text: msgspec.Raw) -> ReceivedDocument | None:
+    """A document of an answer; None where one is missing."""
+    return None if len(text) == len(b"null") else ReceivedDocument.of(text)
+
+
+class Results(Generic[T]):
+    """What a query has found. It is no `Sequence` by name, for Polars would then not take it as a table.
+
+    Results that are no whole documents, such as those of `select`, are dicts. `of` reads them as a class.
+    """
+
+    def __init__(self, answer: Answer, read: Callable[[Stored], T], names: tuple[str, ...] = ()) -> None:
+        """read: makes the object of a whole document. names: the columns of a table without rows."""
+        self._answer = answer
+        self._read = read
+        self._read_part: Callable[[Stored], Any] = Document.of
+        self._names = names
+        self.total = answer.total_results  # of all pages
+        self.index = answer.index_name or ""
+        self.is_stale = answer.is_stale
+        self.highlightings: dict[str, Any] = answer.highlightings or {}
+        self.explanations: dict[str, Any] = answer.explanations or {}
+        self.timings: dict[str, Any] = answer.timings or {}
+
+    @cached_property
+    def _objects(self) -> list[T]:
+        return [self._object_of(each) for each in self._answer.results]
+
+    def _object_of(self, text: msgspec.Raw) -> T:
+        known = metadata_of(text)
+        read = self._read if known.id and not known.is_projection else self._read_part
+        made: T = read(ReceivedDocument.of(text, known))
+        return made
+
+    def __len__(self) -> int:
+        return len(self._answer.results)
+
+    def __iter__(self) -> Iterator[T]:
+        return iter(self._objects)
+
+    @overload
+    def __getitem__(self, index: int) -> T: ...
+    @overload
+    def __getitem__(self, index: slice) -> list[T]: ...
+    def __getitem__(self, index: int | slice) -> T | list[T]:
+        return self._objects[index]
+
+    def __eq__(self, other: object) -> bool:
+        return self._objects == list(other) if isinstance(other, list | Results) else NotImplemented
+
+    def first(self) -> T | None:
+        return self[0] if self else None
+
+    @property
+    def ids(self) -> list[str]:
+        """The id of each result; "" for one that stands for no document."""
+        return [metadata_of(each).id or "" for each in self._answer.results]
+
+    @cached_property
+    def included(self) -> dict[str, Document]:
+        """By id, the documents that the query's `include` has brought."""
+        found = {id: received(text) for id, text in self._answer.includes.items()}
+        return {id: Document.of(each) for id, each in found.items() if each is not None}
+
+    def of(self, model: type[Other]) -> Results[Other]:
+        """The same results as objects of a class."""
+        known = model_of(model)
+        results = Results(self._answer, known.read, known.names)
+        results._read_part = known.read
+        return results
+
+    def texts(self) -> Iterator[bytes]:
+        """The JSON text of each result, with its metadata."""
+        return map(bytes, self._answer.results)
+
+    # ---- as a table
+
+    def columns(self, rows_max: int | None = None) -> dict[str, list[Any]]:
+        """The values of each property, behind the ids."""
+        from pynori.api.columns import columns_of
+
+        return columns_of(self._answer.results[:rows_max], self._names)
+
+    def to_arrow(self) -> Any:
+        """A `pyarrow.Table`. Raises: ImportError without the extra `tables`."""
+        from pynori.api.arrow import table_of
+
+        return table_of(self._answer.results, self._names)
+
+    def to_pandas(self) -> Any:
+        """A `pandas.DataFrame`."""
+        return self.to_arrow().to_pandas()
+
+    def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
+        return self._table.__arrow_c_stream__(requested_schema)
+
+    @cached_property
+    def _table(self) -> Any:
+        return self.to_arrow()  # DuckDB asks several times
+
+    def __repr__(self) -> str:
+        shown = [self._shown(each) for each in self._answer.results[: limits.TABLE_ROWS_SHOWN]]
+        if len(self) > len(shown):
+            shown.append(f"... {len(self) - len(shown):,} more")
+        return f"[{', '.join(shown)}]"
+
+    def _shown(self, text: msgspec.Raw) -> str:
+        try:
+            return repr(self._object_of(text))
+        except DocumentDoesNotFit:
+            return repr(decode(bytes(text)))
+
+    def _repr_html_(self) -> str:
+        from pynori.api.notebook import table_html
+
+        return table_html(self.columns(limits.TABLE_ROWS_SHOWN), max(self.total, len(self)), "result")

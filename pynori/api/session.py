@@ -1,0 +1,301 @@
+"""A unit of work: it gives one object for each id, notices what changes in them, and saves all in one transaction.
+
+A save is refused when somebody else has changed a document since the session read it. One thread uses a session at a
+time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import cached_property, partial
+from types import TracebackType
+from typing import Any, Generic, Self, TypeVar, overload
+
+from pynori.api import queries
+from pynori.api.backend import Command, Connected, Load, Question, Transaction
+from pynori.api.collection import Collection, collection_of, several
+from pynori.api.document import Document
+from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
+from pynori.api.models import Key
+from pynori.api.names import collection_of_id
+from pynori.api.records import Stored
+from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
+from pynori.api.tracking import Differences, Tracked
+from pynori.errors import InvalidArgument, LimitExceeded, PynoriError
+
+T = TypeVar("T")
+Kind = str | type[Any] | Collection[Any]  # what `Database.collection` takes, or gives
+Paths = str | Sequence[str]
+
+
+class Lazy(Generic[T]):
+    """A read that waits. The first `value` sends it, together with all other waiting reads of its session."""
+
+    def __init__(self, compute: Callable[[], T]) -> None:
+        self._compute = compute
+
+    @cached_property
+    def value(self) -> T:
+        return self._compute()
+
+
+class Session:
+    """`Database.session` makes it. The end of a `with` block saves it, unless there was an exception."""
+
+    def __init__(self, database: Connected, hooks: Hooks, requests_max: int | None) -> None:
+        self.hooks = hooks
+        self.requests = 0
+        self._database = database
+        self._requests_max = requests_max
+        # All three by lower-case id.
+        self._known: dict[str, Stored | None] = {}  # what was read; None: there is no such document
+        self._tracked: dict[str, Tracked] = {}
+        self._deleted: dict[str, tuple[Command, DocumentEvent]] = {}
+        self._by_object: dict[int, Tracked] = {}
+        self._waiting: list[tuple[Question, list[bytes]]] = []  # each with the list that gets its answer
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self, kind: type[BaseException] | None, value: BaseException | None, traceback: TracebackType | None
+    ) -> None:
+        if kind is None:
+            self.save()
+
+    # ---- reads
+
+    @overload
+    def get(self, kind: str, id: Key, *, include: Paths = ()) -> Document | None: ...
+    @overload
+    def get(self, kind: type[T] | Collection[T], id: Key, *, include: Paths = ()) -> T | None: ...
+    def get(self, kind: Kind, id: Key, *, include: Paths = ()) -> Any:
+        """The object with this id, or None. include: paths with ids, whose documents come with the same request."""
+        return self._load(kind, [id], include)()[0]
+
+    @overload
+    def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
+    @overload
+    def get_many(self, kind: type[T] | Collection[T], ids: Iterable[Key], *, include: Paths = ()) -> list[T | None]: ...
+    def get_many(self, kind: Kind, ids: Iterable[Key], *, include: Paths = ()) -> list[Any]:
+        return self._load(kind, several(ids), include)()
+
+    @overload
+    def query(self, kind: str, condition: str = "", /, **parameters: Any) -> Results[Document]: ...
+    @overload
+    def query(self, kind: type[T] | Collection[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
+    def query(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Results[Any]:
+        """As `Collection.query`. It does not see what is not saved yet."""
+        return self._query(kind, condition, parameters, None)()
+
+    @overload
+    def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> Lazy[Document | None]: ...
+    @overload
+    def lazy_get(self, kind: type[T] | Collection[T], id: Key, *, include: Paths = ()) -> Lazy[T | None]: ...
+    def lazy_get(self, kind: Kind, id: Key, *, include: Paths = ()) -> Lazy[Any]:
+        load = self._load(kind, [id], include)
+        return Lazy(lambda: load()[0])
+
+    @overload
+    def lazy_query(self, kind: str, condition: str = "", /, **parameters: Any) -> Lazy[Results[Document]]: ...
+    @overload
+    def lazy_query(
+        self, kind: type[T] | Collection[T], condition: str = "", /, **parameters: Any
+    ) -> Lazy[Results[T]]: ...
+    def lazy_query(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Lazy[Any]:
+        return Lazy(self._query(kind, condition, parameters, None))
+
+    def lazy_count(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Lazy[int]:
+        query = self._query(kind, condition, parameters, 0)
+        return Lazy(lambda: query().total)
+
+    def _collection(self, kind: Kind) -> Collection[Any]:
+        return kind if isinstance(kind, Collection) else collection_of(self._database, kind)
+
+    def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
+        collection = self._collection(kind)
+        ids = [collection.id_of(each) for each in keys]
+        asked = {id.lower(): id for id in ids if include or not self._has(id.lower())}
+        paths = (include,) if isinstance(include, str) else tuple(include)
+        answered = self._later(Load(tuple(asked.values()), paths)) if asked else None
+
+        def objects() -> list[Any]:
+            if answered is not None:
+                answer = read_answer(answered())
+                found = {each.id.lower(): each for each in map(received, answer.results) if each is not None}
+                self._known |= {key: found.get(key) for key in asked}
+                self._note_included(answer)
+            return [self._object_at(collection, id.lower()) for id in ids]
+
+        return objects
+
+    def _has(self, key: str) -> bool:
+        return key in self._tracked or key in self._known or key in self._deleted
+
+    def _note_included(self, answer: Answer) -> None:
+        self._known |= {id.lower(): received(text) for id, text in answer.includes.items()}
+
+    def _object_at(self, collection: Collection[Any], key: str) -> Any:
+        if (tracked := self._tracked.get(key)) is not None:
+            if tracked.collection.name.lower() != collection.name.lower():
+                return None
+            if tracked.collection.model is not collection.model:
+                raise InvalidArgument(f"the session has '{tracked.id}' already, as a {type(tracked.value).__name__}")
+            return tracked.value
+        stored = self._known.get(key)
+        if stored is None or key in self._deleted or not collection.holds(stored):
+            return None
+        return self._track(Tracked(stored.id, collection.model.read(stored), collection, stored)).value
+
+    def _track(self, tracked: Tracked) -> Tracked:
+        self._tracked[tracked.id.lower()] = self._by_object[id(tracked.value)] = tracked
+        return tracked
+
+    def _query(
+        self, kind: Kind, condition: str, parameters: dict[str, Any], page_size: int | None
+    ) -> Callable[[], Results[Any]]:
+        collection, options = self._collection(kind), self._database.options
+        event = QueryEvent(queries.over(collection.name, condition), parameters)
+        for hook in self.hooks.before_query:
+            hook(event)
+        answered = self._later(queries.request(event.text, event.parameters, options, page_size))
+
+        def results() -> Results[Any]:
+            answer = fresh_answer(answered(), options)
+            self._note_included(answer)
+            found = Results(answer, partial(self._found, collection), collection.model.names)
+            iter(found)  # the session knows the objects from now on
+            return found
+
+        return results
+
+    def _found(self, collection: Collection[Any], stored: Stored) -> Any:
+        self._known[stored.id.lower()] = stored
+        tracked = self._object_at(collection, stored.id.lower())
+        return collection.model.read(stored) if tracked is None else tracked
+
+    def _later(self, question: Question) -> Callable[[], bytes]:
+        """Let a question wait. The function gives its answer, and asks first if nobody has."""
+        answer: list[bytes] = []
+        self._waiting.append((question, answer))
+
+        def answered() -> bytes:
+            if not answer:
+                others = [each for each in self._waiting if each[1] is not answer]
+                self._waiting = []
+                try:
+                    self._ask([(question, answer), *others])
+                except PynoriError:
+                    if not others:
+                        raise
+                    self._ask([(question, answer)])  # the error may be that of another question
+            return answer[0]
+
+        return answered
+
+    def _ask(self, waiting: list[tuple[Question, list[bytes]]]) -> None:
+        self._count_request()
+        texts = self._database.backend.ask([question for question, _ in waiting])
+        for (_, answer), text in zip(waiting, texts, strict=True):
+            answer.append(text)
+
+    def _count_request(self) -> None:
+        if self._requests_max is not None and self.requests >= self._requests_max:
+            raise LimitExceeded(
+                f"the session has made {self.requests} requests (SESSION_REQUESTS_MAX). Read more at a time with "
+                "get_many or include, or begin it with a higher requests_max"
+            )
+        self.requests += 1
+
+    # ---- writes
+
+    def put(self, value: Any, *, id: Key | None = None, collection: Kind | None = None) -> str:
+        """Add an object, or replace the one with its id; returns the id. A dict needs a collection, or an id."""
+        known = self._tracked_of(value)
+        if known is not None:
+            if id is not None and known.collection.id_of(id).lower() != known.id.lower():
+                raise InvalidArgument(f"the session has this object already, as '{known.id}'")
+            return known.id
+        into = self._collection_for(value, id, collection)
+        whole_id = into.id_for(value, id)
+        into.model.note_id(value, {}, whole_id)
+        key = whole_id.lower()
+        if (earlier := self._tracked.get(key)) is not None:
+            self._forget(earlier)
+            earlier.value, earlier.collection = value, into
+            return self._track(earlier).id
+        tracked = self._track(Tracked(whole_id, value, into, None))
+        if key in self._known and key not in self._deleted:
+            stored = self._known[key]
+            tracked.expected = "" if stored is None else stored.change_vector
+        return whole_id
+
+    def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Collection[Any]:
+        if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
+            return collection_of(self._database, type(value), kind)
+        if kind is None:
+            kind = value.collection if isinstance(value, Document) else collection_of_id(str(id))
+        if kind is None:
+            raise InvalidArgument("a dict needs a collection, or an id that names one, such as 'users/1'")
+        return self._collection(kind)
+
+    def delete(self, what: object) -> None:
+        """Delete an object of this session, or the document with an id."""
+        tracked = self._tracked.get(what.lower()) if isinstance(what, str) else self._required(what)
+        if tracked is None:
+            self._deleted.setdefault(str(what).lower(), (Command(str(what), None), DocumentEvent(str(what), None, {})))
+            return
+        self._forget(tracked)
+        if tracked.expected != "":  # else it was known to be missing, and has not been saved
+            self._deleted.setdefault(tracked.id.lower(), (Command(tracked.id, None, tracked.expected), tracked.event()))
+
+    def _forget(self, tracked: Tracked) -> None:
+        del self._tracked[tracked.id.lower()], self._by_object[id(tracked.value)]
+
+    def _tracked_of(self, value: object) -> Tracked | None:
+        return self._by_object.get(id(value))
+
+    def _required(self, value: object) -> Tracked:
+        tracked = self._tracked_of(value)
+        if tracked is None:
+            raise InvalidArgument(f"the session has neither read nor put this {type(value).__name__}")
+        return tracked
+
+    def id_of(self, value: object) -> str:
+        return self._required(value).id
+
+    def metadata(self, value: object) -> dict[str, Any]:
+        """The metadata of an object. A change of it is saved."""
+        return self._required(value).metadata
+
+    def changes(self) -> dict[str, Differences | None]:
+        """What `save` would write: by id, each changed property with its old and new value; None for a deletion."""
+        found: dict[str, Differences | None] = {command.id: None for command, _ in self._deleted.values()}
+        return found | {each.id: each.differences() for each in self._tracked.values() if each.has_changed}
+
+    def save(self) -> None:
+        """Write all changes as one transaction. Without changes it asks nothing. Raises: as `Database.put`."""
+        for _, event in list(self._deleted.values()):
+            _call(self.hooks.before_delete, event)
+        for each in self._changed() if self.hooks.before_store else ():
+            _call(self.hooks.before_store, each.event())
+        changed = self._changed()  # with what the hooks have put
+        deletes = [command for command, _ in self._deleted.values()]
+        if not changed and not deletes:
+            return
+        self._count_request()
+        results = self._database.backend.write(Transaction([*deletes, *(each.command() for each in changed)]))
+        self._known |= dict.fromkeys(self._deleted)
+        self._deleted.clear()
+        for each, written in zip(changed, results[len(deletes) :], strict=True):
+            each.note_saved(written)
+        for each in changed:
+            _call(self.hooks.after_save, each.event())
+
+    def _changed(self) -> list[Tracked]:
+        return [each for each in self._tracked.values() if each.has_changed]
+
+
+def _call(hooks: Iterable[Callable[[DocumentEvent], object]], event: DocumentEvent) -> None:
+    for hook in hooks:
+        hook(event)

@@ -1,0 +1,104 @@
+"""Follows the changes of a database. A watch is only a position, so it goes on after any break."""
+
+from __future__ import annotations
+
+import math
+import threading
+from collections import deque
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Generic, Literal, TypeVar
+
+from pynori import limits
+from pynori.api.backend import Connected
+from pynori.api.closing import Closing
+from pynori.api.models import Model
+from pynori.api.results import received
+from pynori.documents.watching import ChangedDocument
+from pynori.errors import DatabaseClosed, NodesNotReachable
+from pynori.runtime.clock import SystemClock
+
+T = TypeVar("T")
+_now_ms = SystemClock().monotonic_ms
+
+
+class Change(Generic[T]):
+    """What has happened to one document. `watch(since=change.position)` goes on behind it."""
+
+    def __init__(self, changed: ChangedDocument, model: Model[T]) -> None:
+        self.kind: Literal["put", "delete", "conflict"] = changed.kind
+        self.id = changed.id
+        self.collection = changed.collection
+        self.change_vector = changed.change_vector
+        self.position = changed.position
+        self._text = changed.document
+        self._model = model
+
+    @cached_property
+    def value(self) -> T | None:
+        """The document after a put, else None. Raises: DocumentDoesNotFit."""
+        stored = received(self._text)
+        return None if stored is None else self._model.read(stored)
+
+    def __repr__(self) -> str:
+        return f"Change({self.kind} {self.id!r})"
+
+
+class Watch(Closing, Iterator[Change[T]]):
+    """An iterator that waits for changes. It ends when it or its database is closed, which any thread may do."""
+
+    def __init__(
+        self, database: Connected, collection: str | None, model: Model[T], since: str | None, timeout: float | None
+    ) -> None:
+        self._database = database
+        self._collection = collection
+        self._model = model
+        self._quiet_ms = math.inf if timeout is None else timeout * 1_000
+        self._closed = threading.Event()
+        self._asking = threading.Lock()
+        page = database.backend.changes_after(since, collection, 0)
+        self._waiting = deque(page.changes)
+        self._asked_position = page.position  # behind all that waits
+        self.position = page.position if since is None else since  # behind all that was given out
+
+    def close(self) -> None:
+        self._closed.set()
+
+    def __next__(self) -> Change[T]:
+        deadline_ms = self.deadline_ms()
+        while (change := self.take()) is None:
+            if not self.ask(deadline_ms):
+                raise StopIteration
+        return change
+
+    def deadline_ms(self) -> float:
+        """When a wait that begins now ends."""
+        return _now_ms() + self._quiet_ms
+
+    def take(self) -> Change[T] | None:
+        """The next change that is here already."""
+        if not self._waiting or self._closed.is_set():
+            return None
+        changed = self._waiting.popleft()
+        self.position = changed.position
+        return Change(changed, self._model)
+
+    def ask(self, deadline_ms: float) -> bool:
+        """Wait a moment for changes; False: the watch has ended. Raises: NodesNotReachable at the deadline."""
+        with self._asking:
+            if self._closed.is_set() or self._waiting:
+                return not self._closed.is_set()
+            wait_ms = int(max(0, min(limits.WATCH_WAIT_MS, deadline_ms - _now_ms())))
+            try:
+                page = self._database.backend.changes_after(self._asked_position, self._collection, wait_ms)
+            except DatabaseClosed:
+                return False
+            except NodesNotReachable:
+                if not wait_ms:
+                    raise
+                return not self._closed.wait(min(wait_ms, limits.NODE_PROBE_MS) / 1_000)
+            self._asked_position = page.position
+            if not page.changes:
+                self.position = page.position
+            self._waiting.extend(page.changes)
+            return bool(page.changes or page.has_more or wait_ms)

@@ -1,0 +1,69 @@
+"""`pynori copy`: a folder becomes a server's database, or the reverse, with all versions, times and indexes."""
+
+from __future__ import annotations
+
+import click
+
+from pynori.api.backend import Backend
+from pynori.cli import exit_codes
+from pynori.cli.place import database_at
+from pynori.cli.terminal import end, say
+from pynori.documents.transfer import read_parcel
+from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
+from pynori.indexes.definition import REPLACEMENT_PREFIX
+
+
+@click.command
+@click.argument("source")
+@click.argument("target")
+def command(source: str, target: str) -> None:
+    """Copy the database SOURCE to TARGET, which is new or empty. Each is a folder or an address.
+
+    \b
+    pynori copy shop http://127.0.0.1:8080/Shop          a folder to a server
+    pynori copy http://127.0.0.1:8080/Shop shop-again    and back
+
+    Programs may go on using SOURCE. The copy is SOURCE as it is at the end of the copying.
+    """
+    with database_at(source) as origin, database_at(target, create=True) as copy:
+        if read_parcel(copy.backend.parcel_after(0)).last_etag:
+            raise AlreadyExists(f"{target} has been written to already; copy to a new database")
+        try:
+            _copy_items(origin.backend, copy.backend)
+            index_count, refusals = _copy_indexes(origin.backend, copy.backend)
+        except PynoriError as error:
+            error.add_note(f"{target} is not complete. Delete it, and copy again.")
+            raise
+        count = sum(count for name, count in copy.collections().items() if name != "@hilo")
+    say(f"Copied to {target}. Documents: {count:,}. Indexes: {index_count}.")
+    if refusals:
+        end(exit_codes.PARTLY_DONE, "\n".join(refusals))
+
+
+def _copy_items(source: Backend, target: Backend) -> None:
+    etag, source_id, target_id = 0, source.database_id(), target.database_id()
+    while True:
+        data = source.parcel_after(etag)
+        parcel = read_parcel(data)
+        if parcel.source != source_id:
+            raise OperationFailed(f"the node of {source.location} has changed during the copy")
+        target.put_parcel(data)
+        if target.database_id() != target_id:
+            raise OperationFailed(f"the node of {target.location} has changed during the copy")
+        if parcel.is_last:
+            return
+        etag = parcel.last_etag
+
+
+def _copy_indexes(source: Backend, target: Backend) -> tuple[int, list[str]]:
+    """How many definitions were copied, and why others were not. Queries make the automatic indexes anew."""
+    # An index that is being replaced comes with its new definition.
+    named = sorted(source.indexes(), key=lambda each: each["Name"].startswith(REPLACEMENT_PREFIX))
+    wanted = {each["Name"].removeprefix(REPLACEMENT_PREFIX): each for each in named if "Auto" not in each["Type"]}
+    refusals = []
+    for name, definition in wanted.items():
+        try:
+            target.put_indexes([definition | {"Name": name}])
+        except (BadRequest, OperationFailed) as error:
+            refusals.append(f"index {name} was not copied: {error}")
+    return len(wanted) - len(refusals), refusals

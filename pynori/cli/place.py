@@ -1,0 +1,28 @@
+"""The database that a verb names by a folder or an address. Its errors end the program."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import pynori
+from pynori import errors
+from pynori.cli import exit_codes
+from pynori.cli.terminal import end
+
+CODES = {
+    errors.NodesNotReachable: exit_codes.NOT_REACHABLE,
+    errors.DatabaseDoesNotExist: exit_codes.NOT_FOUND,
+    errors.IndexDoesNotExist: exit_codes.NOT_FOUND,
+    errors.Forbidden: exit_codes.NOT_ALLOWED,
+    errors.AlreadyExists: exit_codes.CONFLICT,
+}
+
+
+@contextmanager
+def database_at(place: str, *, create: bool = False) -> Iterator[pynori.Database]:
+    try:
+        with pynori.open(place, create=create, cache="none", topology_cache=False) as database:
+            yield database
+    except errors.PynoriError as error:
+        end(CODES.get(type(error), exit_codes.FAILED), "\n".join([str(error), *getattr(error, "__notes__", ())]))

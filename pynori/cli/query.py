@@ -1,0 +1,109 @@
+"""`pynori query`: ask a folder or a server, and print a table, JSON or CSV, or write Parquet."""
+
+from __future__ import annotations
+
+import csv
+import io
+import sys
+import unicodedata
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from pynori.api.columns import cell_text, shortened
+from pynori.api.results import Results
+from pynori.cli import exit_codes
+from pynori.cli.explain import parameters_of
+from pynori.cli.files import using, whole_file
+from pynori.cli.place import database_at
+from pynori.cli.server import URL
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.runtime.address import with_scheme
+from pynori.runtime.log import one_line
+
+FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
+
+
+@click.command
+@click.argument("words", nargs=-1, metavar="[FOLDER_OR_ADDRESS] QUERY")
+@click.option("--database", help="The database on the server at --url, in the place of a folder or an address.")
+@URL
+@click.option("--parameter", "-p", "given", multiple=True, metavar="NAME=JSON", help="A parameter's value; repeatable.")
+@AS_JSON
+@click.option("--csv", "as_csv", is_flag=True, help="Print CSV. Text that a spreadsheet would compute gets a ' first.")
+@click.option("--parquet", type=click.Path(dir_okay=False, path_type=Path), help="Write this file; needs pyarrow.")
+def command(
+    words: tuple[str, ...], database: str | None, url: str, given: tuple[str, ...], as_json: bool, as_csv: bool,
+    parquet: Path | None,
+) -> None:  # fmt: skip
+    """Answer a query. Other programs may have the folder open.
+
+    \b
+    pynori query shop 'from Products where price > $least' -p least=10
+    pynori query http://127.0.0.1:8080/Shop 'from Products' --csv > products.csv
+    pynori query --database Shop 'from Orders' --parquet orders.parquet
+    """
+    if len(words) != (2 if database is None else 1):
+        raise click.UsageError("Give a folder, an address or --database, and the query in quotes.")
+    if as_json + as_csv + (parquet is not None) > 1:
+        raise click.UsageError("Give one of --json, --csv and --parquet.")
+    parameters = parameters_of(given)
+    with database_at(words[0] if database is None else f"{with_scheme(url).rstrip('/')}/{database}") as opened:
+        results = opened.query(words[-1], **parameters)
+        with using(parquet or Path("standard output")):
+            if as_json:
+                print_json(results=[*map(msgspec.Raw, results.texts())], total=results.total, index=results.index)
+            elif as_csv:
+                _print_csv(results.columns())
+            elif parquet is not None:
+                _write_parquet(results, parquet)
+            elif results:
+                _print_table(results.columns())
+    if not as_json:
+        total = max(results.total, len(results))
+        say(f"{f'{len(results):,} of ' * (len(results) < total)}{total:,} result{'s' * (total != 1)}")
+
+
+def _print_table(columns: dict[str, list[Any]]) -> None:
+    padded = []
+    for name, values in columns.items():
+        cells = [one_line(shortened(cell_text(each))) for each in (name, *values)]
+        width = max(map(_width, cells))
+        cells.insert(1, "-" * width)
+        are_numbers = all(each is None or type(each) in (int, float) for each in values)
+        pad = str.rjust if are_numbers else str.ljust
+        padded.append([pad(cell, width + len(cell) - _width(cell)) for cell in cells])
+    show(*("  ".join(row).rstrip() for row in zip(*padded, strict=True)))
+
+
+def _width(text: str) -> int:
+    """The cells that a text takes in a terminal."""
+    if text.isascii():
+        return len(text)
+    return sum(1 + (unicodedata.east_asian_width(each) in "WF") for each in text if not unicodedata.combining(each))
+
+
+def _print_csv(columns: dict[str, list[Any]]) -> None:
+    text = io.StringIO()
+    rows = (tuple(columns), *zip(*columns.values(), strict=True))
+    csv.writer(text).writerows(map(_csv_cell, row) for row in rows)
+    if sys.stdout.isatty():
+        show(*text.getvalue().removesuffix("\r\n").split("\r\n"))
+    else:
+        click.echo(text.getvalue().encode(), nl=False)
+
+
+def _csv_cell(value: Any) -> str:
+    is_formula = isinstance(value, str) and value.lstrip(" \n").startswith(FORMULA_STARTS)
+    return f"'{value}" if is_formula else cell_text(value)
+
+
+def _write_parquet(results: Results[Any], path: Path) -> None:
+    try:
+        from pynori.api.arrow import write_parquet
+    except ImportError as error:
+        end(exit_codes.FAILED, str(error))
+    with whole_file(path) as file:
+        write_parquet(results.to_arrow(), file)

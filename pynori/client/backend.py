@@ -1,0 +1,220 @@
+"""The backend of a database on a server or a cluster.
+
+The documents in which servers count ids, the collection `@hilo`, are left out: a folder has none either.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import Any, NoReturn, Unpack
+from urllib.parse import urlencode
+
+import msgspec
+
+from pynori import limits
+from pynori.api.backend import Backend, Load, Question, Transaction
+from pynori.api.database import Database
+from pynori.api.document import Document, members_of
+from pynori.api.names import quoted
+from pynori.api.options import Keywords, Options
+from pynori.api.records import ReceivedDocument, ReceivedResult
+from pynori.api.results import read_answer, received
+from pynori.api.snapshot import Scan, check_scan
+from pynori.client import writes
+from pynori.client.cache import Cache
+from pynori.client.discovery import read_addresses
+from pynori.client.http import database_path
+from pynori.client.ids import ServerIds
+from pynori.client.node import Call, Reply
+from pynori.client.router import Router
+from pynori.documents.watching import ChangePage
+from pynori.errors import InvalidArgument, OperationFailed
+
+HILO = "@hilo"
+MISSING = b'{"Results":[null]}'
+URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
+
+
+def connect(addresses: Sequence[str], **keywords: Unpack[Keywords]) -> Database:
+    """See `pynori.open`."""
+    options = Options(**keywords)
+    return Database(ServerBackend(addresses, options), options)
+
+
+class _Inner(msgspec.Struct, rename="pascal"):
+    """One answer of several."""
+
+    result: msgspec.Raw
+    status_code: int
+    headers: dict[str, str] = {}
+
+
+class ServerBackend(Backend):
+    def __init__(self, addresses: Sequence[str], options: Options) -> None:
+        given, self.name = read_addresses(addresses)
+        self.location = f"{','.join(map(str, given))}/{self.name}"
+        self.router = Router(given, self.name, options)
+        self._options = options
+        self._cache = Cache(self.router, options.cache, self.changes_after)
+        self._ids = ServerIds(self.router, self.name)
+
+    def close(self) -> None:
+        self.release()
+        self.router.close()
+
+    def release(self) -> None:
+        self._ids.give_back()
+
+    def _send(self, method: str, path: str, body: bytes | None = None, **query: object) -> Reply:
+        return self.router.send(Call(method, database_path(self.name, path, query), body))[0]
+
+    def database_id(self) -> str:
+        return str(self._send("GET", "/stats").json()["DatabaseId"])
+
+    def server_url(self) -> str:
+        return self.router.preferred().url
+
+    # ---- reads
+
+    def _call_for(self, question: Question) -> Call:
+        if not isinstance(question, Load):
+            return Call("POST", database_path(self.name, "/queries"), question.body, self._options.timeout_ms)
+        ids, query = question.ids, [("include", each) for each in question.includes]
+        try:
+            if len(ids) == 1 and 0 < len(ids[0]) <= URL_ID_LENGTH_MAX:
+                return Call("GET", database_path(self.name, f"/docs?{urlencode([('id', ids[0]), *query])}"))
+            body = msgspec.json.encode({"Ids": ids})
+        except (TypeError, UnicodeEncodeError) as error:
+            raise InvalidArgument(f"an id is text: {error}") from error
+        return Call("POST", database_path(self.name, f"/docs?{urlencode(query)}"), body)
+
+    def read(self, id: str) -> ReceivedDocument | None:
+        return _document_in(self._cache.read(self._call_for(Load((id,)))))
+
+    def read_latest(self, id: str) -> ReceivedDocument | None:
+        return _document_in(self.router.send(self._call_for(Load((id,))))[0])
+
+    def ask(self, questions: Sequence[Question]) -> list[bytes]:
+        calls = [self._call_for(each) for each in questions]
+        if len(calls) == 1:
+            return [_body_of(self._cache.read(calls[0]))]
+        requests = []
+        for call in calls:
+            path, _, query = call.path.partition("?")
+            content = None if call.body is None else msgspec.Raw(call.body)
+            requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content})
+        body, more_ms = msgspec.json.encode({"Requests": requests}), max(each.more_ms for each in calls)
+        whole = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
+        reply, _ = self.router.send(whole, is_balanced=True)
+        answers = [msgspec.json.decode(each, type=_Inner) for each in read_answer(reply.body).results]
+        return [
+            _body_of(Reply(each.status_code, {k.lower(): v for k, v in each.headers.items()}, bytes(each.result)))
+            for each in answers
+        ]
+
+    def collections(self) -> dict[str, int]:
+        counts = self._send("GET", "/collections/stats").json()["Collections"]
+        return {name: count for name, count in counts.items() if count and name != HILO}
+
+    def scan(
+        self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
+        newest_first: bool,
+    ) -> Scan[Document]:  # fmt: skip
+        check_scan(prefix, collection, start_after, skip, limit, newest_first)
+        is_query = collection is not None and not newest_first
+        query: dict[str, object] = {"format": "jsonl"}
+        if is_query:
+            query["query"] = f"from {quoted(collection or '')}"
+        elif not newest_first:
+            query |= {"startsWith": prefix or "", "startAfter": start_after or None}
+        path = database_path(self.name, "/streams/queries" if is_query else "/streams/docs", query)
+        reply, _ = self.router.send(Call("GET", path, streams=True), is_balanced=True)
+        pieces = reply.pieces
+        if pieces is None:
+            raise reply.error()
+
+        def is_wanted(found: ReceivedDocument) -> bool:
+            self.router.check_open()
+            return found.collection != HILO if collection is None else found.collection.lower() == collection.lower()
+
+        def documents() -> Generator[ReceivedDocument, None, None]:
+            with closing(pieces):
+                lines = _lines(pieces)
+                texts = filter(None, (members_of(each).get("Item") for each in lines)) if is_query else lines
+                found = filter(is_wanted, map(ReceivedDocument.of, texts))
+                yield from islice(found, skip, None if limit is None else skip + limit)
+
+        return Scan(documents(), Document.of)
+
+    def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
+        start = {"now": "true"} if position is None else {"position": position}
+        query = {**start, "collection": collection, "waitMs": wait_ms}
+        reply, _ = self.router.send(Call("GET", database_path(self.name, "/changes/page", query), more_ms=wait_ms))
+        return msgspec.json.decode(reply.body, type=ChangePage)
+
+    def parcel_after(self, etag: int) -> bytes:
+        return self._send("GET", "/admin/items", after=etag).body
+
+    def indexes(self) -> list[dict[str, Any]]:
+        return list(self._send("GET", "/indexes", pageSize=2 * limits.INDEXES_MAX).json()["Results"])
+
+    # ---- writes
+
+    def write(self, transaction: Transaction) -> list[ReceivedResult]:
+        self.router.check_open()
+        try:
+            return writes.write(self.router, self.name, transaction.commands) if transaction.commands else []
+        finally:
+            self._cache.note_change()
+
+    def new_ids(self, prefix: str, count: int) -> list[str]:
+        return self._ids.take(prefix, count)
+
+    def put_parcel(self, parcel: bytes) -> None:
+        self._send("POST", "/admin/items", parcel)
+
+    def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
+        self._send("PUT", "/admin/indexes", msgspec.json.encode({"Indexes": definitions}))
+        self._cache.note_change()
+
+    def delete_index(self, name: str) -> None:
+        self._send("DELETE", "/indexes", name=name)
+        self._cache.note_change()
+
+    # ---- what only files can tell
+
+    def snapshot(self) -> NoReturn:
+        raise OperationFailed("a server gives no `snapshot` and no `changes`; use get_many, query, scan or watch")
+
+    def last_etag(self) -> NoReturn:
+        raise OperationFailed("each node of a server counts etags of its own; use the position of a watch")
+
+    def statistics(self) -> NoReturn:
+        raise OperationFailed(f"a server has its statistics at {self.server_url()}{database_path(self.name, '/stats')}")
+
+    def checkpoint(self) -> NoReturn:
+        raise OperationFailed("a server makes its checkpoints itself")
+
+
+def _body_of(reply: Reply) -> bytes:
+    if reply.status == 404:
+        return MISSING
+    if reply.status >= 400:
+        raise reply.error()
+    return reply.body
+
+
+def _document_in(reply: Reply) -> ReceivedDocument | None:
+    return next(map(received, read_answer(_body_of(reply)).results), None)
+
+
+def _lines(pieces: Iterator[bytes]) -> Iterator[bytes]:
+    begun: list[bytes] = []
+    for piece in pieces:
+        *ends, rest = piece.split(b"\n")
+        for end in ends:
+            yield b"".join([*begun, end])
+            begun.clear()
+        begun.append(rest)

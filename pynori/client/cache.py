@@ -1,0 +1,93 @@
+"""Keeps the answers to reads. A repeated read sends its ETag, and the server may answer that nothing has changed.
+
+An aggressive cache does not ask at all, as long as a thread watches the database and sees no change.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections import OrderedDict
+from collections.abc import Callable
+from typing import NamedTuple
+
+from pynori import limits
+from pynori.api.options import CacheMode
+from pynori.client.node import Call, Reply
+from pynori.client.router import Router
+from pynori.documents.watching import ChangePage
+from pynori.errors import PynoriError
+from pynori.runtime import threads
+
+ENTRY_SIZE_BYTES = 1_000  # beside its texts
+
+
+class Entry(NamedTuple):
+    reply: Reply
+    era: object  # in which it was asked for
+    size_bytes: int
+
+
+class Cache:
+    """changes_after: that of the backend. Any thread may read."""
+
+    def __init__(
+        self, router: Router, mode: CacheMode, changes_after: Callable[[str | None, None, int], ChangePage]
+    ) -> None:
+        self._router = router
+        self._mode = mode
+        self._changes_after = changes_after
+        self._lock = threading.Lock()
+        self._entries: OrderedDict[Call, Entry] = OrderedDict()
+        self._size_bytes = 0
+        self._era = object()  # another one after each change
+        self._watcher: threading.Thread | None = None
+
+    def note_change(self) -> None:
+        self._era = object()
+
+    def read(self, call: Call) -> Reply:
+        """Raises: as `Router.send`."""
+        self._router.check_open()
+        is_watched = self._mode == "aggressive" and self._watch()
+        era, entry = self._era, self._entries.get(call)
+        if is_watched and entry is not None and entry.era is era:
+            reply = entry.reply
+        else:
+            etag = None if entry is None else entry.reply.fields.get("etag")
+            fields = {"If-None-Match": etag} if etag else None
+            # Another node may lack a change that the watcher has seen already.
+            reply, _ = self._router.send(call, is_balanced=not is_watched, fields=fields)
+            if reply.status == 304 and entry is not None:
+                reply = entry.reply
+        if self._mode != "none" and b'"IsStale":true' not in reply.body:
+            self._keep(call, reply, era)
+        return reply
+
+    def _keep(self, call: Call, reply: Reply, era: object) -> None:
+        size_bytes = len(call.path) + len(call.body or b"") + len(reply.body) + ENTRY_SIZE_BYTES
+        with self._lock:
+            if call in self._entries:
+                self._size_bytes -= self._entries.pop(call).size_bytes
+            if size_bytes <= limits.CLIENT_CACHE_SIZE_BYTES:
+                self._entries[call] = Entry(reply, era, size_bytes)
+                self._size_bytes += size_bytes
+            while self._size_bytes > limits.CLIENT_CACHE_SIZE_BYTES:
+                self._size_bytes -= self._entries.popitem(last=False)[1].size_bytes
+
+    def _watch(self) -> bool:
+        """Begin to watch unless a thread does; returns whether one does now."""
+        with self._lock, contextlib.suppress(PynoriError, RuntimeError):
+            if self._watcher is None or not self._watcher.is_alive():
+                position = self._changes_after(None, None, 0).position
+                self.note_change()
+                self._watcher = threads.start("cache", self._follow, position)
+            return True
+        return False
+
+    def _follow(self, position: str) -> None:
+        with contextlib.suppress(PynoriError):
+            while True:
+                if self._changes_after(position, None, limits.WATCH_WAIT_MS).position != position:
+                    position = self._changes_after(None, None, 0).position
+                    self.note_change()

@@ -1,0 +1,150 @@
+"""Finds the nodes of a database: from the addresses that a program names, or from those that it has known before."""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+import os
+import tempfile
+from collections.abc import Sequence
+from pathlib import Path
+
+import msgspec
+
+from pynori import limits
+from pynori.api.options import Options
+from pynori.client.http import with_query
+from pynori.client.node import Call, NoAnswer, Node
+from pynori.errors import Conflict, DatabaseDoesNotExist, InvalidArgument, NodesNotReachable
+from pynori.runtime.address import SERVER, Address, parse_database_address, require_plain
+
+
+class Instance(msgspec.Struct, rename="pascal"):
+    url: str
+    server_role: str = "Member"
+
+
+class Topology(msgspec.Struct, rename="pascal"):
+    """The nodes of a database, the preferred one first."""
+
+    nodes: list[Instance]
+    etag: int
+
+
+def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
+    """The nodes and the database that addresses name. One name is enough for all. Raises: InvalidArgument."""
+    try:
+        parts = [each.strip() for text in texts for each in text.split(",")]
+        found = [parse_database_address(each) for each in parts if each]
+        for address, _ in found:
+            require_plain(address)
+    except ValueError as error:
+        raise InvalidArgument(str(error)) from None
+    names = {name.lower(): name for _, name in found if name}
+    if not names:
+        raise InvalidArgument(f"the address names no database, as {found[0][0] if found else SERVER}/Shop would")
+    if len(names) > 1:
+        raise InvalidArgument(f"the addresses name different databases: {', '.join(names.values())}")
+    return list(dict.fromkeys(address for address, _ in found)), names.popitem()[1]
+
+
+class Discovery:
+    """Asks for the topology of one database."""
+
+    def __init__(self, given: list[Address], name: str, options: Options) -> None:
+        self._given = given
+        self._name = name
+        self._options = options
+        self._cache = _cache_file(given, name, options)
+
+    def first(self) -> Topology:
+        """Raises: DatabaseDoesNotExist; NodesNotReachable, which names each address with its reason."""
+        reasons: list[str] = []
+        lacking: Node | None = None
+        for address in dict.fromkeys([*self._given, *self._cached()]):
+            if lacking is not None and address not in self._given:
+                break
+            node = Node(address)
+            try:
+                return self.ask(node)
+            except NoAnswer as error:
+                reasons.append(str(error))
+            except DatabaseDoesNotExist:
+                reasons.append(f"{address} does not know the database")
+                lacking = lacking or (node if address in self._given else None)
+        if lacking is not None:
+            if not self._options.create:
+                raise DatabaseDoesNotExist(self._name)
+            try:
+                self._create(lacking)
+                return self.ask(lacking)
+            except NoAnswer as error:
+                reasons.append(str(error))
+        raise not_reachable(self._name, reasons)
+
+    def again(self, silent: set[str]) -> Topology | None:
+        """What the other given addresses say now, since no known node answers."""
+        for address in (each for each in self._given if str(each) not in silent):
+            with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):
+                return self.ask(Node(address))
+        return None
+
+    def ask(self, node: Node) -> Topology:
+        """Raises: NoAnswer, DatabaseDoesNotExist."""
+        timeout_ms = min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
+        reply = node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms)
+        if "database-missing" in reply.fields:
+            raise DatabaseDoesNotExist(self._name)
+        try:
+            topology = msgspec.json.decode(reply.body, type=Topology)
+            addresses = [Address.parse(each.url) for each in topology.nodes]
+        except (ValueError, msgspec.DecodeError):
+            raise NoAnswer(f"{node.url} tells no topology: {reply.error()}", False) from None
+        if not addresses:
+            raise NoAnswer(f"{node.url} knows no node of the database", False)
+        self._remember(addresses)
+        return topology
+
+    def _create(self, node: Node) -> None:
+        timeout_ms = self._options.timeout_ms
+        reply = node.send(Call("GET", "/cluster/topology"), timeout_ms)
+        if reply.status == 200:
+            copies = max(1, min(len(reply.json()["Topology"]["Members"]), limits.NEW_DATABASE_COPIES))
+            path = with_query("/admin/databases", name=self._name, replicationFactor=copies)
+            reply = node.send(Call("PUT", path, msgspec.json.encode({"DatabaseName": self._name})), timeout_ms)
+        if reply.status >= 400 and reply.status != Conflict.status:  # at a conflict, another program was faster
+            raise reply.error()
+
+    def _cached(self) -> list[Address]:
+        with contextlib.suppress(OSError, ValueError):
+            return [Address.parse(each) for each in self._cache.read_text().split()] if self._cache else []
+        return []
+
+    def _remember(self, addresses: list[Address]) -> None:
+        """Keep the addresses of the nodes, if the program does not name them all. It works without them too."""
+        if self._cache is None or addresses == self._cached():
+            return
+        with contextlib.suppress(OSError):
+            if set(addresses) <= set(self._given):
+                self._cache.unlink()
+                return
+            self._cache.parent.mkdir(0o700, parents=True, exist_ok=True)
+            with tempfile.NamedTemporaryFile("w", dir=self._cache.parent, delete=False) as file:
+                file.write("".join(f"{each}\n" for each in addresses))
+            os.replace(file.name, self._cache)
+
+
+def not_reachable(name: str, reasons: list[str]) -> NodesNotReachable:
+    return NodesNotReachable(f"No node answers for the database '{name}': {'; '.join(reasons)}")
+
+
+def _cache_file(given: list[Address], name: str, options: Options) -> Path | None:
+    folder = options.topology_cache
+    if folder is False:
+        return None
+    if folder is True:
+        folder = Path(os.environ.get("XDG_CACHE_HOME") or os.path.expanduser("~/.cache"), "pynori")
+        if not folder.is_absolute():  # the user has no home
+            return None
+    key = " ".join([name.lower(), *sorted(map(str, given))])
+    return Path(folder).absolute() / f"{hashlib.sha256(key.encode()).hexdigest()[:32]}.topology"

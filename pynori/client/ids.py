@@ -1,0 +1,62 @@
+"""New ids for a database on servers, from ranges that they give to one client only."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from typing import Any
+
+from pynori import limits
+from pynori.client.bulk_insert import IdRanges
+from pynori.client.http import database_path
+from pynori.client.node import Call, NoAnswer, Node
+from pynori.client.router import Router
+
+
+class _Asker:
+    """Asks for the ranges of one prefix, and remembers who has given the last one."""
+
+    def __init__(self, router: Router) -> None:
+        self._router = router
+        self.node: Node | None = None
+
+    def get_json(self, path: str) -> Any:
+        reply, self.node = self._router.send(Call("GET", path))
+        return reply.json()
+
+
+class ServerIds:
+    """Any thread may take ids. The child of a fork has ranges of its own."""
+
+    def __init__(self, router: Router, database: str) -> None:
+        self._router = router
+        self._database = database
+        self._by_process: dict[int, tuple[threading.Lock, dict[str, tuple[IdRanges, _Asker]]]] = {}
+
+    def _own(self) -> tuple[threading.Lock, dict[str, tuple[IdRanges, _Asker]]]:
+        return self._by_process.setdefault(os.getpid(), (threading.Lock(), {}))
+
+    def take(self, prefix: str, count: int) -> list[str]:
+        lock, prefixes = self._own()
+        with lock:
+            if prefix not in prefixes:
+                if len(prefixes) >= limits.ID_PREFIXES_KEPT:
+                    del prefixes[next(iter(prefixes))]
+                asker = _Asker(self._router)
+                prefixes[prefix] = IdRanges(asker, self._database, prefix), asker
+            ranges, _ = prefixes[prefix]
+            ranges.taken.clear()
+            return ranges.take(count)
+
+    def give_back(self) -> None:
+        """Return unused numbers, so that the next program goes on with them. A range is never returned twice."""
+        lock, prefixes = self._own()
+        with lock, contextlib.suppress(NoAnswer):
+            while prefixes:
+                prefix, (ranges, asker) = prefixes.popitem()
+                if ranges.ranges and asker.node is not None and not asker.node.has_failed:
+                    first, last, _ = ranges.ranges[-1]
+                    query = {"tag": prefix[:-1], "end": last, "last": first - 1}
+                    path = database_path(self._database, "/hilo/return", query)
+                    asker.node.send(Call("PUT", path), limits.NODE_CONNECT_MS)

@@ -1,0 +1,143 @@
+"""One node as a client sees it: open connections, and whether and how fast it answers."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import os
+import re
+import select
+from collections.abc import Generator, Mapping
+from dataclasses import dataclass
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.documents.watching import Counts
+from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
+from pynori.runtime.address import Address
+from pynori.runtime.sockets import dial_blocking
+
+# Properties of an error's body, and the attributes that they stand for.
+ATTRIBUTES = {
+    "Id": "document_id", "DocId": "document_id", "ExpectedChangeVector": "expected", "ActualChangeVector": "actual",
+    "LargestEtag": "largest_etag", "IndexDefinitionProperty": "property_name", "ProblematicText": "problematic_text",
+}  # fmt: skip
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """A request."""
+
+    method: str
+    path: str
+    body: bytes | None = None
+    more_ms: int = 0  # what it may take beyond the timeout
+    streams: bool = False
+
+
+@dataclass(slots=True)
+class Reply:
+    """An answer. fields: by lower-case name. pieces: the body of a stream."""
+
+    status: int
+    fields: dict[str, str]
+    body: bytes
+    pieces: Generator[bytes, None, None] | None = None
+
+    def json(self) -> Any:
+        return msgspec.json.decode(self.body)
+
+    def error(self) -> PynoriError:
+        """The error that the server has raised, as far as it tells."""
+        try:
+            told = msgspec.json.decode(self.body, type=dict[str, Any])
+        except (msgspec.DecodeError, UnicodeDecodeError):
+            told = {}
+        message = str(told.get("Message") or f"the answer is {self.status} {self.body[:200].decode(errors='replace')}")
+        attributes = {name: told[key] for key, name in ATTRIBUTES.items() if told.get(key) is not None}
+        if place := re.match(r"line (\d+), column (\d+)", message):
+            attributes |= {"line": int(place[1]), "column": int(place[2])}
+        if "database-missing" in self.fields:
+            attributes["name"] = self.fields["database-missing"]
+        code = self.fields.get(CODE_FIELD.lower()) or code_of_wire_name(str(told.get("Type")), self.status)
+        return error_of_code(code, message, attributes)
+
+
+class NoAnswer(Exception):
+    """A node has not answered. was_sent: it may have carried out the request."""
+
+    def __init__(self, message: str, was_sent: bool) -> None:
+        super().__init__(message)
+        self.was_sent = was_sent
+
+
+class Node:
+    """Any thread may send."""
+
+    def __init__(self, address: Address) -> None:
+        self.url = str(address)
+        self.has_failed = False
+        self.is_member = True  # the cluster counts on it
+        self.answer_ms = 0.0  # of the last probes
+        self.has: Counts = {}  # what it is known to have
+        self._address = address
+        self._idle: dict[int, list[http.client.HTTPConnection]] = {}  # by process: a child does not use its parent's
+
+    def close(self) -> None:
+        idle, self._idle = self._idle, {}
+        for connections in idle.values():
+            while connections:
+                connections.pop().close()
+
+    __del__ = close
+
+    def send(self, call: Call, timeout_ms: int, fields: Mapping[str, str] | None = None) -> Reply:
+        """Raises: NoAnswer."""
+        connection = self._connection(timeout_ms)
+        try:
+            connection.sock.settimeout((timeout_ms + call.more_ms) / 1_000)
+            connection.request(call.method, call.path, call.body, dict(fields or {}))
+            response = connection.getresponse()
+            reply = Reply(response.status, {name.lower(): value for name, value in response.getheaders()}, b"")
+            if call.streams and reply.status == 200:
+                reply.pieces = self._pieces(connection, response)
+                next(reply.pieces)  # from here on, its end closes the connection
+                return reply
+            reply.body = response.read()
+        except BaseException as error:
+            connection.close()
+            if isinstance(error, OSError | http.client.HTTPException):
+                raise NoAnswer(f"{self.url} has not answered: {str(error) or type(error).__name__}", True) from error
+            raise
+        if connection.sock is not None:
+            self._idle.setdefault(os.getpid(), []).append(connection)
+        return reply
+
+    def _connection(self, timeout_ms: int) -> http.client.HTTPConnection:
+        with contextlib.suppress(LookupError):
+            while True:
+                connection = self._idle[os.getpid()].pop()
+                readable = select.poll()
+                readable.register(connection.sock, select.POLLIN)
+                if not readable.poll(0):
+                    return connection
+                connection.close()  # as the server has
+        connection = http.client.HTTPConnection(self._address.host, self._address.port)
+        try:
+            connection.sock = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS))
+        except (ConnectionError, ValueError) as error:
+            raise NoAnswer(str(error), False) from error
+        return connection
+
+    def _pieces(
+        self, connection: http.client.HTTPConnection, response: http.client.HTTPResponse
+    ) -> Generator[bytes, None, None]:
+        with contextlib.closing(connection), response:
+            yield b""
+            try:
+                while piece := response.read1(limits.CHUNK_SIZE_BYTES):
+                    yield piece
+            except (OSError, http.client.HTTPException) as error:
+                raise NodesNotReachable(f"the stream of {self.url} has broken off: {error!r}") from error

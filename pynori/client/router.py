@@ -1,0 +1,205 @@
+"""Chooses the node for each request, and the next one when it fails.
+
+Requests go to the first node of the topology that has not failed, or reads are balanced. Nodes that are known to have
+this client's writes come first: so it reads them, and is never in conflict with itself while such a node answers. While
+a node has failed, or reads are balanced, a thread probes the nodes.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import threading
+from collections.abc import Iterable, Iterator, Mapping
+
+import msgspec
+
+from pynori import limits
+from pynori.api.options import Options, ReadBalance
+from pynori.client.discovery import Discovery, Topology, not_reachable
+from pynori.client.http import database_path
+from pynori.client.node import Call, NoAnswer, Node, Reply
+from pynori.documents.watching import Counts, counts_of, covers, merged
+from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Overloaded, PynoriError
+from pynori.runtime import threads
+from pynori.runtime.address import Address
+from pynori.runtime.clock import SystemClock
+
+BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
+REFUSED = (408, 410, 503)  # the node has changed nothing, and another may do better
+LOST = (502, 504)  # a proxy has got no answer
+_now_ms = SystemClock().monotonic_ms
+
+
+class AnswerLost(Exception):
+    """A node may have carried out a write, and has not said so."""
+
+
+class Router:
+    """The nodes of one database. Any thread may send. Raises: as `Discovery.first`."""
+
+    def __init__(self, given: list[Address], name: str, options: Options) -> None:
+        self.nodes: list[Node] = []
+        self._name = name
+        self._options = options
+        self._balance = options.read_balance
+        self._topology_etag = self._configuration_etag = 0
+        self._written: Counts = {}
+        self._turns = itertools.count()
+        self._lock = threading.Lock()  # guards nodes, _written, what nodes have, and _prober
+        self._prober: threading.Thread | None = None
+        self._used_ms = self._next_return_ms = _now_ms()
+        self.closed = threading.Event()
+        self._discovery = Discovery(given, name, options)
+        self._follow(self._discovery.first())
+
+    def close(self) -> None:
+        self.closed.set()
+        for node in self.nodes:
+            node.close()
+
+    def check_open(self) -> None:
+        if self.closed.is_set():
+            raise DatabaseClosed("the database is closed")
+
+    def send(
+        self, call: Call, *, is_balanced: bool = False, is_once: bool = False, fields: Mapping[str, str] | None = None
+    ) -> tuple[Reply, Node]:
+        """The first answer of a node. A 404 is an answer.
+
+        is_once: the call must not reach a second node after one may have carried it out.
+        Raises: the server's error; NodesNotReachable; AnswerLost for such a call.
+        """
+        reasons: list[str] = []
+        refusal: PynoriError | None = None
+        for node in self._candidates(is_balanced):
+            self.check_open()
+            try:
+                reply = self._exchange(node, call, fields or {})
+            except NoAnswer as error:
+                node.has_failed = True
+                if is_once and error.was_sent:
+                    raise AnswerLost(str(error)) from error
+                reasons.append(str(error))
+                continue
+            node.has_failed = reply.status in REFUSED
+            if reply.status < 400 or reply.status == 404:
+                return reply, node
+            if reply.status not in REFUSED:
+                raise reply.error()
+            refusal = reply.error()
+            reasons.append(f"{node.url} says: {refusal}")
+        if isinstance(refusal, DatabaseDoesNotExist | DatabaseDisabled | Overloaded):
+            raise refusal
+        raise not_reachable(self._name, reasons)
+
+    def _exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
+        known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
+        reply = node.send(call, self._options.timeout_ms, {**known, **fields})
+        if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
+            raise NoAnswer(f"{node.url} has not answered: a proxy says {reply.status}", True)
+        with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):  # the next answer says it again
+            if "refresh-topology" in reply.fields or reply.status == 410:
+                topology = self._discovery.ask(node)
+                if topology.etag >= self._topology_etag:
+                    self._follow(topology)
+            if "refresh-client-configuration" in reply.fields:
+                self._configure(node)
+        return reply
+
+    def _follow(self, topology: Topology) -> None:
+        with self._lock:
+            known = {node.url: node for node in self.nodes}
+            nodes = []
+            for each in topology.nodes:
+                address = Address.parse(each.url)
+                nodes.append(known.get(str(address)) or Node(address))
+                nodes[-1].is_member = each.server_role == "Member"
+            self.nodes, self._topology_etag = nodes, topology.etag
+
+    def _configure(self, node: Node) -> None:
+        reply = node.send(Call("GET", database_path(self._name, "/configuration/client")), self._options.timeout_ms)
+        if reply.status == 200:
+            told = reply.json()
+            configuration = told["Configuration"] or {}
+            wanted = "" if configuration.get("Disabled") else str(configuration.get("ReadBalanceBehavior"))
+            self._balance = BALANCES.get(wanted, self._options.read_balance)
+            self._configuration_etag = told["Etag"]
+
+    # ---- the order of nodes
+
+    def preferred(self) -> Node:
+        return min(self.nodes, key=lambda node: node.has_failed)
+
+    def _candidates(self, is_balanced: bool) -> Iterator[Node]:
+        """Each node once, also those that become known on the way."""
+        self._used_ms = _now_ms()
+        self._return_to_preferred()
+        tried: set[str] = set()
+        for is_last_round in (False, True):
+            while node := next((each for each in self._order(is_balanced) if each.url not in tried), None):
+                tried.add(node.url)
+                yield node
+            if not is_last_round and (topology := self._discovery.again(tried)) is not None:
+                self._follow(topology)
+
+    def _return_to_preferred(self) -> None:
+        """Now and then, wait a moment for the preferred node to get what this client has written to another."""
+        node = self.preferred()
+        if len(self.nodes) == 1 or node.has_failed or _now_ms() < self._next_return_ms:
+            return
+        deadline_ms = _now_ms() + limits.NODE_RETURN_WAIT_MS
+        while self._order(False)[0] is not node and not node.has_failed and _now_ms() < deadline_ms:
+            self._next_return_ms = _now_ms() + limits.NODE_RETURN_PERIOD_MS
+            self._probe(node)
+
+    def _order(self, is_balanced: bool) -> list[Node]:
+        if len(self.nodes) == 1:
+            return self.nodes
+        with self._lock:
+            behind = {node for node in self.nodes if not covers(node.has, self._written)}
+            order = sorted(self.nodes, key=lambda node: (node.has_failed, node in behind))
+            if self._needs_probes() and (self._prober is None or not self._prober.is_alive()):
+                with contextlib.suppress(RuntimeError):  # the program ends
+                    self._prober = threads.start("prober", self._probe_all)
+        good = [node for node in order if node.is_member and not node.has_failed and node not in behind]
+        if not is_balanced or self._balance == "none" or not good:
+            return order
+        if self._balance == "fastest":
+            return [min(good, key=lambda node: node.answer_ms), *order]
+        return [good[next(self._turns) % len(good)], *order]
+
+    def note_written(self, node: Node, vectors: Iterable[str]) -> None:
+        """Remember a write of this client, so that its reads go to nodes that have it."""
+        counts: Counts = {}
+        for vector in vectors:
+            counts = merged(counts, counts_of(vector))
+        with self._lock:
+            self._written = merged(self._written, counts)
+            node.has = merged(node.has, counts)
+
+    # ---- probes
+
+    def _needs_probes(self) -> bool:
+        is_wanted = self._balance != "none" or any(node.has_failed for node in self.nodes)
+        return is_wanted and _now_ms() - self._used_ms < limits.NODE_PROBING_MS
+
+    def _probe_all(self) -> None:
+        while not self.closed.wait(limits.NODE_PROBE_MS / 1_000) and self._needs_probes():
+            for node in self.nodes:
+                if node.has_failed or self._balance != "none":
+                    self._probe(node)
+
+    def _probe(self, node: Node) -> None:
+        """Learn whether a node answers, how fast, and what it has."""
+        began_ms = _now_ms()
+        timeout_ms = min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
+        try:
+            reply = node.send(Call("GET", database_path(self._name, "/stats")), timeout_ms)
+            has = counts_of(reply.json()["DatabaseChangeVector"] or "")
+        except (NoAnswer, KeyError, msgspec.DecodeError):
+            node.has_failed = True
+            return
+        node.answer_ms = (node.answer_ms + _now_ms() - began_ms) / 2
+        with self._lock:
+            node.has, node.has_failed = merged(node.has, has), False

@@ -1,0 +1,110 @@
+"""Pages of changes behind a position, which holds on every instance of a database.
+
+A position is `ID|ETAG|VECTOR`: the instance, how far its item stream has been read, and what the reader has seen of all
+instances. On another instance the reader begins where the vector says, and skips what the vector covers until it has
+caught up; such a position ends with `|skips`. Later it skips nothing, for a resolved conflict is new although its
+vector is not.
+"""
+
+from __future__ import annotations
+
+from contextlib import closing
+from typing import Literal, Protocol
+
+import msgspec
+from pynori_core.base import EngineError
+from pynori_core.documents import DocumentSnapshot, StreamItem, format_database_id, parse_vector
+
+from pynori import limits
+from pynori.errors import InvalidArgument, with_our_errors
+
+Kind = Literal["put", "delete", "conflict"]
+KINDS: dict[str, Kind] = {"DOCUMENT": "put", "TOMBSTONE": "delete", "CONFLICT": "conflict"}
+SKIPS = "skips"
+Counts = dict[str, int]  # a change vector, by the id of each instance
+
+
+class Watched(Protocol):
+    id: str
+
+    @property
+    def change_vector(self) -> str: ...
+    def snapshot(self) -> DocumentSnapshot: ...
+
+
+class ChangedDocument(msgspec.Struct, rename="pascal"):
+    kind: Kind
+    id: str
+    collection: str
+    change_vector: str
+    position: str
+    document: msgspec.Raw
+
+
+class ChangePage(msgspec.Struct, rename="pascal"):
+    changes: list[ChangedDocument]
+    position: str
+    has_more: bool
+    first_etag: int  # behind which the page begins, on this instance
+
+
+@with_our_errors
+def changes_after(database: Watched, position: str | None, collection: str | None) -> ChangePage:
+    """The next changes. position: "" is the beginning, None is now. Raises: InvalidArgument."""
+    known = counts_of(database.change_vector)  # before the snapshot, which then has all of it
+    with closing(database.snapshot()) as snapshot:
+        last_etag = snapshot.counts()[2]
+        first_etag, seen, skips = (last_etag, known, False) if position is None else _read(position, database.id)
+        if first_etag > last_etag:
+            raise InvalidArgument("the position lies behind the last change: the database is older than it")
+        ending = _ending(seen, database.id, skips)
+        changes: list[ChangedDocument] = []
+        size_bytes = 0
+        for count, item in enumerate(snapshot.heads_since(first_etag, limits.WATCH_ITEMS_STEP), 1):
+            place = f"{database.id}|{item.etag}|{ending}"
+            if _concerns(item, collection) and not (skips and covers(seen, counts_of(item.change_vector))):
+                stored = snapshot.get(item.id) if item.kind == "DOCUMENT" else None
+                text = msgspec.Raw(b"null" if stored is None else stored.json)
+                changes.append(
+                    ChangedDocument(KINDS[item.kind], item.id, item.collection, item.change_vector, place, text)
+                )
+                size_bytes += len(text)
+            if count == limits.WATCH_ITEMS_STEP or size_bytes > limits.WATCH_PAGE_SIZE_BYTES:
+                return ChangePage(changes, place, True, first_etag)
+    place = f"{database.id}|{last_etag}|{_ending(merged(seen, known), database.id, skips and not covers(known, seen))}"
+    if changes:
+        changes[-1].position = place
+    return ChangePage(changes, place, False, first_etag)
+
+
+def _concerns(item: StreamItem, collection: str | None) -> bool:
+    return item.collection != "@hilo" if collection is None else item.collection.lower() == collection.lower()
+
+
+def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
+    """The etag behind which this instance goes on, what the reader has seen, and whether that is to be skipped."""
+    if position == "":
+        return 0, {}, False
+    try:
+        id, etag, vector, *rest = position.strip().split("|")
+        seen = merged(counts_of(vector), counts_of(f"A:{etag}-{id}"))
+    except (AttributeError, ValueError, EngineError):
+        raise InvalidArgument(f"{position!r:.80} is not the position of a change or a watch") from None
+    return seen.get(own_id, 0), seen, id != own_id or rest == [SKIPS]
+
+
+def _ending(seen: Counts, own_id: str, skips: bool) -> str:
+    vector = ", ".join(f"A:{number}-{id}" for id, number in seen.items() if id != own_id)
+    return f"{vector}|{SKIPS}" if skips else vector
+
+
+def counts_of(vector: str) -> Counts:
+    return {format_database_id(id): number for _, number, id in parse_vector(vector)}
+
+
+def merged(first: Counts, second: Counts) -> Counts:
+    return first | {id: max(number, first.get(id, 0)) for id, number in second.items()}
+
+
+def covers(counts: Counts, others: Counts) -> bool:
+    return all(counts.get(id, 0) >= number for id, number in others.items())

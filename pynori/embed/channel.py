@@ -1,0 +1,84 @@
+"""Messages between the holder of a folder and a process that has joined it. PROTOCOL.md describes them."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+from typing import Any
+
+import msgspec
+from pynori_core.documents import CommandResult, StoredDocument, StreamItem
+
+from pynori.api.records import ReceivedDocument, ReceivedItem, ReceivedResult
+from pynori.errors import InvalidArgument, error_of_code
+
+VERSION = 1
+SOCKET = "socket"
+SIZE_BYTES = 8
+SENT_AS: dict[type, type[msgspec.Struct]] = {
+    CommandResult: ReceivedResult, StoredDocument: ReceivedDocument, StreamItem: ReceivedItem,
+}  # fmt: skip
+
+
+def _fields_of(value: Any) -> list[Any]:
+    if type(value) not in SENT_AS:
+        raise TypeError(f"a {type(value).__name__} is no value of a call")
+    return [getattr(value, name) for name in SENT_AS[type(value)].__struct_fields__]
+
+
+_encode = msgspec.msgpack.Encoder(enc_hook=_fields_of).encode
+
+
+class Channel:
+    """One connection, for one thread at a time. Its methods raise OSError when it has ended."""
+
+    def __init__(self, connection: socket.socket) -> None:
+        self.connection = connection
+        self.is_reserved = False  # for a snapshot
+
+    @property
+    def is_closed(self) -> bool:
+        return self.connection.fileno() < 0
+
+    def close(self) -> None:
+        self.connection.close()
+
+    __del__ = close
+
+    def shut(self, how: int) -> None:
+        """End the reads or writes of another thread."""
+        with contextlib.suppress(OSError):
+            self.connection.shutdown(how)
+
+    def send(self, *message: object) -> None:
+        """Raises: InvalidArgument; nothing is sent then."""
+        try:
+            data = _encode(message)
+        except (TypeError, ValueError, OverflowError, msgspec.EncodeError) as error:
+            raise InvalidArgument(f"this cannot be sent to another process: {error}") from error
+        self.connection.sendall(len(data).to_bytes(SIZE_BYTES, "little") + data, socket.MSG_NOSIGNAL)
+
+    def receive(self) -> Any:
+        return msgspec.msgpack.decode(self._exactly(int.from_bytes(self._exactly(SIZE_BYTES), "little")))
+
+    def _exactly(self, size: int) -> bytearray:
+        data = bytearray(size)
+        rest = memoryview(data)
+        while rest:
+            count = self.connection.recv_into(rest)
+            if not count:
+                raise ConnectionResetError("the other process has closed the connection")
+            rest = rest[count:]
+        return data
+
+    def call(self, name: str, *arguments: object) -> Any:
+        """Raises: the holder's error. A call that is interrupted closes the channel, for its answer may still come."""
+        try:
+            self.send(name, arguments)
+            result, failure = self.receive()
+        except BaseException:
+            self.close()
+            raise
+        if failure is not None:
+            raise error_of_code(*failure)
+        return result

@@ -1,0 +1,130 @@
+"""The index definitions of an embedded database: a small record that the cluster's own commands change.
+
+A folder keeps it in `indexes.json`, and the indexes below `Indexes`. A folder in the data directory of a stopped server
+uses that server's indexes, each of which knows its definition.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable, Mapping
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from pynori_core.base import EngineError
+
+from pynori.cluster.commands import indexes as commands
+from pynori.embed.store import DEFINITIONS, INDEXES, NODE_TAG
+from pynori.errors import Corrupt, OperationFailed, StorageFailed
+from pynori.indexes.folders import IndexFolders
+from pynori.runtime.folders import sync_directory
+
+FORMAT = 1
+COMMANDS: dict[str, Callable[[Any, Mapping[str, Any], int], bool]] = {
+    "index.put": commands.put_together,
+    "index.put_auto": commands.put_auto,
+    "index.set": commands.set_property,
+    "index.delete": commands.delete,
+    "index.rolled": commands.finish_rolling,
+}
+Table = dict[str, dict[str, Any]]
+
+
+class Saved(msgspec.Struct, rename="pascal"):
+    format: int
+    indexes: Table = {}
+    auto_indexes: Table = {}
+
+
+class _Change:
+    """The record as one command sees it."""
+
+    def __init__(self, saved: Saved) -> None:
+        self.tables: Mapping[str, Any] = {
+            "Indexes": saved.indexes, "AutoIndexes": saved.auto_indexes, "IndexesHistory": {}, "RollingIndexes": {},
+            "Topology": {"Members": [NODE_TAG]},
+        }  # fmt: skip
+
+    def record(self, database: str) -> Mapping[str, Any]:
+        return self.tables
+
+    def put_record(self, record: Mapping[str, Any], index: int) -> None:
+        self.tables = record
+
+
+class FolderDefinitions:
+    """directory: of the database; None: in memory. Raises: Corrupt, StorageFailed."""
+
+    def __init__(self, directory: Path | None, database_id: str) -> None:
+        self.index_directory = None if directory is None else directory / INDEXES
+        self._path = None if directory is None else directory / DEFINITIONS
+        self._saved = Saved(FORMAT)
+        self._analyzers: dict[str, str] = {}
+        self._is_of_server = False
+        if self._path is not None and self._path.exists():
+            self._saved = _read(self._path)
+        elif directory is not None and directory.parent.name == "Databases":
+            self._is_of_server = (directory.parent.with_name("PYNORI")).exists()
+            if self._is_of_server:
+                self._path, self.index_directory = None, directory.parent.with_name(INDEXES) / directory.name
+                self._learn_from(IndexFolders(self.index_directory, database_id))
+
+    def _learn_from(self, folders: IndexFolders) -> None:
+        owners = []
+        for path in folders.entries():
+            with contextlib.suppress(EngineError):  # the server builds it anew
+                store, owner = folders.open(path)
+                store.close()
+                owners.append(owner)
+        for owner in sorted(owners, key=lambda each: each.created):
+            is_auto = owner.definition["Type"].startswith("Auto")
+            table = self._saved.auto_indexes if is_auto else self._saved.indexes
+            table[owner.name] = {"LockMode": "Unlock", **owner.definition}
+            self._analyzers |= owner.definition.get("Analyzers", {})
+
+    def index_tables(self, name: str) -> tuple[Table, Table]:
+        return self._saved.indexes, self._saved.auto_indexes
+
+    def registered(self, kind: str, db: str | None) -> Mapping[str, str]:
+        return self._analyzers if kind == "Analyzers" else {}
+
+    def settings(self, db: str) -> Mapping[str, str | None]:
+        return {}
+
+    async def change_indexes(self, command: str, fields: Mapping[str, Any], version: int = 1) -> tuple[int, Any]:
+        change = _Change(self._saved)
+        result = COMMANDS[command](change, fields, 0)
+        saved = Saved(FORMAT, change.tables["Indexes"], change.tables["AutoIndexes"])
+        if self._is_of_server and saved.indexes != self._saved.indexes:
+            raise OperationFailed("this folder belongs to a server, which keeps its definitions; change them there")
+        if self._path is not None and saved != self._saved:
+            _write(self._path, saved)
+        self._saved = saved
+        return 0, result
+
+
+def _read(path: Path) -> Saved:
+    try:
+        saved = msgspec.json.decode(path.read_bytes(), type=Saved)
+    except OSError as error:
+        raise StorageFailed(f"{path} cannot be read: {error.strerror}") from error
+    except (msgspec.DecodeError, UnicodeDecodeError) as error:
+        raise Corrupt(f"{path} is damaged: {error}. Delete it, and define your indexes again") from error
+    if saved.format != FORMAT:
+        raise StorageFailed(f"{path} has format {saved.format}, but this version of Pynori reads format {FORMAT}")
+    return saved
+
+
+def _write(path: Path, saved: Saved) -> None:
+    temporary = path.with_suffix(".new")
+    try:
+        with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+            file.write(msgspec.json.format(msgspec.json.encode(saved)))
+            file.flush()
+            os.fsync(file.fileno())
+        temporary.rename(path)
+        sync_directory(path.parent)
+    except OSError as error:
+        raise StorageFailed(f"{path} cannot be written: {error.strerror}") from error

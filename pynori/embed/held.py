@@ -1,0 +1,249 @@
+"""The backend of the process that has the files open. Reads and writes go straight to the engine.
+
+Indexes and the query service are loaded at the first query.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Callable, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any
+from weakref import WeakSet
+
+from pynori_core.base import Busy, EngineError
+from pynori_core.documents import (
+    Batch,
+    CommandResult,
+    DocumentReader,
+    DocumentSnapshot,
+    DocumentStore,
+    StoredDocument,
+    format_database_id,
+)
+from pynori_core.writer import DocumentWriter
+
+from pynori import limits
+from pynori.api.backend import Backend, Load, Question, Transaction
+from pynori.api.options import Options
+from pynori.api.snapshot import sizes
+from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
+from pynori.documents.transfer import batch_of, parcel_after
+from pynori.documents.watching import ChangePage, changes_after
+from pynori.embed.ids import NewIds
+from pynori.embed.store import MEMORY
+from pynori.errors import DatabaseClosed, PynoriError, from_engine, with_our_errors
+from pynori.runtime import threads
+
+if TYPE_CHECKING:
+    from pynori.embed.queries import EmbeddedQueries
+
+with contextlib.suppress(RuntimeError):
+    # Queries need it, and it cannot be imported any more once the main thread has ended.
+    import concurrent.futures.thread  # noqa: F401
+
+CLOSED = "the database is closed, or was opened before a fork"
+
+
+class Held(Backend):
+    """directory: None for a database in memory."""
+
+    is_local = True
+
+    def __init__(self, store: DocumentStore, directory: Path | None, options: Options) -> None:
+        self.id = format_database_id(store.database_id)
+        self.store = store
+        self._directory = None if directory is None else directory.resolve()  # the program may change its folder
+        self.name = "memory" if self._directory is None else self._directory.name
+        self.location = str(self._directory or MEMORY)
+        self._options = options
+        self._reader = DocumentReader(store)
+        self._writer = DocumentWriter(store)
+        self._ids = NewIds(store, self._writer)
+        self._process_id = os.getpid()
+        self._lock = threading.Lock()  # guards _snapshots and _closing
+        self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
+        self._closing = False
+        self._loading = threading.Lock()  # guards _queries
+        self._queries: EmbeddedQueries | None = None
+        self._sleepers: set[Callable[[], object]] = set()  # each is called once, after the next commit
+
+    @property
+    def is_forked(self) -> bool:
+        return os.getpid() != self._process_id
+
+    def _check_open(self) -> None:
+        if self._closing or self.is_forked:
+            raise DatabaseClosed(CLOSED)
+
+    @with_our_errors
+    def close(self) -> None:
+        if self.is_forked:
+            return
+        with self._lock:
+            if self._closing:
+                return
+            self._closing = True
+            snapshots = list(self._snapshots)
+        self.release()
+        self._writer.close()
+        for snapshot in snapshots:
+            snapshot.close()
+        while True:
+            try:
+                self.store.close()
+                return
+            except Busy:
+                # Another thread reads. New reads are refused by now, so this ends.
+                threads.sleep(limits.CLOSE_POLL_MS)
+
+    def release(self) -> None:
+        if self.is_forked:
+            return
+        self._wake()
+        with self._loading:
+            if self._queries is not None:
+                self._queries.close()
+                self._queries = None
+        with contextlib.suppress(PynoriError):  # the numbers stay unused then
+            self._ids.give_back()
+
+    def database_id(self) -> str:
+        return self.id
+
+    # ---- reads
+
+    @with_our_errors
+    def read(self, id: str) -> StoredDocument | None:
+        return self._reader.get(id)
+
+    def reader(self, kept: object) -> Callable[[str], StoredDocument | None]:
+        def translate(error: EngineError, _: object = kept) -> PynoriError:
+            return from_engine(error)
+
+        return DocumentReader(self.store, translate).get
+
+    @with_our_errors
+    def head(self, id: str) -> StoredDocument | None:
+        return self._reader.head(id)
+
+    @with_our_errors
+    def ask(self, questions: Sequence[Question]) -> list[bytes]:
+        return [
+            self._reader.load(list(each.ids), list(each.includes)).body if isinstance(each, Load)
+            else self._loaded_queries().answer(each.body)
+            for each in questions
+        ]  # fmt: skip
+
+    @with_our_errors
+    def collections(self) -> dict[str, int]:
+        return sizes(self.store.collections())
+
+    @with_our_errors
+    def count(self) -> int:
+        return self.store.counts()[0]
+
+    @with_our_errors
+    def snapshot(self) -> DocumentSnapshot:
+        made = DocumentSnapshot(self.store)
+        with self._lock:
+            if not self._closing:
+                self._snapshots.add(made)
+                return made
+        made.close()  # `close` has its list of snapshots already
+        return made
+
+    @property
+    def change_vector(self) -> str:
+        return self.store.change_vector
+
+    @with_our_errors
+    def last_etag(self) -> int:
+        return self.store.last_etag
+
+    @with_our_errors
+    def statistics(self) -> DatabaseStatistics:
+        documents, tombstones, last_etag, _ = self.store.counts()
+        environment = self.store.environment()
+        size_bytes = directory_size_bytes(self._directory) if self._directory else environment["file_bytes"]
+        return DatabaseStatistics.of(
+            documents, tombstones, self.store.conflict_counts(), last_etag, self.store.change_vector,
+            len(self.collections()), size_bytes, environment, self._writer.counters(),
+        )  # fmt: skip
+
+    def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
+        committed = threading.Event()
+        self._sleepers.add(committed.set)
+        try:
+            page = changes_after(self, position, collection)
+            if page.changes or page.has_more or not committed.wait(wait_ms / 1_000):
+                return page
+            return changes_after(self, page.position, collection)
+        finally:
+            self._sleepers.discard(committed.set)
+
+    def parcel_after(self, etag: int) -> bytes:
+        return parcel_after(self.store, etag)
+
+    # ---- writes
+
+    def put(self, id: str, body: bytes, expected: str | None) -> CommandResult:
+        batch = Batch()
+        try:
+            batch.put(id, body, expected)
+            result = self._writer.execute(batch)[0]
+        except EngineError as error:
+            raise from_engine(error) from error
+        if self._sleepers:
+            self._wake()
+        return result
+
+    @with_our_errors
+    def write(self, transaction: Transaction) -> list[CommandResult]:
+        results = self._writer.execute(transaction.native)
+        self._wake()
+        return results
+
+    @with_our_errors
+    def put_parcel(self, parcel: bytes) -> None:
+        self._ids.give_back()
+        self._writer.execute_frame(batch_of(self.store, parcel))
+        self._wake()
+
+    def _wake(self) -> None:
+        for sleeper in self._sleepers.copy():
+            self._sleepers.discard(sleeper)
+            sleeper()
+
+    def new_ids(self, prefix: str, count: int) -> list[str]:
+        self._check_open()
+        return self._ids.take(prefix, count)
+
+    @with_our_errors
+    def checkpoint(self) -> None:
+        self.store.checkpoint()
+
+    # ---- indexes
+
+    def indexes(self) -> list[dict[str, Any]]:
+        return self._loaded_queries().definitions()
+
+    def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
+        self._loaded_queries().put(definitions)
+
+    def delete_index(self, name: str) -> None:
+        self._loaded_queries().delete(name)
+
+    def _loaded_queries(self) -> EmbeddedQueries:
+        self._check_open()  # the child of a fork must not wait for the lock
+        with self._loading:
+            self._check_open()
+            if self._queries is None:
+                from pynori.embed.queries import EmbeddedQueries
+
+                self._queries = EmbeddedQueries(
+                    self.store, self._writer, self._directory, self.name, self._options, self._sleepers.add
+                )
+            return self._queries

@@ -1,0 +1,181 @@
+"""The holder of a folder answers the processes that have joined it, each connection in a thread of its own."""
+
+from __future__ import annotations
+
+import contextlib
+import socket
+import threading
+from collections.abc import Sequence
+from itertools import count, islice
+from pathlib import Path
+from typing import Any
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot, DocumentStore, SnapshotScan
+
+from pynori import limits
+from pynori.api.backend import Command, Question, Transaction
+from pynori.api.options import Options
+from pynori.api.records import Stored, Written
+from pynori.api.unanswered import result_of, shows
+from pynori.embed.channel import SOCKET, VERSION, Channel
+from pynori.embed.held import Held
+from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
+from pynori.runtime import local, threads
+
+# Calls that the backend answers as they come, and those that `Guest` has.
+OF_BACKEND = frozenset((
+    "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
+    "put_indexes", "put_parcel", "read", "statistics",
+))  # fmt: skip
+OF_GUEST = frozenset(("ask", "begin_scan", "begin_snapshot", "changes_after", "of_snapshot", "scan_on", "write"))
+
+
+class Holder(Held):
+    """lock: that of the folder, which it keeps until its files are closed."""
+
+    def __init__(self, store: DocumentStore, directory: Path, options: Options, lock: local.FileLock) -> None:
+        super().__init__(store, directory, options)
+        self._folder_lock = lock
+        self._socket_path = directory.resolve() / SOCKET
+        self._guests: dict[Channel, threading.Thread] = {}
+        self._stopping = threading.Event()
+        try:
+            self._listener = local.listen(self._socket_path)
+            self._acceptor = threads.start("holder", self._accept)
+        except (OSError, RuntimeError):  # a file system without sockets, or a full one: others are refused
+            self._stopping.set()
+            lock.close()
+
+    def close(self) -> None:
+        try:
+            super().close()
+        finally:
+            self._folder_lock.close()
+
+    def release(self) -> None:
+        """Let the running calls end. Their processes then wait until the folder is free."""
+        if not self.is_forked and not self._stopping.is_set():
+            self._stopping.set()
+            with contextlib.suppress(OSError):
+                self._socket_path.unlink()
+            self._listener.shutdown(socket.SHUT_RDWR)
+            self._acceptor.join()
+            self._listener.close()
+            guests = self._guests.copy()
+            for channel in guests:
+                channel.shut(socket.SHUT_RD)
+            super().release()  # ends their queries and watches
+            for channel, thread in guests.items():
+                thread.join(limits.HOLDER_GRACE_MS / 1_000)
+                channel.shut(socket.SHUT_RDWR)
+        super().release()
+
+    def _accept(self) -> None:
+        while not self._stopping.is_set():
+            try:
+                channel = Channel(local.accept(self._listener))
+                self._guests = {each: thread for each, thread in self._guests.items() if thread.is_alive()}
+                self._guests[channel] = threads.start("guest", Guest(self, channel).serve)
+            except (OSError, RuntimeError):  # it stops, or the process lacks descriptors or threads
+                self._stopping.wait(limits.JOIN_POLL_MS / 1_000)
+
+
+class Guest:
+    """Answers one connection."""
+
+    def __init__(self, held: Held, channel: Channel) -> None:
+        self._held = held
+        self._channel = channel
+        self._snapshot: DocumentSnapshot | None = None
+        self._scans: dict[int, SnapshotScan] = {}
+        self._numbers = count()
+
+    def serve(self) -> None:
+        try:
+            # The end of the connection tells the other process to look for the next holder.
+            with contextlib.suppress(OSError, DatabaseClosed):
+                self._channel.send(VERSION, self._held.id)
+                while True:
+                    self._answer(*self._channel.receive())
+        finally:
+            self._channel.close()
+            if self._snapshot is not None:
+                self._snapshot.close()
+
+    def _answer(self, name: str, arguments: list[Any]) -> None:
+        try:
+            if name not in OF_GUEST and name not in OF_BACKEND:
+                raise InvalidArgument(f"the holder of the folder does not know the call '{name}'")
+            method = getattr(self if name in OF_GUEST else self._held, name)
+            self._channel.send(with_our_errors(method)(*arguments), None)
+        except (DatabaseClosed, ConnectionError):
+            raise
+        except PynoriError as error:
+            self._channel.send(None, (error.code, error.message, vars(error)))
+        except Exception as error:
+            code = (InvalidArgument if isinstance(error, TypeError) else InternalError).code
+            self._channel.send(None, (code, f"{type(error).__name__} in the holder of the folder: {error}", {}))
+
+    def ask(self, questions: list[Any]) -> list[bytes]:
+        return self._held.ask(msgspec.convert(questions, list[Question]))
+
+    def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> bytes:
+        return msgspec.json.encode(self._held.changes_after(position, collection, wait_ms))
+
+    def write(self, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
+        return write_once(self._held, msgspec.convert(commands, list[Command]), slot, number)
+
+    def begin_snapshot(self) -> None:
+        self._snapshot = self._held.snapshot()
+
+    def of_snapshot(self, name: str, arguments: list[Any], keywords: dict[str, Any]) -> Any:
+        return getattr(self._snapshot, name)(*arguments, **keywords)
+
+    def begin_scan(self, name: str, arguments: list[Any], keywords: dict[str, Any]) -> int:
+        number = next(self._numbers)
+        self._scans[number] = self.of_snapshot(name, arguments, keywords)
+        return number
+
+    def scan_on(self, number: int) -> list[Any]:
+        """The next items of a scan. It ends when there are none."""
+        found, size_bytes = [], 0
+        for each in islice(self._scans[number], limits.SCAN_DOCUMENTS_STEP):
+            found.append(each)
+            size_bytes += len(each.json)
+            if size_bytes > limits.CHUNK_SIZE_BYTES:
+                break
+        if not found:
+            self._scans.pop(number).close()
+        return found
+
+
+@with_our_errors
+def write_once(held: Held, commands: list[Command], slot: int, number: int) -> Sequence[Written]:
+    """Write commands, unless an earlier holder has written them under this number."""
+    name = f"joined/{slot}"
+    if held.store.position(name) == number:
+        return _results_again(held, commands, held.store.position(f"{name}/etag"))
+    transaction = Transaction(commands)
+    transaction.native.set_position(name, number)
+    transaction.native.set_position(f"{name}/etag", held.store.last_etag)
+    return held.write(transaction)[: len(commands)]
+
+
+def _results_again(held: Held, commands: list[Command], etag: int) -> list[Written]:
+    """etag: the last one before the commands were written."""
+    results: list[Written] = []
+    with contextlib.closing(held.snapshot()) as snapshot:
+        deleted = {each.id.lower() for each in snapshot.items_since(etag) if each.kind == "TOMBSTONE"}
+        for command in commands:
+            stored: Stored | None
+            if command.body is not None and command.id.endswith("/"):  # such an id gets its etag as its number
+                later = snapshot.by_prefix(command.id, start_after=f"{command.id}{etag:019}.")
+                stored = next((each for each in later if each.etag > etag and shows(command, each)), None)
+                if stored is None:
+                    raise OutcomeNotKnown(f"The write is stored, but the id that '{command.id}' has got is not known")
+                etag = stored.etag
+            else:
+                stored = snapshot.get(command.id)
+            results.append(result_of(command, stored, deleted=command.id.lower() in deleted))
+    return results

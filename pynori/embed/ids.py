@@ -1,0 +1,69 @@
+"""New ids of an embedded database, such as `products/1-A`.
+
+Numbers are reserved on disk in ranges, at the position that a server's HiLo reads too. So none comes twice, also after
+a deletion or a crash. A close gives back the rest of each range.
+"""
+
+from __future__ import annotations
+
+import threading
+
+from pynori_core.documents import Batch, DocumentReader, DocumentStore
+from pynori_core.writer import DocumentWriter
+
+from pynori import limits
+from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, free_from
+from pynori.embed.store import NODE_TAG
+from pynori.errors import with_our_errors
+
+
+class NewIds:
+    """Any thread may take ids."""
+
+    def __init__(self, store: DocumentStore, writer: DocumentWriter) -> None:
+        self._store = store
+        self._writer = writer
+        self._reader = DocumentReader(store)
+        self._lock = threading.Lock()
+        self._ranges: dict[str, tuple[int, int]] = {}  # by lower-case tag: the last given and reserved numbers
+        self.head = with_our_errors(self._reader.head)
+        self.list_by_prefix = self._reader.list_by_prefix
+
+    @property
+    def conflict_count(self) -> int:
+        return self._store.conflict_counts()[0]
+
+    @with_our_errors
+    def take(self, prefix: str, count: int) -> list[str]:
+        if not count:
+            return []
+        tag = prefix[:-1].lower()
+        with self._lock:
+            given, reserved = self._ranges.get(tag) or (self._stored_number(tag), 0)
+            first = free_from(self, prefix, f"-{NODE_TAG}", given + 1, count)
+            given = first + count - 1
+            if given > reserved:
+                reserved = given + min(max(given, limits.ID_RANGE_MIN), limits.ID_RANGE_MAX)
+                self._note({tag: reserved})
+            self._ranges[tag] = given, reserved
+            if len(self._ranges) > limits.ID_PREFIXES_KEPT:
+                del self._ranges[next(iter(self._ranges))]
+        return [f"{prefix}{number}-{NODE_TAG}" for number in range(first, first + count)]
+
+    def _stored_number(self, tag: str) -> int:
+        of_server = self._reader.get(ID_PREFIX + tag)
+        number = None if of_server is None else of_server.body.get("Max")
+        return max(self._store.position(POSITION_PREFIX + tag), number if isinstance(number, int) else 0)
+
+    @with_our_errors
+    def give_back(self) -> None:
+        with self._lock:
+            ranges, self._ranges = self._ranges, {}
+            if ranges:
+                self._note({tag: given for tag, (given, _) in ranges.items()})
+
+    def _note(self, numbers: dict[str, int]) -> None:
+        batch = Batch()
+        for tag, number in numbers.items():
+            batch.set_position(POSITION_PREFIX + tag, number)
+        self._writer.execute(batch)

@@ -1,0 +1,284 @@
+"""The backend of a process that shares a folder with its holder, and becomes the holder when that one has ended."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections.abc import Callable, Iterator, Sequence
+from itertools import count
+from pathlib import Path
+from typing import Any, TypeVar
+from weakref import WeakSet
+
+import msgspec
+
+from pynori import limits
+from pynori.api.backend import Backend, Question, Transaction
+from pynori.api.options import Options
+from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
+from pynori.api.snapshot import SnapshotSource
+from pynori.api.unanswered import with_whole_id
+from pynori.documents.statistics import DatabaseStatistics
+from pynori.documents.watching import ChangePage
+from pynori.embed.channel import SOCKET, VERSION, Channel
+from pynori.embed.held import CLOSED, Held
+from pynori.embed.holder import Holder, write_once
+from pynori.embed.joined_snapshot import JoinedSnapshot
+from pynori.embed.store import open_store
+from pynori.errors import DatabaseClosed, DatabaseInUse, OutcomeNotKnown, PynoriError, RequestTimeout, StorageFailed
+from pynori.runtime import local, threads
+from pynori.runtime.clock import SystemClock
+from pynori.runtime.folders import sync_directory
+from pynori.runtime.rand import SystemRand
+
+T = TypeVar("T")
+SLOTS = "joined"
+_now_ms = SystemClock().monotonic_ms
+
+
+def open_folder(directory: Path, options: Options) -> Backend:
+    """Hold a folder, or join its holder. Raises: as `pynori.open`."""
+    with _disk_errors(directory):
+        if options.join and options.create and not directory.exists():
+            directory.mkdir(0o700, exist_ok=True)  # for its lock decides who makes the database
+            sync_directory(directory.resolve().parent)
+        if not options.join or not directory.is_dir():
+            return Held(open_store(directory, options.create), directory, options)
+        found, id = _hold_or_connect(directory, options, options.create)
+    return found if isinstance(found, Held) else Joined(directory.resolve(), options, found, id)
+
+
+@contextlib.contextmanager
+def _disk_errors(directory: Path) -> Iterator[None]:
+    try:
+        yield
+    except PynoriError:
+        raise
+    except OSError as error:
+        raise StorageFailed(f"{directory} cannot be used: {error.strerror or error}") from error
+
+
+def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[Held | Channel, str]:
+    """The open files or a channel to their holder, and the id of the database. Raises: DatabaseInUse, OSError."""
+    deadline_ms = _now_ms() + options.timeout_ms
+    while _now_ms() < deadline_ms:
+        if (lock := local.FileLock.take(directory)) is not None:
+            holder = _hold(directory, options, create, lock)
+            return holder, holder.id
+        with contextlib.suppress(ConnectionError, FileNotFoundError, TimeoutError, BlockingIOError):
+            channel = Channel(local.connect(directory / SOCKET, options.timeout_ms))
+            version, id, *_ = channel.receive()
+            if version != VERSION:
+                raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
+            return channel, id
+        threads.sleep(limits.JOIN_POLL_MS)
+    raise DatabaseInUse(_silent(directory, options))
+
+
+def _hold(directory: Path, options: Options, create: bool, lock: local.FileLock) -> Holder:
+    deadline_ms = _now_ms() + limits.HOLDER_GRACE_MS
+    try:
+        while True:
+            try:
+                return Holder(open_store(directory, create), directory, options, lock)
+            except DatabaseInUse:
+                # A killed holder loses its locks one after the other.
+                if _now_ms() > deadline_ms:
+                    raise
+                threads.sleep(limits.JOIN_POLL_MS)
+    except BaseException:
+        lock.close()
+        raise
+
+
+def _silent(directory: Path, options: Options) -> str:
+    holder = "another process"
+    with contextlib.suppress(OSError):
+        holder = (directory / "lock").read_text(errors="replace").strip("\0\n ") or holder
+    return f"{directory} is held by {holder}, which has not answered within {options.timeout:g} s"
+
+
+class Joined(Backend):
+    """Each thread that calls has a channel of its own. A call whose holder ends goes to the next holder."""
+
+    def __init__(self, directory: Path, options: Options, channel: Channel, id: str) -> None:
+        self.name, self.location = directory.name, str(directory)
+        self._directory = directory
+        self._options = options
+        self._id = id
+        self._process_id = os.getpid()
+        self._connecting = threading.Lock()  # guards the change of _held and _is_closed
+        self._held: Held | None = None
+        self._is_closed = False
+        self._idle = [channel]
+        self._slots: list[tuple[int, local.FileLock]] = []  # that no write uses now
+        self._snapshots: WeakSet[JoinedSnapshot] = WeakSet()
+
+    def close(self) -> None:
+        if os.getpid() != self._process_id:
+            return
+        with self._connecting:
+            self._is_closed = True
+            for snapshot in list(self._snapshots):
+                snapshot.close()
+        self._idle.clear()
+        self._slots.clear()
+        if self._held is not None:
+            self._held.close()
+
+    def release(self) -> None:
+        if self._held is not None:
+            self._held.release()
+
+    def _check_open(self) -> None:
+        if self._is_closed or os.getpid() != self._process_id:
+            raise DatabaseClosed(CLOSED)
+
+    def _way(self) -> Held | Channel:
+        self._check_open()
+        if self._held is not None:
+            return self._held
+        with contextlib.suppress(IndexError):
+            return self._idle.pop()
+        with self._connecting, _disk_errors(self._directory):
+            self._check_open()
+            if self._held is not None:
+                return self._held
+            self._directory.stat()
+            found, id = _hold_or_connect(self._directory, self._options, create=False)
+            if id != self._id:
+                found.close()
+                raise DatabaseClosed(f"{self._directory} holds another database now; open it again")
+            if isinstance(found, Held):
+                self._held, self.is_local = found, True
+            return found
+
+    def _run(self, here: Callable[[Held], T], there: Callable[[Channel], T], more_ms: int = 0) -> T:
+        """more_ms: what the call may take beyond the timeout."""
+        for _ in range(limits.JOIN_TRIES_MAX):
+            way = self._way()
+            if isinstance(way, Held):
+                return here(way)
+            try:
+                way.connection.settimeout((self._options.timeout_ms + more_ms) / 1_000)
+                return there(way)
+            except PynoriError:
+                raise
+            except TimeoutError:
+                raise RequestTimeout(_silent(self._directory, self._options)) from None
+            except OSError:
+                way.close()
+                self._idle.clear()
+            finally:
+                if not (way.is_closed or way.is_reserved or self._is_closed):
+                    self._idle.append(way)
+        raise DatabaseInUse(f"one holder of {self._directory} after the other has ended before it answered")
+
+    def _call(self, kind: type[T], name: str, *arguments: Any, more_ms: int = 0) -> T:
+        """Call a method of the holder's backend. kind: of its result."""
+        return self._run(
+            lambda held: getattr(held, name)(*arguments),
+            lambda channel: msgspec.convert(channel.call(name, *arguments), kind),
+            more_ms,
+        )
+
+    def _document(self, name: str, id: str) -> Stored | None:
+        kind: Any = ReceivedDocument | None
+        found: Stored | None = self._call(kind, name, id)
+        return found
+
+    def write(self, transaction: Transaction) -> Sequence[Written]:
+        if self._held is not None:
+            return self._held.write(transaction)
+        self._check_open()
+        commands = [with_whole_id(each) for each in transaction.commands]
+        number = int.from_bytes(SystemRand().random_bytes(7)) + 1
+        slot, lock = self._slot()
+        was_sent = False
+
+        def there(channel: Channel) -> Sequence[Written]:
+            nonlocal was_sent
+            was_sent = True
+            return [ReceivedResult(*each) for each in channel.call("write", commands, slot, number)]
+
+        try:
+            return self._run(lambda held: write_once(held, commands, slot, number), there)
+        except (RequestTimeout, DatabaseInUse) as error:
+            if not was_sent or isinstance(error, OutcomeNotKnown):
+                raise
+            raise OutcomeNotKnown(f"The write may be stored or not: {error}") from error
+        finally:
+            self._slots.append((slot, lock))
+
+    def _slot(self) -> tuple[int, local.FileLock]:
+        """A number that no other write of any process has now."""
+        with contextlib.suppress(IndexError):
+            return self._slots.pop()
+        folder = self._directory / SLOTS
+        with _disk_errors(folder):
+            folder.mkdir(0o700, exist_ok=True)
+            return next((slot, lock) for slot in count() if (lock := local.FileLock.take(folder / str(slot))))
+
+    def snapshot(self) -> SnapshotSource:
+        def there(channel: Channel) -> SnapshotSource:
+            channel.call("begin_snapshot")
+            channel.is_reserved = True
+            with self._connecting:
+                self._snapshots.add(made := JoinedSnapshot(channel))
+            return made
+
+        return self._run(Held.snapshot, there)
+
+    def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
+        arguments = position, collection, wait_ms
+        return self._run(
+            lambda held: held.changes_after(*arguments),
+            lambda channel: msgspec.json.decode(channel.call("changes_after", *arguments), type=ChangePage),
+            wait_ms,
+        )
+
+    def database_id(self) -> str:
+        return self._id
+
+    def read(self, id: str) -> Stored | None:
+        return self._document("read", id)
+
+    def head(self, id: str) -> Stored | None:
+        return self._document("head", id)
+
+    def ask(self, questions: Sequence[Question]) -> list[bytes]:
+        return self._call(list[bytes], "ask", questions, more_ms=limits.QUERY_TIME_MS_DEFAULT)
+
+    def new_ids(self, prefix: str, count: int) -> list[str]:
+        return self._call(list[str], "new_ids", prefix, count)
+
+    def collections(self) -> dict[str, int]:
+        return self._call(dict[str, int], "collections")
+
+    def count(self) -> int:
+        return self._call(int, "count")
+
+    def parcel_after(self, etag: int) -> bytes:
+        return self._call(bytes, "parcel_after", etag)
+
+    def put_parcel(self, parcel: bytes) -> None:
+        self._call(type(None), "put_parcel", parcel)
+
+    def indexes(self) -> list[dict[str, Any]]:
+        return self._call(list[dict[str, Any]], "indexes")
+
+    def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
+        self._call(type(None), "put_indexes", definitions)
+
+    def delete_index(self, name: str) -> None:
+        self._call(type(None), "delete_index", name)
+
+    def last_etag(self) -> int:
+        return self._call(int, "last_etag")
+
+    def statistics(self) -> DatabaseStatistics:
+        return self._call(DatabaseStatistics, "statistics")
+
+    def checkpoint(self) -> None:
+        self._call(type(None), "checkpoint")

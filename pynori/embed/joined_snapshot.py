@@ -1,0 +1,75 @@
+"""A snapshot in the holder of a folder, as a process that has joined reads it. It ends with that holder."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Generator
+from typing import Any
+
+import msgspec
+
+from pynori.api.records import ReceivedDocument, ReceivedItem
+from pynori.embed.channel import Channel
+from pynori.errors import DatabaseClosed
+
+ENDED = "the snapshot has ended: it is closed, the holder of the folder has ended, or it was opened before a fork"
+
+
+class JoinedSnapshot:
+    """Has the methods of the engine's DocumentSnapshot. channel: its own, on which the snapshot has begun."""
+
+    def __init__(self, channel: Channel) -> None:
+        self._channel = channel
+        self._turn = threading.Lock()
+
+    def close(self) -> None:
+        with self._turn:
+            self._channel.close()
+
+    def _call(self, name: str, *arguments: object) -> Any:
+        try:
+            with self._turn:
+                return self._channel.call(name, *arguments)
+        except OSError as error:
+            raise DatabaseClosed(ENDED) from error
+
+    def _document(self, name: str, id: str, keywords: dict[str, Any]) -> ReceivedDocument | None:
+        fields = self._call("of_snapshot", name, [id], keywords)
+        return None if fields is None else ReceivedDocument(*fields)
+
+    def get(self, id: str, **keywords: Any) -> ReceivedDocument | None:
+        return self._document("get", id, keywords)
+
+    def head(self, id: str, **keywords: Any) -> ReceivedDocument | None:
+        return self._document("head", id, keywords)
+
+    def counts(self) -> tuple[int, int, int]:
+        return msgspec.convert(self._call("of_snapshot", "counts", [], {}), tuple[int, int, int])
+
+    def collections(self) -> list[tuple[str, int, int, int]]:
+        return [tuple(each) for each in self._call("of_snapshot", "collections", [], {})]
+
+    def by_prefix(self, prefix: str, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+        return self._scan(ReceivedDocument, "by_prefix", [prefix], keywords)
+
+    def recent(self, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+        return self._scan(ReceivedDocument, "recent", [], keywords)
+
+    def of_collection(self, collection: str, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+        return self._scan(ReceivedDocument, "of_collection", [collection], keywords)
+
+    def items_since(self, etag: int, **keywords: Any) -> Generator[ReceivedDocument, None, None]:
+        return self._scan(ReceivedItem, "items_since", [etag], keywords)
+
+    def _scan(
+        self, kind: type[ReceivedDocument], name: str, arguments: list[Any], keywords: dict[str, Any]
+    ) -> Generator[ReceivedDocument, None, None]:
+        return self._items(kind, self._call("begin_scan", name, arguments, keywords))
+
+    def _items(self, kind: type[ReceivedDocument], number: int) -> Generator[ReceivedDocument, None, None]:
+        """A scan that has the snapshot to itself ends it by dropping it."""
+        while part := self._call("scan_on", number):
+            for fields in part:
+                if self._channel.is_closed:
+                    raise DatabaseClosed(ENDED)
+                yield kind(*fields)

@@ -1,0 +1,44 @@
+"""Makes and opens the engine's store, and refuses folders that hold something else."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from pynori_core.base import Busy, EngineError
+from pynori_core.documents import DocumentStore
+from pynori_core.storage import is_vacant
+
+from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, from_engine
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
+from pynori.runtime.rand import SystemRand
+
+NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it
+MEMORY = "mem://"
+DEFINITIONS = "indexes.json"
+INDEXES = "Indexes"
+
+
+def make_store(directory: Path | None) -> DocumentStore:
+    """Create a database in a folder; None: in memory."""
+    database_id = SystemRand().random_bytes(16)
+    return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None)
+
+
+def open_store(directory: Path, create: bool) -> DocumentStore:
+    """Raises: DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, StorageFailed."""
+    try:
+        if (directory / "data.pynori").exists():
+            return DocumentStore.open(str(directory), NODE_TAG)
+        if (directory / "PYNORI").exists():
+            raise InvalidArgument(
+                f"'{directory}' is a server's data directory; open a folder below {directory}/Databases"
+            )
+        if directory.exists() and not is_vacant(str(directory)):
+            raise InvalidArgument(f"'{directory}' is not empty, and holds no database")
+        if not create:
+            raise DatabaseDoesNotExist(str(directory))
+        return make_store(directory)
+    except Busy as error:
+        raise DatabaseInUse(str(error)) from error
+    except EngineError as error:
+        raise from_engine(error) from error

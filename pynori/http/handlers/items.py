@@ -1,0 +1,55 @@
+"""The item stream for Pynori's own client: pages of changes for a watch, and parcels for `pynori copy`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from pynori import limits
+from pynori.documents.transfer import batch_of, parcel_after
+from pynori.documents.watching import ChangePage, changes_after
+from pynori.http.request import Request
+from pynori.http.response import Response, json_response
+
+
+async def changes(request: Request) -> Response:
+    """Return the changes behind a position, or wait a moment for one."""
+    database = request.open_database().database
+    position = None if request.flag("now") else request.text("position")
+    collection = request.text("collection") or None
+    wait_ms = request.number("waitms", 0, 0, limits.WATCH_WAIT_MS)
+    etag, moved = database.last_etag, asyncio.Event()
+
+    async def read(after: str | None) -> ChangePage:
+        page = await asyncio.to_thread(changes_after, database, after, collection)
+        database.tombstones.hold_a_while(page.first_etag)
+        return page
+
+    page = await read(position)
+    if wait_ms and not page.changes and not page.has_more:
+        database.listen(moved.set)
+        try:
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(wait_ms / 1_000):
+                    while database.last_etag == etag:  # commits of other databases wake it too
+                        moved.clear()
+                        await moved.wait()
+        finally:
+            database.unlisten(moved.set)
+        if database.last_etag != etag:
+            page = await read(page.position)
+    return json_response(page)
+
+
+async def get_parcel(request: Request) -> Response:
+    """Return the items behind an etag, for a copy of the database."""
+    database, etag = request.open_database().database, request.number("after", 0)
+    database.tombstones.hold_a_while(etag)
+    return Response(200, await asyncio.to_thread(parcel_after, database.store, etag), b"", b"application/msgpack")
+
+
+async def post_parcel(request: Request) -> Response:
+    """Store items of another database with their versions."""
+    database = request.open_database().database
+    await database.apply_batch(await asyncio.to_thread(batch_of, database.store, request.body))
+    return Response(204)

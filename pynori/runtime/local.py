@@ -1,0 +1,94 @@
+"""Sockets and locks in a folder, by which the processes of one user meet.
+
+The child of a fork closes its copies of them. They would else outlive the parent, and others would wait for it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import os
+import socket
+from collections.abc import Iterator
+from pathlib import Path
+from weakref import WeakSet
+
+from pynori.limits import LISTEN_BACKLOG
+
+PATH_SIZE_MAX = 107  # of a socket's address
+
+
+class FileLock:
+    """The exclusive lock of a file or folder. It ends with `close`, or with its process."""
+
+    def __init__(self, descriptor: int) -> None:
+        self._descriptors = [descriptor]
+        _open.add(self)
+
+    @classmethod
+    def take(cls, path: Path) -> FileLock | None:
+        """None: somebody has it. A missing file is made. Raises: OSError."""
+        lock = cls(os.open(path, os.O_RDONLY if path.is_dir() else os.O_RDWR | os.O_CREAT, 0o600))
+        try:
+            fcntl.flock(lock._descriptors[0], fcntl.LOCK_EX | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return None
+        return lock
+
+    def close(self) -> None:
+        while self._descriptors:
+            os.close(self._descriptors.pop())
+
+    __del__ = close
+
+
+_open: WeakSet[socket.socket | FileLock] = WeakSet()
+
+
+def _close_in_child() -> None:
+    for each in list(_open):
+        each.close()
+
+
+os.register_at_fork(after_in_child=_close_in_child)
+
+
+def listen(path: Path) -> socket.socket:
+    """Listen at a socket that only this user may reach. It replaces one that was left behind. Raises: OSError."""
+    if path.is_socket():
+        path.unlink()
+    with _socket_for(path) as (listener, address):
+        listener.bind(address)
+        path.chmod(0o600)  # nobody can connect before it listens
+        listener.listen(LISTEN_BACKLOG)
+    return listener
+
+
+def accept(listener: socket.socket) -> socket.socket:
+    connection, _ = listener.accept()
+    connection.settimeout(None)
+    _open.add(connection)
+    return connection
+
+
+def connect(path: Path, timeout_ms: float) -> socket.socket:
+    """The time limit also holds for each read and write. Raises: OSError."""
+    with _socket_for(path) as (connection, address):
+        connection.settimeout(timeout_ms / 1_000)
+        connection.connect(address)
+    return connection
+
+
+@contextlib.contextmanager
+def _socket_for(path: Path) -> Iterator[tuple[socket.socket, str]]:
+    """A new socket, which an error closes, and an address of the path that is short enough."""
+    folder = os.open(path.parent, os.O_PATH)
+    try:
+        with contextlib.ExitStack() as on_error:
+            made = on_error.enter_context(socket.socket(socket.AF_UNIX))
+            made.settimeout(None)  # whatever default the program has set
+            _open.add(made)
+            yield made, str(path) if len(bytes(path)) <= PATH_SIZE_MAX else f"/proc/self/fd/{folder}/{path.name}"
+            on_error.pop_all()
+    finally:
+        os.close(folder)

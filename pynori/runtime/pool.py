@@ -1,0 +1,53 @@
+"""A pool of threads that takes calls as long as the program makes them.
+
+The standard pool refuses calls once the main thread has ended, while other threads and `atexit` functions still run,
+and it hangs in the child of a fork.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+from typing import ParamSpec, TypeVar
+
+from pynori.runtime import threads
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+
+class Pool(ThreadPoolExecutor):
+    """A call that the standard pool would refuse gets a thread of its own, or else runs at once."""
+
+    def __init__(self, threads_max: int, name: str) -> None:
+        super().__init__(threads_max, name)
+        self._process_id = os.getpid()
+
+    def submit(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+        future: Future[T] = Future()
+        # A pool that gets no thread raises, and has queued the call all the same: who comes first takes it.
+        run = partial(_run, future, [partial(call, *arguments, **keywords)])
+        if os.getpid() == self._process_id:
+            with contextlib.suppress(RuntimeError):
+                super().submit(run)
+                return future
+        try:
+            threads.start("call", run)
+        except RuntimeError:
+            run()
+        return future
+
+
+def _run(future: Future[T], calls: list[Callable[[], T]]) -> None:
+    try:
+        call = calls.pop()
+    except IndexError:
+        return
+    if future.set_running_or_notify_cancel():
+        try:
+            future.set_result(call())
+        except BaseException as error:
+            future.set_exception(error)

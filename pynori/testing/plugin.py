@@ -1,0 +1,56 @@
+"""The fixtures that pytest finds wherever Pynori is installed. Nothing more is imported until a test asks for one."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Any
+
+import pytest
+
+import pynori
+
+if TYPE_CHECKING:
+    from pynori.testing.server import LocalServer
+
+
+@pytest.fixture
+def pynori_db() -> Iterator[pynori.Database]:
+    """An empty Pynori database in memory, for this test alone."""
+    with pynori.open("mem://") as database:
+        yield database
+
+
+@pytest.fixture
+def pynori_async_db(pynori_db: pynori.Database) -> pynori.AsyncDatabase:
+    """The database of `pynori_db` for asyncio. It works on the event loop of any plugin."""
+    return pynori.AsyncDatabase(pynori_db)
+
+
+@pytest.fixture(scope="session")
+def pynori_server() -> Iterator[LocalServer]:
+    """A Pynori server in memory inside this process, for all tests. It has `url`."""
+    from pynori.testing.server import LocalServer
+
+    with LocalServer() as server:
+        yield server
+
+
+@pytest.fixture
+def pynori_url(pynori_server: LocalServer) -> Iterator[str]:
+    """The address of an empty database on `pynori_server`, for this test alone, as `pynori.open` takes it."""
+    with pynori_server.database() as name:
+        yield f"{pynori_server.url}/{name}"
+
+
+@pytest.fixture
+def pynori_store(pynori_url: str) -> Iterator[Any]:
+    """An initialized `ravendb.DocumentStore` for the database of `pynori_url`."""
+    try:
+        from ravendb import DocumentStore
+    except ImportError:
+        pytest.fail("the fixture pynori_store needs RavenDB's client: pip install ravendb", pytrace=False)
+    url, _, name = pynori_url.rpartition("/")
+    with DocumentStore(url, name) as store:
+        store.conventions.disable_topology_cache = True
+        store.initialize()
+        yield store

@@ -1,0 +1,45 @@
+"""A database of each kind, for tests of what is the same everywhere."""
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from pynori_core.tools import check
+
+import pynori
+from pynori.testing.server import LocalServer
+
+
+@pytest.fixture(autouse=True)
+def own_cache(tmp_path_factory: pytest.TempPathFactory, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.mktemp("cache")))
+
+
+@pytest.fixture(scope="module")
+def server() -> Iterator[LocalServer]:
+    with LocalServer() as server:
+        yield server
+
+
+@pytest.fixture
+def url(server: LocalServer) -> Iterator[str]:
+    """The address of an empty database."""
+    with server.database() as name:
+        yield f"{server.url}/{name}"
+
+
+@pytest.fixture
+def memory() -> Iterator[pynori.Database]:
+    with pynori.open("mem://") as database:
+        yield database
+
+
+@pytest.fixture(params=["memory", "joined", "server"])
+def db(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[pynori.Database]:
+    if request.param == "joined":
+        with pynori.open(tmp_path / "db"), pynori.open(tmp_path / "db") as database:
+            yield database
+        assert check(tmp_path / "db") == []
+    else:
+        with pynori.open("mem://" if request.param == "memory" else request.getfixturevalue("url")) as database:
+            yield database

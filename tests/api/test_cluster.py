@@ -1,0 +1,212 @@
+"""The client before three nodes, each behind a relay: discovery, failover, balance, cache, and lost answers."""
+
+import asyncio
+import itertools
+import os
+import time
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+import uvloop
+
+import pynori
+from pynori import errors
+from pynori.client.http import HttpClient
+from pynori.runtime.loop_thread import LoopThread
+from tests.api.relay import Relay
+from tests.cluster.cluster_of_nodes import Cluster, roles, until
+from tests.embed.test_fork import in_child
+
+NAMES = (f"db{number}" for number in itertools.count())
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[Relay]]:
+    thread, relays = LoopThread("cluster", uvloop.new_event_loop()), [Relay() for _ in "ABC"]
+    nodes = Cluster(tmp_path_factory.mktemp("cluster"), {"run_in_memory": True})
+
+    async def start() -> None:
+        for relay in relays:
+            node = await nodes.add()
+            await relay.start(node.port)
+            node.server.announce(relay.url, "")
+        for relay in relays[1:]:
+            await nodes.nodes[0].server.nodes.add(relay.url)
+        await until(lambda: all(len(roles(node, "Members")) == 3 for node in nodes.nodes), 60)
+
+    async def stop() -> None:
+        await nodes.close()
+        for relay in relays:
+            relay.server.close()
+        rest = asyncio.all_tasks() - {asyncio.current_task()}
+        await asyncio.gather(*(task for task in rest if task.cancel()), return_exceptions=True)
+
+    thread.run(start())
+    yield relays
+    thread.run(stop())
+    thread.close()
+
+
+@pytest.fixture
+def relays(cluster: list[Relay]) -> list[Relay]:
+    for relay in cluster:
+        relay.__init__()
+    return cluster
+
+
+def call(relay: Relay, method: str, path: str, value: object = None) -> None:
+    with HttpClient(relay.url) as client:
+        client.call(method, path, value)
+
+
+def made_on(relay: Relay, members: str) -> str:
+    """The address of a new database on some nodes, in a fixed order."""
+    name = next(NAMES)
+    call(relay, "PUT", f"/admin/databases?name={name}", {"DatabaseName": name, "Topology": {"Members": list(members)}})
+    return f"{relay.url}/{name}"
+
+
+def soon(holds: Callable[[], object]) -> None:
+    deadline = time.monotonic() + 60
+    while not holds():
+        assert time.monotonic() < deadline
+        time.sleep(0.01)
+
+
+def has(relay: Relay, db: pynori.Database, text: bytes) -> bool:
+    with HttpClient(relay.url) as client:
+        return text in client.request("GET", f"/databases/{db.name}/streams/docs")
+
+
+def test_discovery(relays: list[Relay], dead_url: str, tmp_path: Path) -> None:
+    """Any node leads to the preferred one, a new node becomes known, and the cache stands in for a dead address."""
+    a, b, c = relays
+    url = made_on(c, "BA")
+    with pynori.open(dead_url, url, url, topology_cache=tmp_path) as db:
+        db.put("users/1", {})
+        assert [each.count(b"/bulk_docs") for each in relays] == [0, 1, 0]
+        call(a, "PUT", f"/admin/databases/node?name={db.name}&node=C")
+        soon(lambda: "users/1" in db and len(db.backend.router.nodes) == 3)
+    c.is_cut = True
+    with pynori.open(f"{dead_url}, {url}", topology_cache=tmp_path) as db:
+        assert "users/1" in db
+        a.is_cut = b.is_cut = True
+        with pytest.raises(errors.NodesNotReachable) as raised:
+            db.get("users/1")
+        assert all(each.url in str(raised.value) for each in relays)
+    with pytest.raises(errors.NodesNotReachable, match=f"{dead_url} cannot be reached.*{c.url} has not"):
+        pynori.open([dead_url, url], topology_cache=False)
+
+
+def test_what_an_address_may_be(relays: list[Relay]) -> None:
+    url = relays[0].url
+    with pytest.raises(errors.DatabaseDoesNotExist):
+        pynori.open(f"{url}/New", create=False)
+    with pynori.open(f" {url}/databases/New/") as db:
+        assert len(db.backend.router.nodes) == 3 and db.studio().endswith("database=New")
+        with pytest.raises(errors.OperationFailed, match="no `snapshot`"):
+            db.snapshot()
+    wrong = {url: "no database", f"{url}/a,{url}/b": "different", f"{url}/a/b": "more", f"https{url[4:]}/a": "TLS"}
+    for address, words in wrong.items():
+        with pytest.raises(errors.InvalidArgument, match=words):
+            pynori.open(address)
+
+
+def test_writes_and_a_watch_go_on_at_the_next_node(relays: list[Relay]) -> None:
+    """No error, each change once, and the client comes back when the node does."""
+    a, b, _ = relays
+    with pynori.open(made_on(a, "AB")) as db:
+        rows, watch = db.collection("Rows"), db.watch(timeout=60)
+        ids = [rows.put({"n": n}) for n in range(20)]
+        seen = [next(watch).id for _ in ids]
+        soon(lambda: has(b, db, b'"n":19'))
+        a.is_cut = True
+        ids += [rows.put({"n": n}) for n in range(20, 40)]
+        seen += [next(watch).id for _ in range(20)]
+        assert seen == ids and rows.count("n >= 0") == 40
+        a.is_cut = False
+        soon(lambda: rows.put({}, id="rows/last") and a.count(b"/bulk_docs") > 20)
+        assert next(watch).id == "rows/last"
+
+
+@pytest.mark.parametrize("lost", ["request", "answer"])
+def test_a_write_whose_answer_is_lost_counts_once(relays: list[Relay], lost: str) -> None:
+    a = relays[0]
+    with pynori.open(url := made_on(a, "A")) as db, pynori.open(url) as other:
+
+        def count(database: pynori.Database) -> object:
+            return database.update("counters/1", lambda counter: counter.update(n=counter["n"] + 1))
+
+        a.lose = lost
+        assert db.put("counters/1", {"n": 0}).change_vector.startswith("A:1-")
+        a.lose = lost
+        assert count(db).change_vector.startswith("A:2-") and db.get("counters/1") == {"n": 1}
+        # Where the documents cannot tell, the caller is told so, and nothing is repeated.
+        a.lose, a.on_loss = lost, lambda: count(other)
+        with pytest.raises(errors.OutcomeNotKnown):
+            count(db)
+        assert db.get("counters/1") == {"n": 3 if lost == "answer" else 2}
+        a.lose = lost
+        with pytest.raises(errors.OutcomeNotKnown):
+            db.put("logs/", {})
+        assert len(db.collection("Logs")) == (lost == "answer")
+
+
+def test_reads_are_balanced_and_see_own_writes(relays: list[Relay]) -> None:
+    """In turn, then as the server says: to the fastest node."""
+    a, b, _ = relays
+
+    def reads(count: int) -> list[int]:
+        for each in relays:
+            each.requests.clear()
+        assert all(db.get("users/1") == {"n": 19} for _ in range(count))
+        return [each.count(b"/docs?") for each in relays]
+
+    with pynori.open(made_on(a, "ABC"), read_balance="round_robin") as db:
+        for n in range(20):
+            db.put("users/1", {"n": n})
+            assert db.get("users/1") == {"n": n}
+        assert a.count(b"/bulk_docs") == 20
+        soon(lambda: reads(30) == [10, 10, 10])
+        call(a, "PUT", f"/databases/{db.name}/admin/configuration/client", {"ReadBalanceBehavior": "FastestNode"})
+        a.delay_s = b.delay_s = 0.05
+        soon(lambda: reads(6) == [0, 0, 6])
+
+
+def test_a_slow_node_is_left(relays: list[Relay]) -> None:
+    a, b, _ = relays
+    with pynori.open(made_on(b, "AB"), timeout=2) as db:
+        a.delay_s = 600
+        assert db.get("users/1") is None and db.put("users/1", {}).change_vector.startswith("B:")
+
+
+def test_the_cache(relays: list[Relay]) -> None:
+    """A repeated read gets a 304; an aggressive one asks nothing until somebody writes; lazy reads are one request."""
+    a = relays[0]
+    with pynori.open(url := made_on(a, "A")) as db, pynori.open(url, cache="aggressive") as eager:
+        db.put("users/1", {"n": 1})
+        db.query("from Users")[0]["n"] = 9
+        assert db.query("from Users") == [{"n": 1}] and a.count(b"/queries HTTP/1.1 304") == 1
+        assert [eager.get("users/1") for _ in range(5)] == [{"n": 1}] * 5 and a.count(b"/docs?") == 1
+        db.put("users/1", {"n": 2})
+        soon(lambda: eager.get("users/1") == {"n": 2})
+        assert a.count(b"/docs?") == 2
+        eager.put("users/1", {"n": 3})
+        assert eager.get("users/1") == {"n": 3}
+        session = db.session()
+        count, user = session.lazy_count("Users"), session.lazy_get("Users", 1)
+        assert (count.value, user.value, a.count(b"/multi_get"), a.count(b"/queries")) == (1, {"n": 3}, 1, 2)
+
+
+@pytest.mark.filterwarnings("ignore:This process:DeprecationWarning")
+def test_the_child_of_a_fork_has_its_own_ids(relays: list[Relay]) -> None:
+    """And a program that closes returns the numbers that it has not used."""
+    url = made_on(relays[0], "A")
+    with pynori.open(url) as db:
+        assert db.collection("Rows").put({}) == "rows/1-A"
+    with pynori.open(url) as db:
+        rows = db.collection("Rows")
+        assert rows.put({}) == "rows/2-A"
+        assert in_child(lambda: rows.put({"by": os.getpid()})) == 0
+        assert rows.put({}) == "rows/3-A" and len(rows) == 4

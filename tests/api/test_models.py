@@ -1,0 +1,105 @@
+"""Objects come back as they were stored, and what a class does not know of a document stays."""
+
+import enum
+from dataclasses import dataclass
+from datetime import UTC, date, datetime, timedelta
+from decimal import Decimal
+from pathlib import Path
+from typing import Any, TypedDict
+from uuid import UUID
+
+import msgspec
+import numpy as np
+import pydantic
+import pytest
+
+import pynori
+from pynori import errors
+from pynori.api.names import plural
+from tests.api.shop import Order, Product
+
+
+class Color(enum.Enum):
+    RED = "red"
+
+
+VALUES = {
+    "at": datetime(2026, 1, 2, 3, 4, 5, 6, UTC), "day": date(2026, 1, 2), "span": timedelta(hours=1),
+    "amount": Decimal("19.90"), "long": Decimal("0.12345678901234567890123"), "uuid": UUID(int=7), "color": Color.RED,
+    "data": b"abc", "path": Path("a/b"), "product": Product("Tea", 1), "large": 2**62 + 1,
+}  # fmt: skip
+TYPES = {name: Path if name == "path" else type(value) for name, value in VALUES.items()}
+
+
+@pytest.mark.parametrize("model", [
+    dataclass(type("Thing", (), {"__annotations__": TYPES})),
+    msgspec.defstruct("Thing", list(TYPES.items()), forbid_unknown_fields=True, frozen=True),
+    pydantic.create_model("Thing", __config__={"extra": "forbid"}, **{name: (t, ...) for name, t in TYPES.items()}),
+    TypedDict("Thing", TYPES),
+], ids=["dataclass", "msgspec", "pydantic", "typed dict"])  # fmt: skip
+def test_values_come_back(memory: pynori.Database, model: Any) -> None:
+    things = memory.collection(model)
+    id = things.put(model(**VALUES))
+    assert things.get(id) == model(**VALUES)
+    for name in ("at", "day", "amount", "uuid", "color", "large"):
+        assert things.query(f"{name} = $value", value=VALUES[name]).ids == [id], name
+    assert things.count("amount > 3") == 1
+    assert things.update(id, large=1) == things[id] == model(**VALUES | {"large": 1})
+
+
+def test_the_field_id_is_the_id(memory: pynori.Database) -> None:
+    @dataclass
+    class User:
+        id: int | None
+
+    orders, order = memory.collection(Order), Order("tea")
+    assert orders.put(order) == order.id == orders.put(order) == "orders/1-A"
+    assert orders.query("id = $id", id=order.id) == [order]
+    memory.put("orders/x", {"product": "tofu"})
+    assert orders["orders/x"].id == "orders/x"
+    users = memory.collection(User)
+    assert users.put(User(7)) == "users/7" and users[7] == User(7)
+    with pytest.raises(errors.InvalidArgument, match=r"declare User\.id"):
+        users.put(User(None))
+
+
+def test_an_update_keeps_what_it_does_not_know(memory: pynori.Database) -> None:
+    """Other properties, metadata, and the digits that a float lacks."""
+    exact = b'"weight":0.12345678901234567890123'
+    memory.put("p", b'{"name":"Tea","price":1,%b,"@metadata":{"@collection":"Products","By":"Ada"}}' % exact)
+    memory.collection(Product).update("p", price=2)
+    changed = memory.collection("Products").update("p", name="Chai")
+    with memory.session() as session:
+        session.get(Product, "p").tags.append("hot")
+    assert exact in memory.get_json("p") and changed.change_vector.startswith("A:3-")
+    assert memory.get("p").metadata["By"] == "Ada" and memory.collection(Product)["p"] == Product("Chai", 2, ["hot"])
+
+
+def test_what_could_not_be_read_again_is_refused(memory: pynori.Database) -> None:
+    class Login(pydantic.BaseModel):
+        password: pydantic.SecretStr
+
+    products = memory.collection(Product)
+    id = products.put({"name": "Tea", "price": np.float32(1.5), "tags": np.array(["hot"])})
+    for words, use in (
+        ("price", lambda: products.put(Product("Tea", "19"))),
+        ("price", lambda: products.put(Product("Tea", float("nan")))),
+        ("name", lambda: products.put(Order("tea"))),
+        ("no field 'prize'", lambda: products.update(id, prize=1)),
+        ("returns nothing", lambda: products.update(id, lambda product: product.price + 1)),
+        ("SecretStr", lambda: memory.collection(Login).put(Login(password="x"))),
+        ("no dataclass", lambda: memory.collection(Color)),
+        ("a name or a class", lambda: memory.collection(Product("Tea", 1))),
+        ("not a list", lambda: products.put([])),
+        ("not a dict", lambda: products.put_many({"name": "Tea"})),
+        ("row 2", lambda: products.put_many([Product("Tea", 1), {}])),
+    ):
+        with pytest.raises(errors.InvalidArgument, match=words):
+            use()
+    assert list(products) == [Product("Tea", 1.5, ["hot"])]
+
+
+def test_plurals() -> None:
+    names = "Product Company Day Address Box SalesPerson Human Settings Status Analysis"
+    expected = "Products Companies Days Addresses Boxes SalesPeople Humans Settings Statuses Analyses"
+    assert " ".join(map(plural, names.split())) == expected

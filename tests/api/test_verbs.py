@@ -1,0 +1,67 @@
+"""`pynori query`, `pynori copy`, and the verbs for files on a folder with indexes."""
+
+import csv
+import io
+import json
+from pathlib import Path
+
+import pyarrow.parquet
+from click.testing import CliRunner, Result
+
+import pynori
+from pynori.cli import exit_codes
+from pynori.cli.main import cli
+
+BY_N = "from row in docs.Rows select new { row.n }"
+
+
+def run(*words: object, code: int = 0) -> Result:
+    result = CliRunner().invoke(cli, list(map(str, words)), catch_exceptions=False)
+    assert result.exit_code == code, result.output
+    return result
+
+
+def test_query_in_each_form(tmp_path: Path, url: str, dead_url: str) -> None:
+    """While a program has the folder open; texts command neither a terminal nor a spreadsheet."""
+    with pynori.open(tmp_path / "db") as db:
+        db.collection("Rows").put_many([{"name": "=1+1", "n": -1}, {"name": "茶\x1b\n", "n": 200}])
+        asked = "query", db.directory, "from Rows where n > $least order by n", "-p", "least=-5"
+        assert run(*asked).stdout.splitlines()[:4] == [
+            "id        name          n",
+            "--------  ----------  ---",
+            "rows/1-A  =1+1         -1",
+            "rows/2-A  茶\\u001b\\n  200",
+        ]
+        rows = list(csv.reader(io.StringIO(run(*asked, "--csv").stdout)))
+        assert rows[:3] == [["id", "name", "n"], ["rows/1-A", "'=1+1", "-1"], ["rows/2-A", "茶\x1b\n", "200"]]
+        assert [each["n"] for each in json.loads(run(*asked, "--json").stdout)["results"]] == [-1, 200]
+        run(*asked, "--parquet", tmp_path / "rows.parquet")
+        assert pyarrow.parquet.read_table(tmp_path / "rows.parquet")["n"].to_pylist() == [-1, 200]
+    server, _, name = url.rpartition("/")
+    assert "0 results" in run("query", "--url", server, "--database", name, "from Rows").output
+    assert "column 11" in run("query", url, "from Rows !", code=exit_codes.FAILED).output
+    run("query", tmp_path / "none", "from Rows", code=exit_codes.NOT_FOUND)
+    run("query", f"{dead_url}/Shop", "from Rows", code=exit_codes.NOT_REACHABLE)
+    run("query", "from Rows", code=exit_codes.WRONG_USAGE)
+    assert not (tmp_path / "none").exists()
+
+
+def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
+    """With versions, times, indexes and the position of a watch; the id of a deleted document is not given again."""
+    with pynori.open(tmp_path / "db") as db:
+        rows = db.collection("Rows")
+        rows.delete(rows.put_many({"n": n} for n in range(5_000))[-1])
+        db.put_index("ByN", BY_N)
+        text, position = db.get_json("rows/7-A"), db.watch().position
+    assert "Documents: 4,999. Indexes: 1." in run("copy", tmp_path / "db", url).output
+    run("copy", tmp_path / "db", url, code=exit_codes.CONFLICT)
+    with pynori.open(url) as db:
+        assert db.collection("Rows").put({"n": 6}) == "rows/5001-A"
+        assert [each.id for each in db.watch(since=position, timeout=0)] == ["rows/5001-A"]
+    run("copy", url, tmp_path / "back")
+    run("compact", tmp_path / "back")
+    run("check", tmp_path / "back")
+    with pynori.open(tmp_path / "back") as db:
+        assert db.get_json("rows/7-A") == text
+        assert db.collection("Rows").put({"n": 6}) == "rows/5002-A"
+        assert db.query("from index ByN where n = 6").ids == ["rows/7-A", "rows/5001-A", "rows/5002-A"]
