@@ -10,9 +10,9 @@ from __future__ import annotations
 import sys
 from collections.abc import Sequence
 from importlib import import_module
-from importlib.abc import Loader, MetaPathFinder
 from importlib.machinery import ModuleSpec
 from types import ModuleType
+from typing import Any, cast
 
 ROOMS = {
     "base": "arena checksum codec completion errors forks handles output",
@@ -45,14 +45,17 @@ RENAMED = {
 }
 
 
-class ReleasedNames(MetaPathFinder, Loader):
-    """Finds the modules of ROOMS under their old names."""
+class ReleasedNames:
+    """Finds the modules of ROOMS under their old names. It has no base, for `importlib.abc` is slow to import."""
 
     def find_spec(
         self, fullname: str, path: Sequence[str] | None, target: ModuleType | None = None
     ) -> ModuleSpec | None:
         package, _, name = fullname.rpartition(".")
-        return ModuleSpec(fullname, self) if package == "pynori_core" and name in ROOM_OF else None
+        return ModuleSpec(fullname, cast("Any", self)) if package == "pynori_core" and name in ROOM_OF else None
+
+    def create_module(self, spec: ModuleSpec) -> None:
+        """The import system makes it."""
 
     def exec_module(self, module: ModuleType) -> None:
         name = module.__name__.rpartition(".")[2]

@@ -22,7 +22,6 @@ from pynori.spatial.options import SpatialOptions, options_from
 from pynori.spatial.shapes import many
 from pynori.spatial.stored import SHAPE, X, Y, is_stored, stored_values
 from pynori.text.analyzers import STANDARD, Analyzer, find_analyzer
-from pynori.text.compose import analyzer_from
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.values import is_created
 
@@ -49,6 +48,8 @@ def analyzer_of(name: str, options: FieldOptions) -> Analyzer | None:
     if options.analyzer is None:
         return STANDARD
     if options.analyzer_code is not None:
+        from pynori.text.compose import analyzer_from
+
         return analyzer_from(options.analyzer, options.analyzer_code)
     return find_analyzer(options.analyzer, name)
 

@@ -9,12 +9,8 @@ from pynori.indexes.auto_feeder import AutoMapFeeder
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.feeding import Feeder
-from pynori.indexes.maps import make_maps
 from pynori.indexes.output import OutputWriter
-from pynori.indexes.reduce_feeder import AutoReduceFeeder, StaticReduceFeeder
-from pynori.indexes.reducers import make_reducer
 from pynori.indexes.reference_pattern import ReferencePattern
-from pynori.indexes.static_feeder import StaticMapFeeder
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
@@ -26,8 +22,16 @@ IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode")
 def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Database) -> Feeder:
     """Raises: CompilationError when the definition cannot be used."""
     embedder = database.options.embedder
+    if isinstance(definition, AutoIndexDefinition) and not definition.is_map_reduce:
+        return AutoMapFeeder(definition, embedder)
+    # The other kinds load the compilers, which the first query of a program does not wait for.
+    from pynori.indexes.maps import make_maps
+    from pynori.indexes.reduce_feeder import AutoReduceFeeder, StaticReduceFeeder
+    from pynori.indexes.reducers import make_reducer
+    from pynori.indexes.static_feeder import StaticMapFeeder
+
     if isinstance(definition, AutoIndexDefinition):
-        return AutoReduceFeeder(definition) if definition.is_map_reduce else AutoMapFeeder(definition, embedder)
+        return AutoReduceFeeder(definition)
     for name in definition.fields:
         # An analyzer that is not there is told when the definition comes, not when the first document does.
         analyzer_of(name, definition.options_of(name))

@@ -15,7 +15,7 @@ import re
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from importlib.resources import files
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
@@ -39,10 +39,10 @@ from pynori.runtime.rand import SystemRand
 if TYPE_CHECKING:
     from pynori.js.null_safe import NullSafe
 
-PRELUDE = files("pynori.js").joinpath("prelude.js").read_text("utf-8")
+PRELUDE = Path(__file__).with_name("prelude.js").read_text("utf-8")
 # What only some programs use is loaded when a program names it.
-LIBRARY = files("pynori.js").joinpath("library.js").read_text("utf-8")
-CRYPTO = files("pynori.js").joinpath("crypto.js").read_text("utf-8")
+LIBRARY = Path(__file__).with_name("library.js").read_text("utf-8")
+CRYPTO = Path(__file__).with_name("crypto.js").read_text("utf-8")
 NAMES_CRYPTO = re.compile(r"\bcrypto\b")
 NAMES_LIBRARY = re.compile(
     r"\b(?:startsWith|endsWith|regex|lastModified|scalarToRawString|compareDates|convertJsTimeToTimeSpanString"
@@ -204,7 +204,7 @@ class ScriptContext:
             self._context.eval(GIVE % f"{{ crypto: {CRYPTO}('{SystemRand().random_bytes(32).hex()}') }}")
         for file, (kinds, names) in EXTENSIONS.items():
             if kind in kinds and any(names.search(one.text) for one in texts):
-                self._host("extend", files("pynori.js").joinpath(file).read_text("utf-8"))
+                self._host("extend", Path(__file__).with_name(file).read_text("utf-8"))
         self._context.set_time_limit(DEFINE_TIME_MS / 1_000)
         form = {
             "kind": kind,

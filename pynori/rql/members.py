@@ -11,9 +11,6 @@ from typing import Any, Final
 from pynori_core.encoding import Document
 from pynori_core.expressions import PROPERTIES, Program
 
-from pynori.expr import tree
-from pynori.expr.compile import compile
-
 LENGTH: Final = "Length"
 _NAMES: Final = {
     **{name: name for name in PROPERTIES if name not in ("Id", "Key", "Value", "HasValue")},
@@ -33,4 +30,7 @@ def computed_value(json: bytes, name: str) -> Any:
 
 @functools.cache
 def _program(name: str) -> Program:
+    from pynori.expr import tree
+    from pynori.expr.compile import compile
+
     return compile(tree.Member(tree.Member(tree.Variable(tree.INPUT), "value"), name))

@@ -11,7 +11,6 @@ Names that users give may hold anything, also line breaks and the sequences that
 from __future__ import annotations
 
 import logging
-import logging.handlers
 import sys
 import traceback
 from datetime import UTC, datetime
@@ -52,8 +51,10 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
     terminal.setFormatter(formatter)
     handlers: list[logging.Handler] = [terminal]
     if directory is not None:
+        from logging.handlers import RotatingFileHandler
+
         directory.mkdir(parents=True, exist_ok=True)
-        file = logging.handlers.RotatingFileHandler(
+        file = RotatingFileHandler(
             directory / "pynori.log",
             maxBytes=limits.LOG_FILE_SIZE_BYTES_MAX,
             backupCount=limits.LOG_FILES_KEPT,

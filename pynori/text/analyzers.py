@@ -18,7 +18,7 @@ from pynori_core.index import NativeAnalyzer, TextAnalyzer
 from pynori.errors import CompilationError
 from pynori.text import filters, tokenizers
 from pynori.text.filters import Filter
-from pynori.text.stemmer import LANGUAGES
+from pynori.text.stemmer import languages
 from pynori.text.stopwords import ENGLISH
 from pynori.text.tokenizers import Token, Tokenizer
 
@@ -96,7 +96,7 @@ def shipped(short: str) -> Analyzer | None:
     """A shipped analyzer by its short name. Each language with a stemmer has one, such as `german`."""
     if short in _SHIPPED:
         return _SHIPPED[short]
-    if short in LANGUAGES:
+    if short in languages():
         return Analyzer(f"{short.capitalize()}Analyzer", tokenizers.standard_clean, language_filters(short))
     return None
 

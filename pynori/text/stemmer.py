@@ -5,12 +5,21 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 
-import snowballstemmer
-
 from pynori.errors import InvalidArgument
 from pynori.limits import STEMS_CACHED
 
-LANGUAGES: frozenset[str] = frozenset(snowballstemmer.algorithms())
+
+@functools.cache
+def languages() -> frozenset[str]:
+    import snowballstemmer  # at first use, for it loads all its algorithms
+
+    return frozenset(snowballstemmer.algorithms())
+
+
+def __getattr__(name: str) -> frozenset[str]:
+    if name == "LANGUAGES":
+        return languages()
+    raise AttributeError(f"module '{__name__}' has no attribute '{name}'")
 
 
 @functools.cache
@@ -19,8 +28,10 @@ def stemmer(language: str) -> Callable[[str], str]:
 
     English is Porter's second algorithm; "porter" is the first one.
     """
+    import snowballstemmer
+
     name = language.strip().lower()
-    if name not in LANGUAGES:
-        raise InvalidArgument(f"there is no stemmer for '{language[:40]}'; there are {', '.join(sorted(LANGUAGES))}")
+    if name not in languages():
+        raise InvalidArgument(f"there is no stemmer for '{language[:40]}'; there are {', '.join(sorted(languages()))}")
     stem: Callable[[str], str] = snowballstemmer.stemmer(name).stemWord
     return functools.lru_cache(STEMS_CACHED)(stem)

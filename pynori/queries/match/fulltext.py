@@ -25,7 +25,6 @@ from pynori.indexes.entries import BOOST
 from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEARCH_TERMS_MAX, SEARCH_TERMS_STEP
 from pynori.queries.match import lucene
 from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
-from pynori.queries.match.more_like_this import Likeness
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions
 from pynori.queries.match.written import checked_part, written_as
@@ -38,6 +37,7 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
 
+    from pynori.queries.match.more_like_this import Likeness
     from pynori.text.analyzers import Analyzer
 
 BOOSTS_BY_TERM_MAX: Final = 32  # different ones; more are read entry by entry

@@ -18,7 +18,6 @@ from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
 from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
-from pynori.queries.match.more_like_this import Likeness, likeness_of
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import Orderer, Sort, keys_of, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
@@ -36,6 +35,7 @@ if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexSnapshot
 
+    from pynori.queries.match.more_like_this import Likeness
     from pynori.text.analyzers import Analyzer
     from pynori.vectors.embedder import Embedder
 
@@ -183,6 +183,8 @@ class IndexedQuery:
 
     def _like(self, call: Call) -> Likeness:
         """The search that a moreLikeThis() makes."""
+        from pynori.queries.match.more_like_this import likeness_of
+
         return likeness_of(
             call,
             self.values,

@@ -14,8 +14,6 @@ from pynori_core.index import Ordered
 from pynori.queries.json_text import encode
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.rows import Found, Row
-from pynori.queries.results.facets import EMPTY_TERM, NULL_TERM, Facets, facets_of
-from pynori.queries.results.suggestions import answer, suggests_of
 from pynori.rql.ast import Call, Path
 from pynori.runtime import gil
 from pynori.text.filters import lower
@@ -53,12 +51,16 @@ def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:
 
 
 def _suggestions(reading: IndexedQuery) -> Answers:
+    from pynori.queries.results.suggestions import answer, suggests_of
+
     asked = suggests_of(reading.plan.query, reading.values)
     answers = [answer(each, reading.view.snapshot, reading.names.find) for each in asked]
     return answers, [{} for _ in answers]
 
 
 def _facets(reading: IndexedQuery) -> Answers:
+    from pynori.queries.results.facets import Facets, facets_of
+
     query, matcher = reading.plan.query, reading.matcher
     asked = facets_of(query, reading.values, reading.load)
     matches = matcher.where(query.where)
@@ -75,6 +77,8 @@ ANSWERS: Final[dict[str, Callable[[IndexedQuery], Answers]]] = {"facet": _facets
 
 def _named_terms(path: Path | None, answered: Mapping[str, Any]) -> dict[str, Any]:
     """The terms of a facet as a document would hold them at the facet's path."""
+    from pynori.queries.results.facets import EMPTY_TERM, NULL_TERM
+
     if path is None:
         return {}
     terms = [value["Range"] for value in answered["Values"] if value["Range"] not in (NULL_TERM, EMPTY_TERM)]

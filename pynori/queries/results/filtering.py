@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Final
 from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries.json_text import encode
-from pynori.queries.match.filter import Condition, condition_of
 from pynori.queries.match.rows import Row
 from pynori.queries.results.loading import load_documents
 from pynori.queries.results.projection import script_text
@@ -38,6 +37,8 @@ from pynori.rql.ast import (
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
+
+    from pynori.queries.match.filter import Condition
 
 OPERATORS: Final = {"=": "===", "!=": "!=="}  # the others are JavaScript's too
 GIVEN: Final = "__given"  # of a script: an array of what its native conditions say of the row
@@ -86,6 +87,8 @@ class Filter:
         return any(isinstance(each, Call) and each.name in self._scripted for each in walk(node))
 
     def _condition(self, node: Expression) -> Condition:
+        from pynori.queries.match.filter import condition_of
+
         return condition_of(replace(self._query, filter=node), self._values, self._snapshot)
 
     # ---- conditions in JavaScript
