@@ -87,7 +87,7 @@ class Held(Backend):
                 return
             self._closing = True
             snapshots = list(self._snapshots)
-        self.release()
+        self._stop_background()
         self._writer.close()
         for snapshot in snapshots:
             snapshot.close()
@@ -100,8 +100,10 @@ class Held(Backend):
                 threads.sleep(limits.CLOSE_POLL_MS)
 
     def release(self) -> None:
-        if self.is_forked:
-            return
+        if not self.is_forked:
+            self._stop_background()
+
+    def _stop_background(self) -> None:
         self._wake()
         with self._loading:
             if self._queries is not None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import sys
 import threading
 from collections.abc import Sequence
 from itertools import count, islice
@@ -54,8 +55,14 @@ class Holder(Held):
             self._folder_lock.close()
 
     def release(self) -> None:
+        """The program may still wait for those who need it. Then it serves to its last moment, as if it were killed."""
+        children = sys.modules["multiprocessing"].active_children() if "multiprocessing" in sys.modules else []
+        if not children and not any(thread.is_alive() for thread in self._guests.copy().values()):
+            super().release()
+
+    def _stop_background(self) -> None:
         """Let the running calls end. Their processes then wait until the folder is free."""
-        if not self.is_forked and not self._stopping.is_set():
+        if not self._stopping.is_set():
             self._stopping.set()
             with contextlib.suppress(OSError):
                 self._socket_path.unlink()
@@ -65,11 +72,11 @@ class Holder(Held):
             guests = self._guests.copy()
             for channel in guests:
                 channel.shut(socket.SHUT_RD)
-            super().release()  # ends their queries and watches
+            super()._stop_background()  # ends their queries and watches
             for channel, thread in guests.items():
                 thread.join(limits.HOLDER_GRACE_MS / 1_000)
                 channel.shut(socket.SHUT_RDWR)
-        super().release()
+        super()._stop_background()
 
     def _accept(self) -> None:
         while not self._stopping.is_set():

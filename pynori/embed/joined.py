@@ -195,17 +195,24 @@ class Joined(Backend):
         commands = [with_whole_id(each) for each in transaction.commands]
         number = int.from_bytes(SystemRand().random_bytes(7)) + 1
         slot, lock = self._slot()
-        was_sent = False
+        is_in_doubt = False
+
+        def here(held: Held) -> Sequence[Written]:
+            nonlocal is_in_doubt
+            is_in_doubt = False
+            return write_once(held, commands, slot, number)
 
         def there(channel: Channel) -> Sequence[Written]:
-            nonlocal was_sent
-            was_sent = True
-            return [ReceivedResult(*each) for each in channel.call("write", commands, slot, number)]
+            nonlocal is_in_doubt
+            try:
+                return [ReceivedResult(*each) for each in channel.call("write", commands, slot, number)]
+            finally:
+                is_in_doubt = channel.is_closed
 
         try:
-            return self._run(lambda held: write_once(held, commands, slot, number), there)
-        except (RequestTimeout, DatabaseInUse) as error:
-            if not was_sent or isinstance(error, OutcomeNotKnown):
+            return self._run(here, there)
+        except PynoriError as error:
+            if not is_in_doubt:
                 raise
             raise OutcomeNotKnown(f"The write may be stored or not: {error}") from error
         finally:

@@ -36,7 +36,7 @@ def test_the_fixtures_leave_nothing(tmp_path: Path) -> None:
     (plugin,) = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]["entry-points"]["pytest11"].values()
     done = run(
         "env", f"TMPDIR={tmp_path}", f"XDG_CACHE_HOME={tmp_path}", "PYTEST_DISABLE_PLUGIN_AUTOLOAD=1", sys.executable,
-        "-B", "-m", "pytest", "-c", os.devnull, "-p", plugin, "-p", "no:cacheprovider", str(ROOT / "examples/todo"),
+        "-B", "-m", "pytest", "-c", os.devnull, "-p", plugin, "-p", "no:cacheprovider", str(ROOT / "examples/chores"),
         directory=tmp_path,
     )  # fmt: skip
     assert "3 passed in" in done.stdout and not done.stderr, done.stdout + done.stderr

@@ -147,6 +147,20 @@ threading.Thread(target=lambda: (threading.main_thread().join(), ask())).start()
     assert not (tmp_path / "db/socket").exists()
 
 
+def test_a_holder_serves_the_children_for_which_it_waits(tmp_path: Path) -> None:
+    """`multiprocessing` waits for them at the very end of the program."""
+    program = """
+import atexit, multiprocessing
+context = multiprocessing.get_context("fork")
+ending = context.Event()
+atexit.register(ending.set)
+import pynori
+db = pynori.open("db")
+context.Process(target=lambda: (ending.wait(), print(pynori.open("db").collection("Rows").put({})))).start()
+"""
+    assert run(sys.executable, "-c", program, directory=tmp_path).stdout == "rows/1-A\n"
+
+
 def test_definitions_of_format_1_are_read(tmp_path: Path) -> None:
     """Another format and damage are refused by name, and the documents stay usable."""
     path = tmp_path / "indexes.json"

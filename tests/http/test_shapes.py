@@ -30,7 +30,8 @@ def test_errors_with_more_to_say() -> None:
     assert (body["DocId"], body["LargestEtag"]) == ("users/1", 7)
     missing = error_response(DatabaseDoesNotExist("Käse\r\nX: y"), "/")
     assert missing.status == 503
-    assert missing.fields.startswith(b"Database-Missing: K") and missing.fields.count(b"\r\n") == 1
+    assert missing.fields.startswith(b"Database-Missing: K") and missing.fields.count(b"\r\n") == 2
+    assert missing.fields.endswith(b"Pynori-Error: database_does_not_exist\r\n")
     assert error_response(Overloaded("later"), "/").fields == b"Retry-After: 1\r\n"
 
 

@@ -1,7 +1,7 @@
 """A list of tasks. The same code runs on a folder and on a cluster, and passes mypy and pyright.
 
-python todo.py tasks "Buy milk"
-python todo.py http://127.0.0.1:8080/Tasks "Buy milk"
+python chores.py tasks "Buy milk"
+python chores.py http://127.0.0.1:8080/Tasks "Buy milk"
 """
 
 import sys
