@@ -249,7 +249,8 @@ class Collection(Generic[T]):
         if stored is not None and not self.holds(stored):
             return False
         if batch is None:
-            return self._backend.write(Transaction([command]))[0].deleted
+            is_needed = stored is not None or expected_change_vector is not None
+            return is_needed and self._backend.write(Transaction([command]))[0].deleted
         batch.add(command)
         return stored is not None
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
+from datetime import timedelta
 from typing import Any
 
 from pynori.api.backend import Query
@@ -28,7 +29,12 @@ def over(collection: str, condition: str) -> str:
 
 
 def request(text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None) -> Query:
-    """Raises: InvalidArgument, when JSON has no form for a parameter."""
+    """Raises: InvalidQuery and InvalidArgument, for a parameter that would not do what it seems to."""
+    for name, value in parameters.items():
+        if f"${name.removeprefix('$')}" not in text:
+            raise InvalidQuery(f"the query does not use the parameter '{name}', as '{name} = ${name}' would")
+        if isinstance(value, timedelta):
+            raise InvalidArgument(f"the timedelta ${name} would be compared as text; store and compare seconds")
     body: dict[str, Any] = {"Query": text, "QueryParameters": parameters}
     if not options.allow_stale:
         minutes, ms = divmod(options.timeout_ms, 60_000)

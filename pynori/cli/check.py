@@ -27,7 +27,7 @@ def command(directory: Path) -> None:
     from pynori_core.tools import check
 
     problems = 0
-    for environment in [*environments(directory), *environments_within(directory / "Indexes")]:
+    for environment in dict.fromkeys([*environments(directory), *environments_within(directory / "Indexes")]):
         with using(environment):
             findings = check(str(environment)) or check_of_index(environment)
         problems += len(findings)

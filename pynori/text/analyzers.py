@@ -96,6 +96,8 @@ def shipped(short: str) -> Analyzer | None:
     """A shipped analyzer by its short name. Each language with a stemmer has one, such as `german`."""
     if short in _SHIPPED:
         return _SHIPPED[short]
+    if short == "snowball":
+        return Analyzer("SnowballAnalyzer", tokenizers.standard_clean, language_filters("english"))
     if short in languages():
         return Analyzer(f"{short.capitalize()}Analyzer", tokenizers.standard_clean, language_filters(short))
     return None
@@ -130,7 +132,6 @@ def _table() -> dict[str, Analyzer]:
         "keyword": Analyzer("KeywordAnalyzer", tokenizers.keyword),
         "lowercasekeyword": Analyzer("LowerCaseKeywordAnalyzer", tokenizers.keyword, (filters.LOWER,)),
         "ngram": Analyzer("NGramAnalyzer", tokenizers.standard_clean, (filters.LOWER, filters.stop(ENGLISH), grams)),
-        "snowball": Analyzer("SnowballAnalyzer", tokenizers.standard_clean, language_filters("english")),
     }
 
 

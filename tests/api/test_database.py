@@ -2,7 +2,7 @@
 
 import asyncio
 from concurrent.futures import ThreadPoolExecutor
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 
 import pytest
 
@@ -73,6 +73,8 @@ def test_errors_have_their_classes(db: pynori.Database) -> None:
         (errors.InvalidQuery, "least", lambda: db.query("from Users where n > $least")),
         (errors.InvalidQuery, "db.query", lambda: db.collection("Users").query("from Users")),
         (errors.InvalidQuery, "RQL text", lambda: db.collection("Users").query({"n": 1})),
+        (errors.InvalidQuery, "does not use", lambda: db.collection("Users").query(n=1)),
+        (errors.InvalidArgument, "seconds", lambda: db.query("from Users where n > $n", n=timedelta(1))),
         (errors.IndexDoesNotExist, "None", lambda: db.query("from index 'None'")),
         (errors.CompilationError, ".", lambda: db.put_index("Broken", "from user in")),
         (errors.InvalidJson, ".", lambda: db.put("a", '{"n":1},"Id":"b"')),
