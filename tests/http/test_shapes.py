@@ -32,7 +32,7 @@ def test_errors_with_more_to_say() -> None:
     assert missing.status == 503
     assert missing.fields.startswith(b"Database-Missing: K") and missing.fields.count(b"\r\n") == 2
     assert missing.fields.endswith(b"Pynori-Error: database_does_not_exist\r\n")
-    assert error_response(Overloaded("later"), "/").fields == b"Retry-After: 1\r\n"
+    assert error_response(Overloaded("later"), "/").fields == b"Retry-After: 1\r\nPynori-Error: overloaded\r\n"
 
 
 def test_errors_of_the_engine() -> None:
