@@ -179,6 +179,7 @@ class Database:
 
     @property
     def store(self) -> DocumentStore:
+        """For readers in the engine."""
         return self._store
 
     @property
@@ -248,9 +249,10 @@ class Database:
     # ---- reads
 
     @property
+    @with_our_errors
     def last_etag(self) -> int:
         """Etag of the newest item; 0 when nothing was ever written."""
-        return with_our_errors(lambda: self._store.last_etag)()
+        return self._store.last_etag
 
     @with_our_errors
     def position(self, name: str) -> int:

@@ -187,7 +187,8 @@ class Listener:
             self._count_native(connection)
 
     def _count_native(self, connection: Connection) -> None:
-        for operation, (buckets, sum_ms) in zip(("get", "put"), connection.take_durations(), strict=True):
+        durations = (*connection.take_durations(), connection.take_query_durations())
+        for operation, (buckets, sum_ms) in zip(("get", "put", "query"), durations, strict=True):
             if any(buckets):
                 self.server.metrics.requests(operation).add(buckets, sum_ms)
 

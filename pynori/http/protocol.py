@@ -15,8 +15,10 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import sys
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
+from functools import partial
 from typing import Any, NoReturn, Protocol
 
 import httptools
@@ -26,6 +28,7 @@ from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.access import ANYBODY, Caller, Permission
 from pynori.http.body import ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.compression import answer_coding, coding_fields, compress, compress_chunks
+from pynori.http.handlers import queries
 from pynori.http.handlers.documents import put, written
 from pynori.http.head import (
     BODY_FIELDS,
@@ -156,12 +159,12 @@ class Connection(Wire, asyncio.Protocol):
         request = Request(listener, self.caller, method, path, query, self.known, route, database_name, body)
         request.state_fields = self.known_state_fields
         self.start(request)
-        if route.by_id and query.startswith("id="):
+        if (route.by_id and query.startswith("id=")) or (route.handler is queries.post and self.current is None):
             self.remember_way(request)
         return True
 
     def remember_way(self, request: Request) -> None:
-        """Let the native half run requests that differ from this one only in the document's id and body."""
+        """Let the native half run requests that differ from this one only in the body, and the id or the hash."""
         fields = request.fields
         if "&" in request.query_text or b"if-none-match" in fields or b"if-match" in fields:
             return
@@ -171,17 +174,26 @@ class Connection(Wire, asyncio.Protocol):
             return
         try:
             request.route.admit(request)
-            database = request.open_database().database
+            opened = request.open_database()
         except PynoriError:
             return
         prefix = f"{request.method} {request.path}?id=".encode("ascii")
         self.native_database = request.database_name
         watched = state if request.state_fields else None
-        if request.method == "GET":
-            self.remember_read(prefix, database.bounded.answer, watched, index)
+        if request.route.handler is queries.post:
+            answer = partial(opened.ready_queries.answer, note=self.listener.server.query_threads.shares.note)
+            plain_size_bytes = COMPRESSED_SIZE_BYTES_MIN if answer_coding(request) else sys.maxsize
+            self.remember_query(f"POST {request.path}".encode("ascii"), answer, plain_size_bytes, watched, index)
+        elif request.method == "GET":
+            self.remember_read(prefix, opened.database.bounded.answer, watched, index)
         elif request.method == "PUT":
             self.write_path = request.path
-            self.remember_write(prefix, database.puts, watched, index)
+            self.remember_write(prefix, opened.database.puts, watched, index)
+
+    def answer_compressed(self, body: bytes, etag: int) -> None:
+        """Send the answer to a query that the native half has run."""
+        request = self.written_request()
+        self.respond(request, queries.ready_response(request, body, etag))
 
     def answer_write(self, id: str, change_vector: str) -> None:
         """Answer a write that the native half began and cannot answer itself."""
@@ -191,7 +203,7 @@ class Connection(Wire, asyncio.Protocol):
         self.respond(self.written_request(), error_response(error, self.write_path))
 
     def written_request(self) -> Request:
-        """The request of a write that the native half began. The native half counts its duration."""
+        """Stands for a request that the native half began. The native half counts its duration."""
         return Request(self.listener, self.caller, "PUT", self.write_path, "", self.known, COUNTED, "", b"")
 
     def parse(self, data: bytes) -> None:

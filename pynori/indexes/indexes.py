@@ -63,6 +63,7 @@ class Indexes:
         self._closed = False
         self.is_paused = False  # all indexes together, those that will be made too
         self.watcher: Callable[[], None] | None = None  # called when an index comes, goes or changes
+        self.changes = 0  # how often that has happened, or values have changed that indexes may read
 
     # ------------------------------------------------------------ reading
 
@@ -350,6 +351,7 @@ class Indexes:
         self._moved(index)
 
     def _tell_watcher(self) -> None:
+        self.changes += 1
         if self.watcher is not None:
             self.watcher()
 
@@ -428,6 +430,7 @@ class Indexes:
     def values_changed(self) -> None:
         """Compare-exchange values of the database have changed: wake the indexes that read such."""
         self._database.value_changes += 1
+        self.changes += 1
         for index, worker in self._workers.items():
             if worker.is_idle and index.feeder is not None and index.feeder.reads_values:
                 worker.wake()

@@ -8,10 +8,15 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
+from dataclasses import fields
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
+
+from pynori_core.base import xxh3_64_of
 
 from pynori.errors import InvalidQuery
 from pynori.js.scripts import Scripts
+from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
 from pynori.queries.match.indexed import IndexedQuery, IndexView
 from pynori.queries.match.without_index import without_index
@@ -40,6 +45,7 @@ if TYPE_CHECKING:
 # What makes an answer another one each time, in RQL and in scripts; and what does so each day.
 _EACH_TIME: Final = re.compile(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
 _EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
+_all_but_parameters = attrgetter(*(each.name for each in fields(QueryRequest) if each.name != "parameters"))
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
 
 
@@ -76,10 +82,8 @@ class Prepared:
         self.plan = planned
         self.request = request
         self.values = values
-        seen = 0 if index is None else index.etag
-        self.result_etag = etag_number(
-            database.id, database.last_etag, seen, request.fingerprint, moved, sorters, _moment_in(request.text, values)
-        )
+        seed = etag_seed(database, index, request, sorters, moved, _moment_in(request.text, values))
+        self.result_etag = result_etag(seed, request.parameters)
 
     @property
     def finds_groups(self) -> bool:
@@ -147,14 +151,28 @@ class Prepared:
         return Execution(
             self.plan, found, projector or projector_of(query, sources), facts, documents, self.values, self._clock,
             metadata_only=request.metadata_only, close=close, highlights=highlights, timings=self._timings,
-            running=run, included=scripts.included, filter=filter, unranked_score=self._unranked_score(),
+            running=run, included=scripts.included, filter=filter, unranked_score=unranked_score(query, self._index),
         )  # fmt: skip
 
-    def _unranked_score(self) -> float | None:
-        """The `@index-score` that RavenDB gives a result that nothing ranks; None: it has none."""
-        if self._index is None:
-            return None if self.plan.query.select is None else 0
-        return 1 if self._index.always_scores else None
+
+def unranked_score(query: Query, index: OpenIndex | None) -> float | None:
+    """The `@index-score` that RavenDB gives a result that nothing ranks; None: it has none."""
+    if index is None:
+        return None if query.select is None else 0
+    return 1 if index.always_scores else None
+
+
+def etag_seed(
+    database: Database, index: OpenIndex | None, request: QueryRequest, sorters: Mapping[str, str], moved: int = 0,
+    moment: str = "",
+) -> int:  # fmt: skip
+    """A number over everything that an answer depends on, but for the parameters."""
+    seen = 0 if index is None else index.etag
+    return etag_number(database.id, database.last_etag, seen, _all_but_parameters(request), moved, sorters, moment)
+
+
+def result_etag(seed: int, parameters: Mapping[str, Any]) -> int:
+    return xxh3_64_of(encode(parameters), seed) >> 1
 
 
 def _moment_in(text: str, values: Values) -> str:

@@ -44,12 +44,12 @@ class QueryThreads:
         self.pace = Pace()
         self._time_ms = time_ms
         self._executor = ThreadPoolExecutor(QUERY_THREADS_MAX, thread_name_prefix="pynori-query")
-        self._shares = QueryShares()
+        self.shares = QueryShares()
 
     async def run(self, call: Callable[[], Result], job: Job | None = None) -> Result:
         """Run a blocking call in a thread, as a step of a job. Errors of the engine become ours."""
         job = job or Job()
-        give_back = await self._shares.take(job.owner)
+        give_back = await self.shares.take(job.owner)
         step = asyncio.get_running_loop().run_in_executor(self._executor, job.step, call, self._time_ms, self._late)
         step.add_done_callback(lambda _: give_back())
         try:
@@ -72,7 +72,7 @@ class QueryThreads:
         """Run the call that answers a query: on the event loop when answers to this text are short, else in a thread.
         """
         job = job or Job()
-        self._shares.note(job.owner)
+        self.shares.note(job.owner)
         text = job.owner + text
         taken_ms = 0.0
 

@@ -15,6 +15,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.indexes.worker import IndexThreads
+from pynori.queries.ready import ReadyQueries
 from pynori.queries.running import RunningQueries
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
@@ -58,6 +59,7 @@ class OpenDatabase:
         self._unfollowed: list[str] = []  # why parts could not follow the record as it is now
         self._parts: list[Part] = []  # in the order in which they open
         self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
+        self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
         self.time_rules = self._part(TimeRules(database, clock))

@@ -73,6 +73,28 @@ def test_a_page_is_what_its_parts_give(seed: int) -> None:
             assert (total, list(ids)) == one_by_one(snapshot, conditions, keys, skip, min(limit, 2**31))
 
 
+def test_repeated_pages_follow_commits() -> None:
+    """Runs answer from the second time on: texts with one beginning, ties, bounds that are values, spans as ticks."""
+    dice = random.Random(4)
+    with IndexStore.create(None) as store:
+        for prices in ([None, *range(30)], [*range(30), "00:00:00.0000009"], [*range(30), [3, 25]]):
+            with store.write() as writer:
+                town, sold, name, price = (writer.field(n, typed=True) for n in ("town", "sold", "name", "price"))
+                for number in range(ENTRIES):
+                    text = dice.choice([None, 5, f"a long name {dice.randrange(9)}", f"n{dice.randrange(999)}"])
+                    entry = {town: dice.choice("ab"), sold: number % 2, name: text, price: dice.choice(prices)}
+                    writer.put(f"goods/{number}", [{key: value for key, value in entry.items() if dice.randrange(99)}])
+            with store.read() as snapshot:
+                for _ in range(600):
+                    more = [(sold, 1), (price, dice.randrange(30), None, dice.random() < 0.5, True)]
+                    more.append((name, "a long name 3", f"n{dice.randrange(9)}", True, False))
+                    conditions = [(town, dice.choice("ab")), *(each for each in more if dice.random() < 0.4)]
+                    keys = [(each, dice.random() < 0.5) for each in dice.sample([name, price], dice.randrange(1, 3))]
+                    page = dice.choice([0, 0, 7, 800]), dice.choice([0, 1, 10, 200])
+                    total, ids = page_of(snapshot, conditions, keys, *page)
+                    assert (total, list(ids)) == one_by_one(snapshot, conditions, keys, *page)
+
+
 def test_what_is_no_page() -> None:
     """Too many conditions or none, bounds of two kinds, a field that is not there, a snapshot that is closed."""
     store, fields = filled(random.Random(9))

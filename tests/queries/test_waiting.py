@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-from contextlib import suppress
 from typing import Any
 
 from tests.queries.conftest import Desk
@@ -46,9 +45,11 @@ def test_waiting_while_somebody_writes(desk: Run) -> None:
     """What was written when the waiting began is enough, so that queries, deletions and patches come to an end."""
 
     async def test(desk: Desk) -> None:
+        ended = asyncio.Event()  # in Python 3.11 wait_for() may swallow a cancellation
+
         async def write() -> None:
             number = 0
-            while True:
+            while not ended.is_set():
                 number += 1
                 await desk.put(f"users/{number % 100}", "Users", name="Ada", number=number)
 
@@ -59,9 +60,8 @@ def test_waiting_while_somebody_writes(desk: Run) -> None:
                 assert (await desk.ask(text, WaitForNonStaleResults=True))["IsStale"] is False
             state = await deleted(desk, "from index 'Users/ByName' where name = 'Bob'", "00:00:10")
             assert state["Status"] == "Completed", state
-        writer.cancel()
-        with suppress(asyncio.CancelledError):
-            await writer
+        ended.set()
+        await writer
 
     desk(test)
 

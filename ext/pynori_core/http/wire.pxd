@@ -4,9 +4,9 @@ Heads are parsed by a parser that the Python half owns; its callbacks for target
 two short cuts, both for a client that repeats itself, and both exact to the byte:
 
 - The field block that the parser has accepted last is remembered. When the same bytes come again behind a plain request
-  line, with a body as long as before, only the request line is read.
-- When such a request reads or writes one document by its id, and the beginning of its request line is that of the last
-  one too, it is run and answered from here.
+  line, but for the digits of Content-Length, and the whole body with them, only the request line is read.
+- When such a request reads or writes one document by its id, or is a small query, and the beginning of its request line
+  is that of the last one too, it is run and answered from here.
 
 Whatever differs by a byte goes the whole way.
 """
@@ -21,6 +21,8 @@ cdef enum:
     WIRE_HEAD_BYTES_MAX = 32768      # of target and fields together
     WIRE_FIELDS_MAX = 100
     WIRE_KNOWN_BYTES_MAX = 2048      # of a field block that is remembered
+    WIRE_ID_BYTES_MAX = 512          # of an id in a repeated request
+    WIRE_LENGTH_DIGITS_MAX = 7       # of its Content-Length
     WIRE_BUCKETS = 16                # of the duration histogram; WIRE_BOUNDS_US in the .pyx
 
 
@@ -44,7 +46,7 @@ cdef struct WireDurations:
 # The beginning of a request line up to a document's id, and what to do with the id.
 cdef class Repeated:
     cdef bytes prefix       # empty: nothing is known
-    cdef object act         # Database.answer
+    cdef object act         # DocumentReader.answer, or ReadyQueries.answer
     cdef WriteStart start   # of writes
     cdef object state       # whose raft_index must still be `index`; None: that does not matter
     cdef object index
@@ -69,18 +71,23 @@ cdef class Wire(WriteWaiter):
     cdef int field_count
 
     # A repeated field block.
-    cdef bytes known_fields            # from the line end before it to the empty line behind it
-    cdef public Py_ssize_t known_size  # of known_fields and the body behind it; 0: nothing is known
-    cdef public dict known             # its fields
+    cdef bytes known_fields            # from the line end before it to the digits of Content-Length, or to its end
+    cdef bytes known_rest              # from behind the digits to the empty line; empty: there are none
+    cdef public Py_ssize_t known_size  # of both; 0: nothing is known
+    cdef public dict known             # its fields, with the Content-Length of the first time
 
-    # Repeated reads and writes by id.
+    # Repeated reads and writes by id, and queries.
     cdef Repeated read
     cdef Repeated write
+    cdef Repeated query
+    cdef Py_ssize_t plain_size_bytes   # the answer to a query is compressed from this size on
     cdef double write_began            # of the write under way
     cdef WireDurations reads           # of what was answered here
     cdef WireDurations writes
+    cdef WireDurations queries
 
     cdef bint answer_read(self, const unsigned char* text, Py_ssize_t line_end)
-    cdef bint begin_write(self, bytes data, Py_ssize_t line_end)
+    cdef bint begin_write(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at)
+    cdef bint answer_query(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at)
     cdef int write_ended(self) except -1
-    cdef bint take_line(self, bytes data, Py_ssize_t line_end)
+    cdef bint take_line(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at)

@@ -6,6 +6,8 @@ from libc.stdio cimport snprintf
 from libc.string cimport memchr, memcmp, memcpy, memset
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
+import re
+
 cdef double* WIRE_BOUNDS_US = [
     100.0, 250.0, 500.0, 1e3, 2.5e3, 5e3, 1e4, 2.5e4, 5e4, 1e5, 2.5e5, 5e5, 1e6, 2.5e6, 1e7
 ]
@@ -15,6 +17,9 @@ cdef const char* WRITTEN_END = b'"}'
 cdef enum:
     WRITTEN_FIXED_BYTES = 7 + 18 + 2
 cdef bytes VERSION_END = b" HTTP/1.1"
+cdef bytes QUERY_HASH = b"?queryHash="
+cdef bytes QUERY_MESSAGE = b'%bContent-Length: %d\r\nETag: "%d"\r\n\r\n%b'
+cdef object CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: ?([0-9]+)\r\n", re.IGNORECASE)
 cdef dict METHODS = {b"GET": "GET", b"PUT": "PUT", b"POST": "POST", b"DELETE": "DELETE", b"HEAD": "HEAD"}
 # Fields that must not come twice: two readers of such a request could understand it differently.
 cdef frozenset SINGLE_FIELDS = frozenset(
@@ -45,12 +50,11 @@ cdef class Wire:
         self.active_at = moment.now
         self.target = b""
         self.fields = {}
-        self.known_fields = b""
+        self.known_fields = self.known_rest = b""
         self.known = {}
         self.read = Repeated()
         self.write = Repeated()
-        memset(&self.reads, 0, sizeof(self.reads))
-        memset(&self.writes, 0, sizeof(self.writes))
+        self.query = Repeated()
 
     # ---- bytes in
 
@@ -58,34 +62,31 @@ cdef class Wire:
         """Called by the event loop with what has arrived."""
         cdef const unsigned char* text
         cdef const unsigned char* found
-        cdef Py_ssize_t line_end
+        cdef Py_ssize_t line_end, body_at
         self.active_at = self.moment.now
         if self.known_size and self.current is None and not (self.in_head or self.in_body or self.closing):
             text = <const unsigned char*>data
             found = <const unsigned char*>memchr(text, c"\r", len(data))
             if found != NULL:
                 line_end = found - text
-                if len(data) == line_end + self.known_size and memcmp(
-                    found, <const char*>self.known_fields, len(self.known_fields)
-                ) == 0:
-                    if self.answer_read(text, line_end) or self.begin_write(data, line_end):
-                        return
-                    if self.take_line(data, line_end):
-                        return
+                body_at = known_head_end(self, text, line_end, len(data))
+                if body_at and (
+                    (body_at == len(data) and self.answer_read(text, line_end))
+                    or self.begin_write(data, line_end, body_at) or self.answer_query(data, line_end, body_at)
+                    or self.take_line(data, line_end, body_at)
+                ):
+                    return
         self.parse(data)
 
     cdef bint answer_read(self, const unsigned char* text, Py_ssize_t line_end):
         """Answer the read of one document that is there; False leaves everything to the whole way."""
-        cdef Py_ssize_t id_end = repeated_id(self.read, text, line_end)
-        cdef Py_ssize_t begin
+        cdef str id = repeated_id(self.read, text, line_end)
         cdef double began
-        if id_end == 0:
+        if id is None:
             return False
         began = now_us()
         try:
-            begin = len(self.read.prefix)
-            message = self.read.act(
-                self.moment.read_head, PyUnicode_DecodeASCII(<const char*>text + begin, id_end - begin, NULL))
+            message = self.read.act(self.moment.read_head, id)
             if message is None:
                 return False
             self.transport.write(message)
@@ -95,20 +96,36 @@ cdef class Wire:
         count_duration(&self.reads, now_us() - began)
         return True
 
-    cdef bint begin_write(self, bytes data, Py_ssize_t line_end):
+    cdef bint answer_query(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at):
+        """Answer a query that has a ready plan; False leaves everything to the whole way."""
+        cdef bytes body
+        cdef double began
+        if not is_repeated_query(self.query, data, line_end):
+            return False
+        began = now_us()
+        try:
+            body, etag = self.query.act(data[body_at:]) or (None, 0)
+        except Exception:
+            return False  # the whole way meets the same error and answers it
+        if body is None:
+            return False
+        if len(body) < self.plain_size_bytes:
+            self.transport.write(QUERY_MESSAGE % (self.moment.read_head, len(body), etag, body))
+        else:
+            self.answer_compressed(body, etag)
+        self.requests += 1
+        count_duration(&self.queries, now_us() - began)
+        return True
+
+    cdef bint begin_write(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at):
         """Hand a document to its database; `written` answers. False leaves everything to the whole way."""
         cdef const unsigned char* text = <const unsigned char*>data
-        cdef Py_ssize_t id_end = repeated_id(self.write, text, line_end)
-        cdef Py_ssize_t begin, body_at
-        if id_end == 0:
+        cdef str id = repeated_id(self.write, text, line_end)
+        if id is None:
             return False
-        begin = len(self.write.prefix)
         self.write_began = now_us()
-        body_at = line_end + len(self.known_fields)
         try:
-            self.write.start.begin(
-                self, PyUnicode_DecodeASCII(<const char*>text + begin, id_end - begin, NULL), text + body_at,
-                <size_t>(len(data) - body_at))
+            self.write.start.begin(self, id, text + body_at, <size_t>(len(data) - body_at))
         except Exception:
             return False  # nothing was taken; the whole way meets the same error and answers it
         self.current = True
@@ -142,7 +159,7 @@ cdef class Wire:
             self.advance()
         return 0
 
-    cdef bint take_line(self, bytes data, Py_ssize_t line_end):
+    cdef bint take_line(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at):
         """Read a plain request line and hand the request over; False when the line is not that plain."""
         cdef const unsigned char* text = <const unsigned char*>data
         cdef const unsigned char* space = <const unsigned char*>memchr(text, c" ", line_end)
@@ -150,7 +167,6 @@ cdef class Wire:
         cdef Py_ssize_t end = line_end - len(VERSION_END)
         cdef Py_ssize_t path_end
         cdef Py_ssize_t position
-        cdef Py_ssize_t body_at
         if space == NULL or end > WIRE_TARGET_BYTES_MAX:
             return False
         begin = space - text + 1
@@ -169,7 +185,6 @@ cdef class Wire:
         query = ""
         if path_end + 1 < end:
             query = PyUnicode_DecodeASCII(<const char*>text + path_end + 1, end - path_end - 1, NULL)
-        body_at = line_end + len(self.known_fields)
         return self.take(method, path, query, data[body_at:] if body_at < len(data) else b"")
 
     def remember(self, bytes data not None, Py_ssize_t body_size):
@@ -177,11 +192,16 @@ cdef class Wire:
         cdef Py_ssize_t line_end = data.find(b"\r\n")
         cdef Py_ssize_t head_end = data.find(b"\r\n\r\n") + 4
         self.known_size = 0
-        self.read.prefix = self.write.prefix = b""
+        self.read.prefix = self.write.prefix = self.query.prefix = b""
         if line_end <= 0 or head_end - line_end > WIRE_KNOWN_BYTES_MAX or len(data) != head_end + body_size:
             return
-        self.known_fields = data[line_end:head_end]
-        self.known_size = head_end - line_end + body_size
+        block = data[line_end:head_end]
+        length = CONTENT_LENGTH.search(block)
+        if length is None and b"content-length" in self.fields:
+            return
+        self.known_fields = block if length is None else block[:length.start(1)]
+        self.known_rest = b"" if length is None else block[length.end(1):]
+        self.known_size = len(self.known_fields) + len(self.known_rest)
         self.known = self.fields
 
     def remember_read(self, bytes prefix not None, answer, state, index):
@@ -193,6 +213,16 @@ cdef class Wire:
         """Begin requests whose line is prefix, id, version by `start`, while state.raft_index is `index`."""
         self.write.start = start
         remember_repeated(self.write, prefix, state, index)
+
+    def remember_query(self, bytes prefix not None, answer, Py_ssize_t plain_size_bytes, state, index):
+        """Answer requests whose line is prefix, perhaps a hash, version by answer(body), in the same way."""
+        self.query.act = answer
+        self.plain_size_bytes = plain_size_bytes
+        remember_repeated(self.query, prefix, state, index)
+
+    def take_query_durations(self):
+        """As `take_durations`, of queries."""
+        return take_durations(&self.queries)
 
     def take_durations(self):
         """Of reads and of writes: counts per bucket, the last for everything beyond, and sum in ms. Both begin anew."""
@@ -266,21 +296,70 @@ cdef void remember_repeated(Repeated repeated, bytes prefix, state, index):
     repeated.index = index
 
 
-cdef Py_ssize_t repeated_id(Repeated repeated, const unsigned char* text, Py_ssize_t line_end) except -1:
-    """Where the id behind a known prefix ends; 0 when the line is another, or its id is not plain."""
-    cdef Py_ssize_t begin = len(repeated.prefix)
-    cdef Py_ssize_t end = line_end - len(VERSION_END)
-    cdef Py_ssize_t position
-    if begin == 0 or end <= begin or memcmp(text, <const char*>repeated.prefix, begin) != 0:
+cdef inline bint stands_at(const unsigned char* text, bytes wanted) noexcept:
+    return memcmp(text, <const char*>wanted, len(wanted)) == 0
+
+
+cdef Py_ssize_t known_head_end(Wire wire, const unsigned char* text, Py_ssize_t line_end, Py_ssize_t size) noexcept:
+    """Where the body begins, if these bytes are one whole request with the known field block; else 0."""
+    cdef Py_ssize_t first = line_end + len(wire.known_fields)
+    cdef Py_ssize_t position = first
+    cdef Py_ssize_t length = 0
+    if size < first or not stands_at(text + line_end, wire.known_fields):
         return 0
-    if memcmp(text + end, <const char*>VERSION_END, len(VERSION_END)) != 0:
-        return 0
-    for position in range(begin, end):
-        if not is_plain(text[position]):
+    if wire.known_rest:
+        while position < min(size, first + WIRE_LENGTH_DIGITS_MAX) and c"0" <= text[position] <= c"9":
+            length = length * 10 + text[position] - c"0"
+            position += 1
+        if position == first:
             return 0
+    if size != position + len(wire.known_rest) + length or not stands_at(text + position, wire.known_rest):
+        return 0
+    return size - length
+
+
+cdef Py_ssize_t repeated_end(Repeated repeated, const unsigned char* text, Py_ssize_t line_end) except -1:
+    """Where the target ends, if the line begins with the known prefix and the way still holds; else 0."""
+    cdef Py_ssize_t end = line_end - len(VERSION_END)
+    if not 0 < len(repeated.prefix) <= end <= WIRE_TARGET_BYTES_MAX or not stands_at(text, repeated.prefix):
+        return 0
     if repeated.state is not None and repeated.state.raft_index != repeated.index:
         return 0
-    return end
+    return end if stands_at(text + end, VERSION_END) else 0
+
+
+cdef str repeated_id(Repeated repeated, const unsigned char* text, Py_ssize_t line_end):
+    """The id behind a known prefix; None when the line is another, or its id is not plain but for %2F."""
+    cdef Py_ssize_t end = repeated_end(repeated, text, line_end)
+    cdef Py_ssize_t position = len(repeated.prefix)
+    cdef Py_ssize_t size = 0
+    cdef char id[WIRE_ID_BYTES_MAX]
+    if not position < end <= position + WIRE_ID_BYTES_MAX:
+        return None
+    while position < end:
+        if is_plain(text[position]):
+            id[size] = text[position]
+            position += 1
+        elif memcmp(text + position, b"%2F", 3) == 0:
+            id[size] = c"/"
+            position += 3
+        else:
+            return None
+        size += 1
+    return PyUnicode_DecodeASCII(id, size, NULL)
+
+
+cdef bint is_repeated_query(Repeated repeated, const unsigned char* text, Py_ssize_t line_end) except -1:
+    """Whether the line is the known prefix, alone or with the hash by which clients tell their queries apart."""
+    cdef Py_ssize_t end = repeated_end(repeated, text, line_end)
+    cdef Py_ssize_t begin = len(repeated.prefix)
+    cdef Py_ssize_t position
+    if end < begin + len(QUERY_HASH):
+        return 0 < end == begin
+    for position in range(begin + len(QUERY_HASH), end):
+        if not is_plain(text[position]) and text[position] not in b"+=":
+            return False
+    return stands_at(text + begin, QUERY_HASH)
 
 
 cdef bint write_written(object transport, bytes head, const uint8_t* id, Py_ssize_t id_size, const char* vector,

@@ -4,7 +4,7 @@ from types import TracebackType
 from typing import Final, Self, final, overload
 
 from pynori_core.base import CorruptError
-from pynori_core.documents import DocumentSnapshot, StoredDocument
+from pynori_core.documents import DocumentSnapshot, DocumentStore, StoredDocument
 from pynori_core.expressions import Program
 from pynori_core.storage import DiskHandle, PendingCommit
 
@@ -150,6 +150,32 @@ def best_of(
     analyzer: one of the engine's. every: each piece of the text must be there. Returns None unless the field is a text
     field and the text is a few words, phrases and beginnings.
     """
+
+# ---- ready
+
+# Where a value comes from: the name of a parameter, or a constant. None: there is no value.
+Slot = str | tuple[Scalar] | None
+# A field of a result: its name, its names among what is stored, its path in the JSON; each name as `"name":`.
+Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...]]
+
+@final
+class ReadyQuery:
+    def __init__(
+        self, documents: DocumentStore, page: tuple[Slot, Slot, int, int], fields: tuple[Selected, ...] | None,
+        score: bytes | None, size_bytes_max: int,
+    ) -> None:
+        """page: skip and take of the text, start and size of the request. score: of results that nothing ranks."""
+    def read_collection(self, name: str, id: Slot) -> None: ...
+    def read_index(
+        self, index: IndexStore, txn_id: int, is_reduced: bool, conditions: tuple[tuple[object, ...], ...],
+        keys: list[SortKey], time_ms: float,
+    ) -> None: ...
+    def rank_by(self, search: tuple[int, int, Slot, bool], encode: Callable[[float], bytes]) -> None: ...
+    def run(self, parameters: dict[str, object]) -> tuple[bytes, int, int, int | None]:
+        """Results with commas between them, total, skipped, and how many the text's own limit leaves.
+
+        Raises LookupError, OverflowError, TypeError, ValueError or EngineError for whatever is not the plain case.
+        """
 
 # ---- program
 

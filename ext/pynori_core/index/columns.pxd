@@ -15,15 +15,15 @@ cdef class ColumnArray:
     cdef uint64_t* values          # by entry id; of memory_take
     cdef uint64_t count
     cdef object cache              # the ColumnCache that lists it
-    cdef uint32_t field
+    cdef object name               # there: a field, or what a run is made of (runs.pyx)
 
 
 @cython.final
 cdef class ColumnCache:
     """The arrays of one store's last commit that was read."""
     cdef uint64_t txn_id
-    cdef dict arrays               # field -> ColumnArray
-    cdef dict looks                # field -> entries that were looked at without one
+    cdef dict arrays               # name -> ColumnArray
+    cdef dict looks                # name -> how much was looked at without one
     cdef object __weakref__
 
     # The column of a field as of the commit of `trees`, when there is an array or it is time to make one; else None.

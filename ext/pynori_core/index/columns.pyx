@@ -15,6 +15,9 @@ cdef extern from "pynori_memory.h" nogil:
 cdef enum:
     COLUMN_ARRAYS_BYTES_MAX = 268435456    # of all stores of the process
     BUDGET_SHARE = 4                       # and at most this part of what its pages may take
+    ARRAYS_MAX = 8192                      # each is a mapping, and a process has only so many
+    PAGE_VALUES = 512
+    COUNTED_NAMES_MAX = 8192               # of one cache
     LOOKS_SHARE = 128                      # so many times fewer looks than entries cost as much as reading all
 
 # Arrays of all caches, the one that was used longest ago first. Changed with the interpreter's lock alone.
@@ -43,26 +46,13 @@ cdef class ColumnCache:
         self.looks = {}
 
     cdef ColumnArray array(self, IndexTrees* trees, uint32_t field, uint64_t looks):
-        cdef uint64_t looked
         cdef ColumnArray found
-        if trees.txn.id != self.txn_id:
-            if trees.txn.id < self.txn_id:
-                return None        # an older snapshot: newer ones matter more
-            self.clear()
-            self.txn_id = trees.txn.id
-        found = self.arrays.get(field)
-        if found is not None:
-            if id(found) in KNOWN:
-                KNOWN.move_to_end(id(found))
-            return found
-        looked = self.looks.get(field, 0) + looks
-        self.looks[field] = looked
-        if looked * LOOKS_SHARE < trees.state.next_entry:
+        if not cache_follows(self, trees):
             return None
-        self.looks[field] = 0      # who comes meanwhile does not read it a second time
-        found = read(trees, field)
-        if found is not None and self.txn_id == trees.txn.id:
-            keep(self, found)
+        found = cache_find(self, field)
+        if found is None and cache_is_due(self, field, looks * LOOKS_SHARE, trees.state.next_entry):
+            found = read(trees, field)
+            cache_keep(self, trees, field, found)
         return found
 
     cdef void clear(self):
@@ -73,37 +63,66 @@ cdef class ColumnCache:
         self.looks = {}
 
 
+cdef bint cache_follows(ColumnCache cache, const IndexTrees* trees) except -1:
+    """Whether the cache is of this commit now. It leaves older snapshots behind."""
+    if trees.txn.id > cache.txn_id:
+        cache.clear()
+        cache.txn_id = trees.txn.id
+    return trees.txn.id == cache.txn_id
+
+
+cdef ColumnArray cache_find(ColumnCache cache, name):
+    cdef ColumnArray found = cache.arrays.get(name)
+    if found is not None and id(found) in KNOWN:
+        KNOWN.move_to_end(id(found))
+    return found
+
+
+cdef bint cache_is_due(ColumnCache cache, name, uint64_t looks, uint64_t looks_max) except -1:
+    """Count looks without an array. When they are enough the count begins anew, so that only one caller makes it."""
+    looks += <uint64_t>cache.looks.pop(name, 0)
+    if len(cache.looks) >= COUNTED_NAMES_MAX:
+        cache.looks.clear()
+    if looks < looks_max:
+        cache.looks[name] = looks
+    return looks >= looks_max
+
+
+cdef ColumnArray array_make(uint64_t count):
+    """At least so many zeros, in whole pages. None: no memory, or too large."""
+    cdef ColumnArray made = ColumnArray.__new__(ColumnArray)
+    made.count = (count + PAGE_VALUES - 1) // PAGE_VALUES * PAGE_VALUES
+    if made.count * 8 <= arrays_bytes_max() // 2:
+        made.values = <uint64_t*>memory_take(made.count * 8, False)
+    return made if made.values != NULL else None
+
+
 cdef ColumnArray read(IndexTrees* trees, uint32_t field):
-    """None: no memory, too large, or damaged, which the tree itself will tell."""
-    cdef ColumnArray made
-    cdef uint64_t count = trees.state.next_entry
+    """None: no array, or damaged, which the tree itself will tell."""
+    cdef ColumnArray made = array_make(trees.state.next_entry)
     cdef int code
-    if count * 8 > arrays_bytes_max() // 2:
+    if made is None:
         return None
-    made = ColumnArray.__new__(ColumnArray)
-    made.values = <uint64_t*>memory_take(count * 8, False)
-    if made.values == NULL:
-        return None
-    made.count = count
-    made.field = field
     with nogil:
-        code = column_load(trees, field, made.values, count)
+        code = column_load(trees, field, made.values, trees.state.next_entry)
     return made if code == OK else None
 
 
-cdef void keep(ColumnCache cache, ColumnArray array):
+cdef void cache_keep(ColumnCache cache, const IndexTrees* trees, name, ColumnArray array):
+    """Keep an array, if there is one and its commit is still that of the cache."""
     global known_bytes
-    cdef ColumnArray oldest
-    oldest = cache.arrays.get(array.field)
+    cdef ColumnArray oldest = cache.arrays.get(name)
+    if array is None or cache.txn_id != trees.txn.id:
+        return
     if oldest is not None:
-        forget(oldest)             # another thread has read it, too
-    array.cache = cache
-    cache.arrays[array.field] = array
+        forget(oldest)             # another thread has made it, too
+    array.cache, array.name = cache, name
+    cache.arrays[name] = array
     KNOWN[id(array)] = array
     known_bytes += array.count * 8
-    while known_bytes > arrays_bytes_max():
+    while known_bytes > arrays_bytes_max() or len(KNOWN) > ARRAYS_MAX:
         oldest = next(iter(KNOWN.values()))
-        (<ColumnCache>oldest.cache).arrays.pop(oldest.field, None)
+        (<ColumnCache>oldest.cache).arrays.pop(oldest.name, None)
         forget(oldest)
 
 

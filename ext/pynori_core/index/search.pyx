@@ -283,6 +283,8 @@ cdef int terms_collect(IndexTrees* trees, const TermTest* test, const Interval* 
             cost += <uint64_t>block.count * ID_COST_NS
             if cost > left:
                 return E_BUSY
+            if block.count >= BLOCK_IDS_MAX and trees_in_time(trees) != OK:
+                return trees.txn.error.code
             code = block_ids(&block, out)
             if unlikely(code != OK):
                 return out_of_memory(trees) if code == E_NO_MEMORY else trees_corrupt(

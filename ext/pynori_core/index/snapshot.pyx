@@ -617,15 +617,20 @@ cdef Matches take(IndexSnapshot snapshot, View* view, int code, IdList* found):
 
 
 cdef ColumnArray bring_column(IndexSnapshot snapshot, View* view, uint32_t field, uint64_t looks):
-    """Give the call the field's column as an array, if there is one."""
-    cdef ColumnArray found = None
-    if looks < COLUMN_LOOKS_MIN or snapshot.trees.fields.records[field].flags & FIELD_TEXT:
-        return None
     try:
-        found = snapshot.columns.array(&view.trees, field, looks)
+        return column_for(snapshot, view, field, looks)
     except BaseException:
         snapshot.exit()
         raise
+
+
+cdef ColumnArray column_for(IndexSnapshot snapshot, View* view, uint32_t field, uint64_t looks):
+    """Give the call the field's column as an array, if there is one, in the place of that of another field."""
+    cdef ColumnArray found
+    view.trees.array = NULL
+    if looks < COLUMN_LOOKS_MIN or snapshot.trees.fields.records[field].flags & FIELD_TEXT:
+        return None
+    found = snapshot.columns.array(&view.trees, field, looks)
     if found is not None:
         view.trees.array = found.values
         view.trees.array_count = found.count

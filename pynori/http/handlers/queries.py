@@ -11,7 +11,7 @@ from pynori.errors import IndexDoesNotExist, InvalidArgument, OperationCanceled
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.batches import Waits
 from pynori.http.request import Request
-from pynori.http.response import JSON, JSON_LINES, Answer, Response, StreamResponse, etag_field, json_response
+from pynori.http.response import JSON, JSON_LINES, Answer, Reply, Response, StreamResponse, etag_field, json_response
 from pynori.http.shapes import as_pynori_error
 from pynori.queries import by_query
 from pynori.queries.plan.planner import explanation
@@ -24,9 +24,23 @@ from pynori.queries.timespan import timespan_ms
 from pynori.runtime.clock import wire_time
 
 
-async def post(request: Request) -> Answer:
+def post(request: Request) -> Reply:
     """Answer a query in the body."""
-    return await answer(request, with_flags(request, from_body(request.json_object())))
+    if has_no_options(request):
+        ready = request.open_database().ready_queries.answer(request.body, request.server.query_threads.shares.note)
+        if ready is not None:
+            return ready_response(request, *ready)
+    return answer(request, with_flags(request, from_body(request.json_object())))
+
+
+def has_no_options(request: Request) -> bool:
+    """Whether the URL leaves the answer as it is."""
+    return not request.query_text or request.query.keys() <= {"queryhash"}
+
+
+def ready_response(request: Request, body: bytes, etag: int) -> Response:
+    fields = etag_field(str(etag))
+    return Response(304, fields=fields) if request.etag(b"if-none-match") == str(etag) else Response(200, body, fields)
 
 
 async def get(request: Request) -> Answer:

@@ -173,11 +173,7 @@ class FullText:
         """The field, the texts, and whether each piece must be there."""
         value = self._values.of(call.arguments[1])
         texts = [value_text(each) for each in (value if isinstance(value, list) else [value]) if each is not None]
-        operator = as_path(call.arguments[2]) if len(call.arguments) == 3 else None
-        if len(call.arguments) == 3 and (operator is None or operator.text.lower() not in ("and", "or")):
-            raise InvalidQuery(f"the third argument of {call.name}() is `and` or `or`")
-        field = self._names.find_of(call.arguments[0], search=True, exact=exact)
-        return field, texts, operator is not None and operator.text.lower() == "and"
+        return self._names.find_of(call.arguments[0], search=True, exact=exact), texts, needs_every_word(call)
 
     def _note(self, call: Call) -> list[str]:
         """The list that takes the words of a search in a field, for highlighting."""
@@ -519,3 +515,11 @@ def value_text(value: object) -> str:
     if isinstance(value, bool):
         return "true" if value else "false"
     return value if isinstance(value, str) else str(value)
+
+
+def needs_every_word(call: Call) -> bool:
+    """Whether a search says `and`. Raises InvalidQuery."""
+    operator = as_path(call.arguments[2]) if len(call.arguments) == 3 else None
+    if len(call.arguments) == 3 and (operator is None or operator.text.lower() not in ("and", "or")):
+        raise InvalidQuery(f"the third argument of {call.name}() is `and` or `or`")
+    return operator is not None and operator.text.lower() == "and"

@@ -19,6 +19,8 @@ from pynori.spatial.options import SpatialOptions, options_from
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
+    from pynori_core.index import IndexStore
+
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
 
@@ -33,6 +35,10 @@ class OpenIndex:
         self._is_stale = is_stale
         with index.read() as snapshot:
             self.etag = f"{index.name} {index.created} {snapshot.txn_id} {self._is_stale}"
+
+    @property
+    def store(self) -> IndexStore | None:
+        return self._index.store
 
     @property
     def is_reduced(self) -> bool:

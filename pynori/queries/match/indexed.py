@@ -25,7 +25,7 @@ from pynori.queries.match.places import Places
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.match.simple import conditions_of
 from pynori.queries.match.vectors import Vectors
-from pynori.queries.plan.grouping import key_path
+from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Order, is_call
@@ -117,7 +117,7 @@ class IndexedQuery:
     def found(self, page: Page) -> Found:
         """The rows of the page, and how many results there are."""
         query, index = self.plan.query, self.view.snapshot
-        orders = query.order_by or self._order_of_groups()
+        orders = order_of(query)
         if query.where is None and not self._is_fanned_out:
             # Walking the field that orders them finds the page without a set of all entries.
             ids = self.orderer.page(None, orders, page.skip, page.take)
@@ -164,11 +164,6 @@ class IndexedQuery:
         """Whether documents may have several entries, of which only the first counts."""
         index = self.view.snapshot
         return self._once and not self.view.reduced and index.entry_count != index.document_count
-
-    def _order_of_groups(self) -> tuple[Order, ...]:
-        """The keys of the groups, by which groups come when the query has no order."""
-        query = self.plan.query
-        return tuple(Order(key_path(query, number)) for number in range(len(query.group_by)))
 
     def _distances(self, ids: Ids) -> Column | None:
         """The distance of each entry from the place that the query orders by; None when it orders by none."""

@@ -22,45 +22,54 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.names import IndexNames
 
+# A condition with expressions in the place of its values.
+Shape = tuple[int, Expression] | tuple[int, Expression | None, Expression | None, bool, bool]
+
 
 def conditions_of(where: Expression | None, names: IndexNames, values: Values) -> list[Condition] | None:
     """The conditions of a `where`; None when one of them is of another kind, or counts for the score."""
-    nodes: Sequence[Expression] = where.operands if isinstance(where, And) else () if where is None else (where,)
-    if not 1 <= len(nodes) <= CONDITIONS_MAX:
+    shapes = None if where is None else shapes_of(where, names)
+    if where is None or shapes is None:
         return None
-    found = []
-    for node in nodes:
-        each = _condition(node, names, values)
-        if each is None:
-            return None
-        found.append(each)
-    return found
+    found = [each for pair in zip(_parts(where), shapes, strict=True) if (each := _condition(*pair, values))]
+    return found if len(found) == len(shapes) else None
 
 
-def _condition(node: Expression, names: IndexNames, values: Values) -> Condition | None:
-    if isinstance(node, Comparison):
-        return _comparison(node, names, values)
-    if not isinstance(node, Between) or not isinstance(node.value, Path):
+def shapes_of(where: Expression, names: IndexNames) -> list[Shape] | None:
+    """The same before the values are known."""
+    nodes = _parts(where)
+    if len(nodes) > CONDITIONS_MAX:
         return None
-    field = names.find_of(node.value)
+    found = [shape for node in nodes if (shape := _shape(node, names))]
+    return found if len(found) == len(nodes) else None
+
+
+def _parts(where: Expression) -> Sequence[Expression]:
+    return where.operands if isinstance(where, And) else (where,)
+
+
+def _shape(node: Expression, names: IndexNames) -> Shape | None:
+    if not isinstance(node, Comparison | Between):
+        return None
+    path = node.left if isinstance(node, Comparison) else node.value
+    field = names.find_of(path) if isinstance(path, Path) else None
     if field is None:
         return None
-    bounds = bounds_of(node, values)
-    return None if bounds is None else (field.number, *bounds, True, True)
-
-
-def _comparison(node: Comparison, names: IndexNames, values: Values) -> Condition | None:
-    if not isinstance(node.left, Path):
-        return None
-    field = names.find_of(node.left)
-    if field is None:
-        return None
-    value = values.scalar(node.right)
+    if isinstance(node, Between):
+        return field.number, node.low, node.high, True, True
     if node.operator == "=":
-        ranked = field.text or names.has(field.name + BOOST)
-        return None if ranked or len(written_as(value)) > 1 else (field.number, value)
-    if value is None or node.operator not in RANGES:
-        return None
+        return None if field.text or names.has(field.name + BOOST) else (field.number, node.right)
     if node.operator in (">", ">="):
-        return field.number, value, None, node.operator == ">=", True
-    return field.number, None, value, True, node.operator == "<="
+        return field.number, node.right, None, node.operator == ">=", True
+    return (field.number, None, node.right, True, node.operator == "<=") if node.operator in RANGES else None
+
+
+def _condition(node: Expression, shape: Shape, values: Values) -> Condition | None:
+    if len(shape) == 2:
+        value = values.scalar(shape[1])
+        return None if len(written_as(value)) > 1 else (shape[0], value)
+    if isinstance(node, Between):
+        low, high = bounds_of(node, values) or (None, None)
+    else:
+        low, high = (None if end is None else values.scalar(end) for end in shape[1:3])
+    return None if low is None and high is None else (shape[0], low, high, *shape[3:])

@@ -47,7 +47,7 @@ def everything(snapshot: DocumentSnapshot, page: Page) -> Found:
 
 
 def by_ids(plan: Plan, snapshot: DocumentSnapshot, page: Page) -> Found:
-    ids = [id for id in plan.ids if _belongs(snapshot.head(id), plan.collection)]
+    ids = [head.id for head in map(snapshot.head, plan.ids) if head and _belongs(head, plan.collection)]
     chosen = ids[page.skip : page.skip + page.take]
     return Found(len(ids), (Row(snapshot, id) for id in chosen))
 

@@ -59,13 +59,13 @@ def with_group_fields(query: Query) -> Query:
             return grouped_path(node, query) or node
         return with_children(node, field_of)
 
-    def order_of(order: Order) -> Order:
+    def by_field(order: Order) -> Order:
         expression = field_of(order.expression)
         assert isinstance(expression, Path | Call)
         return replace(order, expression=expression)
 
     where, filter = (None if each is None else field_of(each) for each in (query.where, query.filter))
-    return replace(query, where=where, filter=filter, order_by=tuple(map(order_of, query.order_by)))
+    return replace(query, where=where, filter=filter, order_by=tuple(map(by_field, query.order_by)))
 
 
 def _meanings(query: Query) -> dict[str, Path]:
@@ -140,6 +140,11 @@ def is_whole_key(expression: Expression, query: Query) -> bool:
 def key_names(query: Query) -> list[str]:
     """The fields that hold the keys of `group by`."""
     return [group_key(key.expression, query.source.alias).path for key in query.group_by]
+
+
+def order_of(query: Query) -> tuple[Order, ...]:
+    """The order of a query. Without one, groups come by their keys."""
+    return query.order_by or tuple(Order(key_path(query, number)) for number in range(len(query.group_by)))
 
 
 def key_path(query: Query, number: int) -> Path:

@@ -1,0 +1,159 @@
+"""Turns the text of a small query into a `ReadyQuery` of the engine, with slots where its values go.
+
+Such a query reads a collection, one id, the conditions of match/simple.py in the order of fields, or the best of one
+search. Its results are documents, groups, or plain fields of them.
+"""
+
+from __future__ import annotations
+
+from datetime import datetime
+from typing import TYPE_CHECKING
+
+from pynori_core.index import ReadyQuery
+
+from pynori.indexes.entries import BOOST
+from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_SHORT_MS
+from pynori.queries.json_text import METADATA, encode, quoted
+from pynori.queries.match.fulltext import needs_every_word
+from pynori.queries.match.names import IndexNames
+from pynori.queries.match.order import keys_of
+from pynori.queries.match.simple import shapes_of
+from pynori.queries.plan.grouping import grouped_path, order_of
+from pynori.queries.plan.planner import Access, plan, way
+from pynori.queries.request import ProjectionBehavior, QueryRequest
+from pynori.queries.results.names import names_of
+from pynori.queries.service import parsed, unranked_score
+from pynori.queries.values import Values
+from pynori.rql.ast import Call, Comparison, Expression, Literal, Parameter, Path, Query, is_call, is_id
+from pynori.rql.members import computed_name
+
+if TYPE_CHECKING:
+    from pynori_core.index import Selected, Slot
+
+    from pynori.documents.database import Database
+    from pynori.indexes.index import Index
+    from pynori.indexes.indexes import Indexes
+    from pynori.queries.match.index_source import OpenIndex
+    from pynori.queries.match.indexed import IndexView
+
+
+class NotReady(Exception):
+    """The query is none of the small ones, or its index cannot answer at once."""
+
+
+class ReadyPlan:
+    """What one request means whatever its parameters are. Everything raises NotReady, and what planning raises."""
+
+    def __init__(self, request: QueryRequest, now: datetime) -> None:
+        self.request = request
+        self._plan = plan(parsed(request), request, Values(request.parameters, now))
+        self._query = query = self._plan.query
+        self._made: tuple[object, ReadyQuery] | None = None
+        self.way = way(self._plan)
+        _require(not (query.declarations or query.loads or query.includes or query.filter or query.filter_limit))
+        _require(request.projection is ProjectionBehavior.DEFAULT)
+
+    def index_among(self, indexes: Indexes) -> Index | None:
+        """The index that answers now; None: the query needs none."""
+        if self._plan.access is Access.INDEX:
+            return indexes.find(self._plan.index_name)
+        if self._plan.requirements is None:
+            return None
+        index = indexes.covering(self._plan.requirements)
+        _require(index is not None)
+        return index
+
+    def native(self, database: Database, index: OpenIndex | None) -> ReadyQuery:
+        """The query for the present commit of its index."""
+        query, score = self._query, unranked_score(self._query, index)
+        state = None if index is None else (index.store, index.etag, score)
+        if self._made is None or self._made[0] != state:
+            page = _slot(query.skip), _slot(query.take), self.request.start, self.request.page_size
+            fields = _selected(query, index is not None and index.is_reduced, self._plan.access is Access.INDEX)
+            score_json = None if score is None else encode(score)
+            native = ReadyQuery(database.store, page, fields, score_json, QUERY_PIECES_SIZE_BYTES)
+            if index is None:
+                self._read_collection(native)
+            else:
+                self._read_index(native, index)
+            self._made = state, native
+        return self._made[1]
+
+    def _read_collection(self, native: ReadyQuery) -> None:
+        where, collection = self._query.where, self._plan.collection
+        if collection is None or not (where is None or isinstance(where, Comparison)):
+            raise NotReady
+        native.read_collection(collection, None if where is None else _slot(where.right))
+
+    def _read_index(self, native: ReadyQuery, index: OpenIndex) -> None:
+        query, view = self._query, index.view()
+        with view.snapshot as snapshot:
+            once = query.select is None and not self.request.skip_duplicate_checking
+            _require(view.reduced or not once or snapshot.entry_count == snapshot.document_count)
+            names = IndexNames(snapshot, query, auto=view.auto, declared=view.declared)
+            where, orders = query.where, order_of(query)
+            if where is not None and is_call(where, "search"):
+                _require(all(is_call(each.expression, "score") and not each.descending for each in orders))
+                native.rank_by(_search(where, names, view), encode)
+                where, orders = None, ()
+            shapes = [] if where is None else shapes_of(where, names)
+            keys = keys_of(orders, names, snapshot)
+            if shapes is None or keys is None or index.store is None:
+                raise NotReady
+            conditions = tuple((each[0], *map(_slot, each[1:3]), *each[3:]) for each in shapes)
+            native.read_index(index.store, snapshot.txn_id, view.reduced, conditions, keys, QUERY_SHORT_MS)
+
+
+def _require(condition: bool) -> None:
+    if not condition:
+        raise NotReady
+
+
+def _slot(value: Expression | None) -> Slot:
+    if isinstance(value, Parameter):
+        return value.name
+    if isinstance(value, Literal):
+        return (value.value,)
+    _require(value is None)
+    return None
+
+
+def _search(call: Call, names: IndexNames, view: IndexView) -> tuple[int, int, Slot, bool]:
+    field = names.find_of(call.arguments[0], search=True)
+    if field is None or not field.text or names.has(field.name + BOOST) or view.reduced:
+        raise NotReady
+    analyzer = view.analyzer(field.name).native
+    if analyzer is None:
+        raise NotReady
+    return field.number, analyzer, _slot(call.arguments[1]), needs_every_word(call)
+
+
+def _selected(query: Query, is_reduced: bool, may_be_stored: bool) -> tuple[Selected, ...] | None:
+    """The fields of `select`; None for whole results."""
+    select = query.select
+    if select is None:
+        return None
+    _require(select.script is None and not select.distinct)
+    found: list[Selected] = []
+    for name, each in zip(names_of(select.fields, query), select.fields, strict=True):
+        path = grouped_path(each.expression, query) if query.group_by else None
+        expression, (title,) = path or each.expression, _members(name)
+        if is_id(expression) and not is_reduced:
+            found.append((title, (), _members(METADATA, "@id")))
+            continue
+        if not isinstance(expression, Path) or expression.parts == (query.source.alias,):
+            raise NotReady
+        path = expression.without(query.source.alias)
+        if query.group_by:
+            found.append((title, _members(path.text), ()))
+            continue
+        _require("[" not in path.text and not any(map(computed_name, path.parts[1:])))
+        stored = _members(path.text, path.text.replace(".", "_")) if may_be_stored and not is_reduced else ()
+        found.append((title, stored, _members(*path.parts)))
+    return tuple(found)
+
+
+def _members(*names: str) -> tuple[bytes, ...]:
+    """Names as they begin a property. JSON has several spellings for those with escapes."""
+    _require(all(name.isprintable() and b"\\" not in quoted(name) for name in names))
+    return tuple(quoted(name) + b":" for name in names)
