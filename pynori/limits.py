@@ -54,6 +54,20 @@ TIME_RULE_INTERVAL_MS: Final = 60_000  # between two sweeps, unless the configur
 TIME_RULE_DOCUMENTS_STEP: Final = 256  # read or written between two turns of the event loop
 TIME_RULE_POSITION_ETAGS: Final = 10_000  # a sweep that finds no moments stores its position after so many
 
+# ---- time series
+SERIES_NAME_SIZE_BYTES_MAX: Final = 256  # in UTF-8; with the name of a policy it fits the bound of an id
+SERIES_VALUES_MAX: Final = 32  # of one entry
+SERIES_TAG_SIZE_BYTES_MAX: Final = 255  # the engine keeps this bound
+SERIES_CHUNK_ENTRIES: Final = 4_096  # entries that are read at a time; more than a segment has
+SERIES_RESULTS_MAX: Final = 1_000_000  # entries or groups that an answer holds in memory, about 80 MB
+SERIES_PERCENTILE_VALUES_MAX: Final = 4_000_000  # values of one group, which are sorted in memory
+SERIES_SCRIPT_ENTRIES_MAX: Final = 100_000  # entries that one call of a script reads
+SERIES_POLICIES_MAX: Final = 32  # of one collection
+SERIES_POLICY_INTERVAL_MS: Final = 600_000  # between rounds of the policies, unless the configuration says otherwise
+SERIES_POLICY_INTERVAL_MS_MIN: Final = 100  # whatever it says
+SERIES_POLICY_ROWS_STEP: Final = 1_024  # changed segments, or documents, that a round lists at a time
+SERIES_POLICY_DOCUMENTS_AT_ONCE: Final = 16  # documents whose rollups wait for one commit
+
 # ---- HTTP
 REQUEST_HEAD_SIZE_BYTES_MAX: Final = 32 * KIB
 REQUEST_HEADERS_MAX: Final = 100
@@ -195,6 +209,8 @@ INDEX_BATCH_DOCUMENTS_MAX: Final = 65_536  # documents of one commit of an index
 INDEX_BATCH_SIZE_BYTES_MAX: Final = 64 * MIB  # memory for the terms of one commit
 INDEX_DOCUMENT_BUDGET_BYTES: Final = 16 * KIB  # of the budget for pages, for each document that one commit may have
 INDEX_TIMED_STEP: Final = 1_024  # documents after which a batch with a time limit reads the clock
+INDEX_SEGMENTS_STEP: Final = 16  # segments of time series that are mapped together, with up to 1,024 entries each
+INDEX_ATTACHMENT_SIZE_BYTES_MAX: Final = 8 * MIB  # an attachment whose text a map reads
 INDEX_SCRIPT_DOCUMENTS_MAX: Final = 1_024  # documents of one commit that scripts map
 INDEX_BATCH_INTERVAL_MS: Final = 25  # between two commits of an index for which nobody waits
 INDEX_BATCH_INTERVAL_LOW_MS: Final = 250  # the same for an index with low priority

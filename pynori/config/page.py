@@ -91,6 +91,15 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("MULTI_GET_REQUESTS_MAX", "requests within one request", "Send several requests."),
         Limit("OPERATIONS_RUNNING_MAX", "running operations", "Wait until some have ended."),
     ),
+    "Time series": (
+        Limit("SERIES_NAME_SIZE_BYTES_MAX", "the name of a series or a policy", "Choose a shorter one."),
+        Limit("SERIES_VALUES_MAX", "values of one entry", "Use several series."),
+        Limit("SERIES_TAG_SIZE_BYTES_MAX", "a tag", "Put the text into a document, and its id into the tag."),
+        Limit("SERIES_RESULTS_MAX", "results of one series, or included entries", "Ask for less, or stream it."),
+        Limit("SERIES_PERCENTILE_VALUES_MAX", "values of one percentile", "Group by a shorter period."),
+        Limit("SERIES_SCRIPT_ENTRIES_MAX", "entries that a script reads at once", "Read a shorter range."),
+        Limit("SERIES_POLICIES_MAX", "policies of one collection", "Remove some."),
+    ),
     "Queries": (
         Limit("RQL_SIZE_BYTES_MAX", "the text of a query", "Move values into parameters."),
         Limit("RQL_DEPTH_MAX", "conditions within each other", "Write `in` for many `or`."),
@@ -119,6 +128,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("INDEXES_MAX", "indexes of one database", "Delete indexes, or merge some."),
         Limit("INDEX_NAME_SIZE_BYTES_MAX", "the name of an index", "Use a shorter name."),
         Limit("INDEX_MAPS_MAX", "maps of one index", "Make several indexes."),
+        Limit("INDEX_ATTACHMENT_SIZE_BYTES_MAX", "an attachment that a map reads", "Look at its `Size` first."),
         Limit("INDEX_FIELDS_MAX", "fields of one index", "Index fewer fields."),
         Limit("LINQ_SIZE_MAX", "characters of one map or reduce", "Split the index."),
         Limit("INDEX_FAILED_PERCENT_MAX", "failed documents of an index", "Read its errors; correct its definition."),

@@ -50,6 +50,7 @@ from pynori.documents.hilo import HiloRange, HiloRanges
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.prepare import Preparer
 from pynori.documents.requests import Command, Results
+from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
@@ -114,6 +115,7 @@ class Database:
         self.patches = Preparer(self, self._scripts, clock, self.value_of)
         # Held while a thread parses a large body for it, so that processors are left for other databases.
         self.parsing = asyncio.Semaphore(max(1, len(os.sched_getaffinity(0)) // 2))
+        self.series_configuration = Configuration()  # as it was told; replaced, never changed
         self.value_changes = 0  # how often compare-exchange values have changed while it was open, as it was told
         self._closing: asyncio.Task[None] | None = None
         self.tombstones = TombstoneCleaner(name, self.submit)

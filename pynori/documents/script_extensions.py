@@ -15,6 +15,7 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.attachments import copy_attachment, delete_attachment, find_attachment
 from pynori.documents.counters import CounterAction, counter_command, counter_value, find_counter
 from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.series.scripts import SERIES_ANSWERS, SERIES_ORDERS
 from pynori.errors import JavaScriptError, with_our_errors
 from pynori.js.bridge import QUESTION, Write
 
@@ -25,6 +26,7 @@ ANSWERS: Answers = {
     "counter": counter_value,
     "counterRaw": lambda snapshot, id, name: (found := find_counter(snapshot, id, name)) and found.shares,
     "hasAttachment": lambda snapshot, id, name: find_attachment(snapshot, id, name) is not None,
+    **SERIES_ANSWERS,
 }
 # Each takes the id of the document and the values of the order.
 ORDERS: dict[str, Callable[..., ExtensionCommand]] = {
@@ -32,6 +34,7 @@ ORDERS: dict[str, Callable[..., ExtensionCommand]] = {
     "deleteCounter": lambda id, name: counter_command(id, [(CounterAction.DELETE, name, 0)]),
     "deleteAttachment": delete_attachment,
     "copyAttachment": lambda id, name, source_id, source: copy_attachment(source_id, source, id, name, if_there=True),
+    **SERIES_ORDERS,
 }
 
 

@@ -24,6 +24,7 @@ from pynori.http.handlers.compare_exchange import value_of
 from pynori.http.handlers.identities import IDENTITY_SUFFIX
 from pynori.http.handlers.patches import ScriptBody, raw
 from pynori.http.proposal import Proposal
+from pynori.http.series_commands import ChangeSeries, CopySeries, IncrementSeries, InsertSeries
 
 
 class Put(BatchCommand, tag="PUT"):
@@ -226,6 +227,7 @@ class HeartBeat(BatchCommand, tag="HeartBeat"):
 AnyCommand = (
     Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue
     | PutAttachment | DeleteAttachment | CopyAttachment | MoveAttachment | ChangeCounters
+    | ChangeSeries | IncrementSeries | CopySeries | InsertSeries
 )  # fmt: skip
 BulkCommand = AnyCommand | HeartBeat
 KINDS = frozenset(str(each.__struct_config__.tag) for each in get_args(BulkCommand))

@@ -11,12 +11,14 @@ from pynori.errors import with_our_errors
 from pynori.http.handlers import counters
 from pynori.http.request import Request
 from pynori.http.response import encode_json
+from pynori.http.series_ranges import series_includes
 
 # Gives members of the answer for the ids of the documents that were found. It runs once, however many keys lead to it.
 LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str]], dict[str, Any]]
 
 LOAD_INCLUDES: dict[str, LoadInclude] = {
     "counter": counters.included,
+    **dict.fromkeys(("timeseries", "timeseriestime", "timeseriescount"), series_includes),
 }
 
 

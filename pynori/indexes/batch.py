@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING
 
 from pynori import limits
 from pynori.indexes.definition import ARCHIVED_RULES
+from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read
 from pynori.indexes.progress import ERRORS_KEY, IndexingError, IndexProgress, decode_errors, with_errors, write_errors
 from pynori.indexes.refeeding import feed_references, feed_values
@@ -157,7 +158,11 @@ class _Batch:
 
     def _collection(self, writer: IndexWriter, collection: str) -> None:
         at = self.progress.of(collection)
-        if self._changed.get(lower(collection), 0) <= at.etag:
+        if isinstance(self._feeder, ExtensionFeeder):
+            last_etag = self._feeder.last_etag(self._snapshot)
+        else:
+            last_etag = self._changed.get(lower(collection), 0)
+        if last_etag <= at.etag:
             at.document_etag = at.tombstone_etag = self._last_etag
             return
         is_late = self.is_late is not None and self.documents > 0 and self.is_late()

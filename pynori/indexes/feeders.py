@@ -8,6 +8,7 @@ from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_feeder import AutoMapFeeder
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import analyzer_of
+from pynori.indexes.extension_feeder import for_source
 from pynori.indexes.feeding import Feeder
 from pynori.indexes.output import OutputWriter
 from pynori.indexes.reference_pattern import ReferencePattern
@@ -39,14 +40,15 @@ def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Dat
     runner = database.scripts
     maps = make_maps(definition, runner, database.value_of, database.id)
     if not definition.is_map_reduce:
-        return StaticMapFeeder(definition, maps, embedder)
+        return for_source(maps, StaticMapFeeder(definition, maps, embedder))
     output = None
     if definition.output_collection is not None:
         pattern = None if definition.output_pattern is None else ReferencePattern(definition.output_pattern)
         output = OutputWriter(
             database, definition.output_collection, pattern, definition.output_pattern_collection
         )  # fmt: skip
-    return StaticReduceFeeder(definition, maps, make_reducer(definition, maps, runner, database.id), output, embedder)
+    reducer = make_reducer(definition, maps, runner, database.id)
+    return for_source(maps, StaticReduceFeeder(definition, maps, reducer, output, embedder))
 
 
 def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, Any]:

@@ -47,6 +47,15 @@ class FeedResult:
             self.errors.append((document, action, message[: limits.INDEX_ERROR_SIZE_MAX]))
 
 
+@dataclass(frozen=True, slots=True)
+class MapItem:
+    """A counter or a segment. id: under which the index keeps its entries. name: of the counter or the time series."""
+
+    id: str
+    json: bytes
+    name: str
+
+
 class Feeder(Protocol):
     """Feeds one index. Used by one thread at a time."""
 

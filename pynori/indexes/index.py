@@ -10,6 +10,7 @@ import asyncio
 import threading
 from collections import deque
 from collections.abc import Callable, Collection
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
@@ -24,6 +25,7 @@ from pynori.errors import IndexDoesNotExist, OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.batch import BatchOutcome
 from pynori.indexes.definition import REPLACEMENT_PREFIX, IndexDefinition
+from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeding import HILO, Feeder
 from pynori.indexes.fields import FieldOptions
 from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, write_errors
@@ -134,6 +136,11 @@ class Index:
     @property
     def is_map_reduce(self) -> bool:
         return self.definition.is_map_reduce
+
+    @property
+    def stores_results(self) -> bool:
+        """Whether its entries stand for no documents: they are groups, or come from counters or time series."""
+        return self.is_map_reduce or isinstance(self.feeder, ExtensionFeeder)
 
     @property
     def collections(self) -> tuple[str, ...] | None:
@@ -279,8 +286,12 @@ class Index:
         if self.feeder is None:
             return ["the index is faulty"]
         changed = self._database.collection_etags()
+        read = changed
+        if isinstance(self.feeder, ExtensionFeeder):
+            with closing(self._database.snapshot()) as documents:
+                read = dict.fromkeys(changed, self.feeder.last_etag(documents))
         for name in self._names(changed):
-            last = changed.get(name, 0)
+            last = read.get(name, 0)
             wanted = last if cutoff_etag is None else min(last, cutoff_etag)
             reached = self.progress.etag_of(name)
             if wanted > reached:

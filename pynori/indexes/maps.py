@@ -16,7 +16,16 @@ from pynori_core.encoding import Document
 from pynori_core.expressions import Boosted, Point, Shape
 from pynori_core.index import ExpressionFeed
 
-from pynori.errors import CompilationError, InvalidJson, JavaScriptError, LimitExceeded, PynoriError, from_engine
+from pynori.errors import (
+    BadRequest,
+    CompilationError,
+    Corrupt,
+    InvalidJson,
+    JavaScriptError,
+    LimitExceeded,
+    PynoriError,
+    from_engine,
+)
 from pynori.expr.tree import (
     COMPARE_EXCHANGE,
     UNFOLLOWED,
@@ -31,11 +40,13 @@ from pynori.expr.tree import (
     walk,
 )
 from pynori.expr.tree import Load as LoadNode
+from pynori.indexes.attachment_texts import attachment_text
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import Field
+from pynori.indexes.feeding import MapItem
 from pynori.indexes.fields import FieldOptions
 from pynori.indexes.references import ABSENT
-from pynori.js.bridge import Load, members
+from pynori.js.bridge import QUESTION, Load, encode, members
 from pynori.js.engine import ProgramRunner
 from pynori.js.index_scripts import EntryField, JavaScriptMap, entry_fields
 from pynori.limits import SCRIPT_LOAD_ROUNDS_MAX
@@ -43,12 +54,21 @@ from pynori.linq.lower import MapDefinition, MapSource, parse_map
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot, StoredDocument
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.expressions import Program
 
 
 # Name spaces of assemblies whose types a map may name; nothing of them is run.
 KNOWN_ASSEMBLIES = ("System", "Microsoft", "netstandard", "mscorlib")
+
+
+class MapInput(Protocol):
+    """A document, or a MapItem."""
+
+    @property
+    def id(self) -> str: ...
+    @property
+    def json(self) -> bytes: ...
 
 
 @dataclass(slots=True)
@@ -64,15 +84,20 @@ class Mapped:
 class Maps(Protocol):
     """All maps of one index."""
 
+    source: str  # "Documents", "Counters" or "TimeSeries"
     collections: tuple[str, ...] | None
     loaded_collections: frozenset[str | None]
     reads_values: bool
     declared_fields: frozenset[str] | None
 
     def run(
-        self, documents: Sequence[StoredDocument], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
+        self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
     ) -> list[Mapped | PynoriError]:
         """The entries of each document in order, or its rows for a reduce."""
+        ...
+
+    def reads(self, collection: str, name: str) -> bool:
+        """Whether a map takes the counters or time series of this name."""
         ...
 
     def native(self, collection: str) -> Program | None:
@@ -93,11 +118,7 @@ class LinqMaps:
             if name and not name.startswith(KNOWN_ASSEMBLIES):
                 raise CompilationError(f"Cannot load assembly '{name}'.", "AdditionalAssemblies", name)
         self.maps = [parse_map(text, assemblies=assemblies) for text in definition.maps]
-        for each in self.maps:
-            if each.kind is not MapSource.DOCUMENTS:
-                raise CompilationError(
-                    f"Index '{definition.name}' maps {each.kind.value}, which this server does not have", "Maps"
-                )
+        self.source: str = self.maps[0].kind.value
         self._check_shapes(definition)
         self.collections = _joined([name for each in self.maps for name in (each.collection, *each.more_collections)])
         self.loaded_collections: frozenset[str | None] = frozenset(
@@ -125,15 +146,18 @@ class LinqMaps:
                 )
 
     def run(
-        self, documents: Sequence[StoredDocument], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
+        self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
     ) -> list[Mapped | PynoriError]:
         maps = [each for each in self.maps if _reads(each, collection)]
         value_of = self._value_of if self.reads_values else None
-        outcomes = [_run_programs(maps, document, snapshot, as_rows, value_of) for document in documents]
+        outcomes = [_run_programs(_named(maps, each), each, snapshot, as_rows, value_of) for each in documents]
         for each in outcomes:
             if isinstance(each, Mapped):
                 each.entries = [self._completed(entry) for entry in each.entries]
         return outcomes
+
+    def reads(self, collection: str, name: str) -> bool:
+        return any(_reads(each, collection) and _takes(each.name, name) for each in self.maps)
 
     def _completed(self, given: list[Field]) -> list[Field]:
         """An entry as the index takes it. An empty list gives no term, so only a stored field keeps it."""
@@ -171,28 +195,32 @@ class ScriptMaps:
             self._map = JavaScriptMap(runner, definition.maps, sources, realm)
         except JavaScriptError as error:
             raise CompilationError(str(error), "Maps", definition.maps[0]) from None
-        if self._map.source != "Documents":
-            raise CompilationError(
-                f"Index '{definition.name}' maps {self._map.source}, which this server does not have", "Maps"
-            )
+        self.source = self._map.source
         found = self._map.collections
         self.collections = None if found is None else tuple(found)
         self._value_of = value_of
         self.reads_values = any("cmpxchg" in text for text in (*definition.maps, *sources))
-        loads = any("load" in text for text in (*definition.maps, *sources))
+        loads = any("load" in text.replace("loadAttachment", "") for text in (*definition.maps, *sources))
         # Which collections a script loads from is known only when it runs.
         self.loaded_collections: frozenset[str | None] = frozenset((None,)) if loads else frozenset()
         self.declared_fields: frozenset[str] | None = None
 
     def run(
-        self, documents: Sequence[StoredDocument], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
+        self, documents: Sequence[MapInput], collection: str, snapshot: DocumentSnapshot, *, as_rows: bool
     ) -> list[Mapped | PynoriError]:
         def load(id: str) -> bytes | None:
+            if id.startswith(QUESTION):
+                try:
+                    return attachment_text(snapshot, id)
+                except PynoriError as error:  # it fails the one document whose map has asked
+                    return encode({"error": str(error)})
             found = snapshot.get(id)
             return None if found is None else found.json
 
         made: list[Mapped | PynoriError] = []
-        for outcome in self._map.map_batch([each.json for each in documents], load, value_of=self._value_of):
+        named = None if self.source == MapSource.DOCUMENTS.value else collection
+        texts = [each.json for each in documents]
+        for outcome in self._map.map_batch(texts, load, collection=named, value_of=self._value_of):
             if isinstance(outcome, JavaScriptError):
                 made.append(outcome)
                 continue
@@ -207,6 +235,10 @@ class ScriptMaps:
                     continue
             made.append(mapped)
         return made
+
+    def reads(self, collection: str, name: str) -> bool:
+        is_read = self.collections is None or lower(collection) in map(lower, self.collections)
+        return is_read and any(_takes(each.name, name) for each in self._map.descriptions)
 
     def native(self, collection: str) -> Program | None:
         return None
@@ -231,7 +263,7 @@ def feeding_program(program: Program, numbers: dict[str, int]) -> ExpressionFeed
 
 
 def _run_programs(
-    maps: Sequence[MapDefinition], document: StoredDocument, snapshot: DocumentSnapshot, as_rows: bool,
+    maps: Sequence[MapDefinition], document: MapInput, snapshot: DocumentSnapshot, as_rows: bool,
     value_of: Load | None,
 ) -> Mapped | PynoriError:  # fmt: skip
     """value_of: None: the maps read no compare-exchange values."""
@@ -243,9 +275,13 @@ def _run_programs(
             mapped, references = _run_once(maps, source, document.id, snapshot, as_rows, values)
             asked = [key for key, kind in references if kind == COMPARE_EXCHANGE and key not in values]
             if value_of is None or not asked:
-                mapped.loaded, mapped.values = followed(references), values
+                mapped.loaded = followed(references)
+                mapped.values = {key: value for key, value in values.items() if not key.startswith(QUESTION)}
                 return mapped
-            values.update((key, value_of(key) or ABSENT) for key in asked)
+            for key in asked:
+                values[key] = attachment_text(snapshot, key) if key.startswith(QUESTION) else value_of(key) or ABSENT
+    except (BadRequest, JavaScriptError, Corrupt) as error:
+        return error
     except EngineError as error:
         return from_engine(error)
     return LimitExceeded(
@@ -343,6 +379,14 @@ def _loaded_by(each: MapDefinition) -> Collection[str | None]:
 
 def _reads(each: MapDefinition, collection: str) -> bool:
     return each.collection is None or lower(collection) in map(lower, (each.collection, *each.more_collections))
+
+
+def _takes(wanted: str | None, name: str) -> bool:
+    return wanted is None or lower(wanted) == lower(name)
+
+
+def _named(maps: list[MapDefinition], given: MapInput) -> list[MapDefinition]:
+    return [each for each in maps if _takes(each.name, given.name)] if isinstance(given, MapItem) else maps
 
 
 def _joined(names: Sequence[str | None]) -> tuple[str, ...] | None:

@@ -21,7 +21,7 @@ from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import EntryWriter
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.fields import FieldOptions
-from pynori.indexes.maps import Maps
+from pynori.indexes.maps import MapInput, Maps
 from pynori.indexes.output import OutputWriter
 from pynori.indexes.progress import PROGRESS_KEY
 from pynori.indexes.reducers import Reducer
@@ -31,7 +31,7 @@ from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot, StoredDocument
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import Fed, IndexWriter
     from pynori_core.reduce import ProgramRows, RowProgram
 
@@ -96,7 +96,7 @@ class StaticReduceFeeder:
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
         found = each_document(documents, collection, since_etag, count, result)
-        return self._put(documents, collection, found, result)
+        return self.put(writer, documents, collection, found, result)
 
     def _rows_of(self, collection: str) -> ProgramRows | None:
         """What gives the rows of a collection without the interpreter; None when nothing does."""
@@ -110,7 +110,7 @@ class StaticReduceFeeder:
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
     ) -> FeedResult:
         result = FeedResult(0)
-        return self._put(documents, collection, documents_of(documents, collection, ids, result), result)
+        return self.put(writer, documents, collection, documents_of(documents, collection, ids, result), result)
 
     def forget(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
@@ -169,9 +169,10 @@ class StaticReduceFeeder:
             self._entries.put_reduced(result_id(id, number), entry, json)
         return [json for _, json in results]
 
-    def _put(
-        self, documents: DocumentSnapshot, collection: str, found: Iterable[StoredDocument], result: FeedResult
-    ) -> FeedResult:
+    def put(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, found: Iterable[MapInput],
+        result: FeedResult,
+    ) -> FeedResult:  # fmt: skip
         assert self._groups is not None, "start comes first"
         for part in in_parts(found, INDEX_SCRIPT_DOCUMENTS_MAX):
             outcomes = self._maps.run(part, collection, documents, as_rows=True)

@@ -6,6 +6,7 @@ A map runs natively when the engine can run it and can feed all of its fields.
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING
 
@@ -15,13 +16,14 @@ from pynori.errors import PynoriError
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import EntryWriter, native_field
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
-from pynori.indexes.maps import Maps, feeding_program, followed
+from pynori.indexes.fields import FieldOptions
+from pynori.indexes.maps import MapInput, Maps, feeding_program, followed
 from pynori.limits import INDEX_BATCH_SIZE_BYTES_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot, StoredDocument
+    from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexWriter
 
     from pynori.indexes.references import References
@@ -44,8 +46,13 @@ class StaticMapFeeder:
         self._native: dict[str, ExpressionFeed | None] = {}
 
     def start(self, writer: IndexWriter) -> None:
-        self._entries = EntryWriter(writer, self._definition.options_of, self._embedder)
+        self._entries = EntryWriter(writer, self._options_of, self._embedder)
         self._native = {}
+
+    def _options_of(self, name: str) -> FieldOptions:
+        """Entries that stand for no document are the results themselves, so all their fields are stored."""
+        options = self._definition.options_of(name)
+        return options if self._maps.source == "Documents" else replace(options, storage="Yes")
 
     def feed(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
@@ -63,13 +70,13 @@ class StaticMapFeeder:
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
         found = each_document(documents, collection, since_etag, count, result)
-        return self._put(writer, documents, collection, found, result)
+        return self.put(writer, documents, collection, found, result)
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
     ) -> FeedResult:
         result = FeedResult(0)
-        return self._put(writer, documents, collection, documents_of(documents, collection, ids, result), result)
+        return self.put(writer, documents, collection, documents_of(documents, collection, ids, result), result)
 
     def forget(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
@@ -82,8 +89,8 @@ class StaticMapFeeder:
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         return FeedResult(0) if self._entries is None else self._entries.vectors.finish(FeedResult(0), "Map")
 
-    def _put(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, found: Iterable[StoredDocument],
+    def put(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, found: Iterable[MapInput],
         result: FeedResult,
     ) -> FeedResult:  # fmt: skip
         assert self._entries is not None, "start comes first"
@@ -126,7 +133,7 @@ class StaticMapFeeder:
         return feeding_program(program, numbers)
 
 
-def in_parts(found: Iterable[StoredDocument], count: int) -> Iterator[list[StoredDocument]]:
+def in_parts(found: Iterable[MapInput], count: int) -> Iterator[list[MapInput]]:
     """The items in lists of up to `count`."""
     iterator = iter(found)
     while part := list(islice(iterator, count)):

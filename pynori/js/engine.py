@@ -54,6 +54,8 @@ EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
         ("patch", "project"),
         re.compile(r"\b(?:counter|counterRaw|incrementCounter|deleteCounter|attachments|archiveAt|unarchive)\b"),
     ),
+    "series.js": (("patch", "project"), re.compile(r"\btimeseries\b")),
+    "attachment_texts.js": (("map",), re.compile(r"\bloadAttachments?\b")),
 }
 GIVE = "{const given = (%s);for (const name in given) Object.defineProperty(globalThis, name, { value: given[name] });}"
 DEFINE_TIME_MS = 1_000  # to compile the prelude and a program

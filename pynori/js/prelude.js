@@ -480,7 +480,7 @@ function ordered(value) {
 }
 
 function maps_item(map, input) {
-  if (map.name !== null && input.name !== null && map.name.toLowerCase() !== input.name.toLowerCase()) return false;
+  if (map.name !== null && keyOf(map.name) !== keyOf(input.name ?? input.self.Name ?? map.name)) return false;
   if (map.collections === null) return true;
   const metadata = input.self['@metadata'];
   const collection = input.collection ?? (metadata && metadata['@collection']) ?? '@empty';
@@ -488,9 +488,9 @@ function maps_item(map, input) {
 }
 
 function item(source, value) {
-  if (source === 'TimeSeries')
-    for (const entry of value.Entries ?? []) entry.Timestamp = new Date(entry.Timestamp);
-  return value;
+  if (source !== 'TimeSeries') return value;
+  for (const entry of value.Entries ?? []) entry.Timestamp = new Date(entry.Timestamp);
+  return { ...value, Start: new Date(value.Start), End: new Date(value.End) };
 }
 
 // What a definition's text says when it runs: `map(...)` and the like note themselves down here.

@@ -186,6 +186,8 @@ CONSTANTS: Final[dict[str, Expression]] = {
         ("Day", 1), ("Hour", 24), ("Minute", 1440), ("Second", 86_400), ("Millisecond", 86_400_000))},
     **{f"DayOfWeek.{name}": Cast("weekday", Literal(number)) for number, name in enumerate(
         ("Sunday", "Monday", "Tuesday", "Wednesday", "Thursday", "Friday", "Saturday"))},
+    **{f"Encoding.{name}": Literal(name)
+       for name in ("UTF8", "Default", "ASCII", "Latin1", "Unicode", "BigEndianUnicode", "UTF32")},
     **{f"FieldStorage.{name}": Literal(name) for name in ("Yes", "No")},
     **{f"FieldIndexing.{name}": Literal(name) for name in ("No", "Search", "Exact", "Highlighting", "Default")},
     **{f"FieldTermVector.{name}": Literal(name)

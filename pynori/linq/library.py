@@ -178,6 +178,17 @@ _SEQUENCES: Final = {
     "this.AsDocument(x)": "x",
 }  # fmt: skip
 
+_EXTENSIONS: Final = {
+    **{f"this.{name}(doc)": f'MetadataFor(doc)["{member}"] ?? new object[0]' for name, member in (
+        ("AttachmentsFor", "@attachments"), ("LoadAttachments", "@attachments"), ("CounterNamesFor", "@counters"),
+        ("TimeSeriesNamesFor", "@timeseries"))},
+    "this.LoadAttachment(doc, name)": "AttachmentsFor(doc).FirstOrDefault(a => a.Name.ToLower() == name.ToLower())",
+    "GetContentAsString(a)": "a.GetContentAsString(Encoding.UTF8)",
+    # The text comes the way of a compare-exchange value, under the question of indexes/attachment_texts.py.
+    "GetContentAsString(a, encoding)": r"""a == null ? a : LoadCompareExchangeValue(
+        "\u0001[\"attachmentText\",\"" + a.Hash + "\"," + a.Size + ",\"" + encoding + "\"]")""",
+}  # fmt: skip
+
 
 @dataclass(frozen=True, slots=True)
 class Method:
@@ -199,7 +210,7 @@ def _declared(declaration: str, body: str) -> tuple[tuple[str, ...], Method]:
 
 
 # By the name, and the kind of each argument: "" for a value.
-METHODS: Final = dict(_declared(*each) for each in (_STRINGS | _NUMBERS | _TIMES | _SEQUENCES).items())
+METHODS: Final = dict(_declared(*each) for each in (_STRINGS | _NUMBERS | _TIMES | _SEQUENCES | _EXTENSIONS).items())
 NAMES: Final = frozenset(name for name, *_ in METHODS)
 
 _DATE_PARTS: Final = {"yyyy": "1", "MM": "1", "dd": "1", "HH": "0", "mm": "0", "ss": "0", "fff": "0"}

@@ -63,7 +63,10 @@ async def run(
     Raises OperationCanceled, OperationFailed.
     """
     if prepared.finds_groups:
-        raise OperationFailed("Cannot execute bulk operation on Map-Reduce indexes: a group is no document")
+        raise OperationFailed(
+            "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
+            "their results are no documents"
+        )
     execution = await threads.run(prepared.begin, prepared.job)
     details: list[dict[str, Any]] = []
     done = 0

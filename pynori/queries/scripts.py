@@ -12,14 +12,14 @@ from typing import TYPE_CHECKING, Any
 
 import msgspec
 
-from pynori.documents.script_extensions import answer
+from pynori.documents.script_extensions import ANSWERS, answer
 from pynori.errors import InvalidQuery, JavaScriptError, JavaScriptParseError, SorterDoesNotExist
 from pynori.js.bridge import QUESTION, Input, Load, call_all, document_input
 from pynori.js.engine import Program
 from pynori.js.many import PlainCalls
 from pynori.js.scripts import Scripts
 from pynori.queries.json_text import encode
-from pynori.rql.ast import FunctionDeclaration, Query
+from pynori.rql.ast import Query
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -53,7 +53,8 @@ class QueryScripts:
         sorters: Mapping[str, str], value_of: Load, realm: str = "",
     ) -> None:  # fmt: skip
         """sorters: the code of the registered ones by name. value_of: as in `call_all`. realm: as in Program."""
-        self._declared = tuple(each.script for each in query.declarations if isinstance(each, FunctionDeclaration))
+        self._declared = tuple(each.script for each in query.declarations)
+        self.answers = ANSWERS  # to the questions of scripts
         self._names = (query.source.alias or UNNAMED, *(load.alias for load in query.loads))
         self._parameters = parameters
         self._documents = documents
@@ -89,7 +90,7 @@ class QueryScripts:
 
     def load(self, id: str) -> bytes | None:
         if id.startswith(QUESTION):
-            return answer(self._documents, id)
+            return answer(self._documents, id, self.answers)
         found = self._documents.get(id)
         return None if found is None else found.json
 

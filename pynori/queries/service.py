@@ -147,12 +147,27 @@ class Prepared:
             highlights = highlightings_of(reading)
         facts = Facts(run.index_name, self._database.options.node_tag, self.result_etag)
         facts.is_stale = view is not None and view.is_stale
+        if projector is None and "timeseries" in request.text.lower():
+            projector = self._series(scripts, sources, facts)
         filter = None if query.filter is None else Filter(query, self.values, documents, scripts)
         return Execution(
             self.plan, found, projector or projector_of(query, sources), facts, documents, self.values, self._clock,
             metadata_only=request.metadata_only, close=close, highlights=highlights, timings=self._timings,
             running=run, included=scripts.included, filter=filter, unranked_score=unranked_score(query, self._index),
         )  # fmt: skip
+
+    def _series(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
+        """Let scripts call the declared time series; returns the projector when `select` has some."""
+        from pynori.queries.results.series import SeriesFields, SeriesFunctions  # no other query waits for it
+
+        functions = SeriesFunctions(self.plan.query, self.values, self._database.series_configuration)
+        scripts.answers = {**scripts.answers, "seriesQuery": functions.for_script}
+        if not functions.are_selected:
+            return None
+        fields = SeriesFields(self.plan.query, functions, sources, self.request)
+        if self.request.time_series_names:
+            facts.more["TimeSeriesFields"] = fields.names
+        return fields
 
 
 def unranked_score(query: Query, index: OpenIndex | None) -> float | None:
@@ -213,6 +228,6 @@ async def prepare(
     if planned.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):
             index = await open_index(indexes, planned, request.wait_ms)
-    moved = raft_index if "cmpxchg" in request.text else 0
+    moved = raft_index if "cmpxchg" in request.text or "timeseries" in request.text.lower() else 0
     sorters = indexes.sorters()
     return Prepared(database, planned, request, values, index, scripts, clock, timings, moved, sorters, running)

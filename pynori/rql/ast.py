@@ -223,6 +223,11 @@ class TimeSeriesDeclaration:
     query: TimeSeriesQuery
     position: int = field(default=0, compare=False)
 
+    @property
+    def script(self) -> str:
+        """The function by which JavaScript calls it."""
+        return f"function {self.name}(...values) {{ return timeseries.declared('{self.name}', values); }}"
+
 
 class SourceKind(Enum):
     COLLECTION = "collection"

@@ -35,12 +35,13 @@ def check_calls(query: Query) -> None:
         _check_condition(query.filter, declared)
     for order in query.order_by:
         _check(order.expression, Role.ORDER)
+    selectable = {each.name for each in query.declarations}
     for selected in query.select.fields if query.select is not None else ():
         call = selected.expression
-        if not isinstance(call, Call) or (call.name in declared and not query.group_by):
+        if not isinstance(call, Call) or (call.name in selectable and not query.group_by):
             continue
         if not is_a(call, Role.TERMS) and not is_a(call, Role.GROUP_FIELD if query.group_by else Role.SELECT):
-            raise refused(call.name, Role.GROUP_FIELD if query.group_by else Role.SELECT, declared - {call.name})
+            raise refused(call.name, Role.GROUP_FIELD if query.group_by else Role.SELECT, selectable - {call.name})
         _check_arguments(call)
     for include in query.includes:
         _check(include, Role.INCLUDE)

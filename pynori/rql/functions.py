@@ -177,9 +177,10 @@ _ROWS: Final = (
     Function("highlight", (Role.INCLUDE,), (Argument.HIGHLIGHTED, Argument.VALUE, Argument.VALUE, Argument.VALUE),
              "a field, the length of fragments, their number, and options", optional=1),
     Function("explanations", (Role.INCLUDE,), (Argument.VALUE,), "at most options", optional=1),
+    Function("timeseries", (Role.INCLUDE,), (Argument.OTHER,) * 4,
+             "at most a document, a name, and two times or last(count) or last(amount, unit)", optional=3),
     Function("timings", (Role.INCLUDE,)),
     # What clients may ask for, and the database does not keep
-    _unkept("timeseries", Role.SELECT, Role.INCLUDE),
     _unkept("revisions", Role.INCLUDE),
 )  # fmt: skip
 

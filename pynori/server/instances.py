@@ -25,6 +25,7 @@ from pynori.runtime.tasks import Tasks
 from pynori.server import open_files
 from pynori.server.ongoing import TASK_TYPES
 from pynori.server.open_databases import OpenDatabases
+from pynori.server.series_policies import has_policies
 from pynori.server.time_rules import rules_of
 
 
@@ -81,7 +82,7 @@ class Instances:
         record = self._state.records.shared(name)
         if len(self._state.records.instances(name)) > 1 or record["Topology"]["ReplicationFactor"] > 1:
             return True
-        if rules_of(record):
+        if rules_of(record) or has_policies(record):
             return True
         return any(not task.get("Disabled") for kind in TASK_TYPES for task in record.get(kind.list_name) or ())
 

@@ -26,6 +26,7 @@ from pynori.server.operations import Operations
 from pynori.server.part import Part
 from pynori.server.record_checks import why_failed
 from pynori.server.replication import DatabaseReplication
+from pynori.server.series_policies import SeriesPolicies
 from pynori.server.time_rules import TimeRules
 
 P = TypeVar("P", bound=Part)
@@ -63,6 +64,7 @@ class OpenDatabase:
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
         self.time_rules = self._part(TimeRules(database, clock))
+        self._part(SeriesPolicies(database, clock))
         self.changes = self._part(ChangeFeed(database, self.indexes, state))
         self.operations = self._part(Operations(clock, self.changes.operation_changed))
 

@@ -22,6 +22,7 @@ from pynori.server.bodies import (
     not_supported,
     typed,
 )
+from pynori.server.series_policies import checked_series
 from pynori.server.time_rules import checked_configuration
 
 # Fields of a record that switch on what the server would not do: lists of tasks, and single configurations.
@@ -69,6 +70,7 @@ def _typed_record(given: Mapping[str, Any]) -> Record:
         ("Topology", checked_topology),
         ("Settings", checked_settings),
         ("Client", checked_client),
+        ("TimeSeries", checked_series),
         ("ConflictSolverConfig", checked_conflict_rules),
     ):
         if record.get(field):

@@ -59,7 +59,7 @@ def test_kinds_that_are_not_taken(run, open_api, place: str) -> None:
             "bulk insert": ("PATCH", "CompareExchangeDELETE"),
         }[place]
         async with open_api() as api:
-            for kind in ("TimeSeries", "Leap", *strange):
+            for kind in ("Leap", *strange):
                 good = '{"Type":"PUT","Id":"a","Document":{}}'
                 commands = good + f',{{"Id":"b","Type":"{kind}","Document":{{"Object":1}}}}'
                 answer = await api.call("POST", f"/databases/db/{path}", (body % commands).encode())

@@ -152,7 +152,7 @@ REFUSED = [
     ("docs.Select(u => new { a = Native.fail(\"x\") })", 1, 28, "'Native' does not exist"),
     ("from u in docs.Users select new { a = new User { Name = u.name } }", 1, 48, "'new User { }'"),
     ("from u in docs.Users select new { a = u.name.Substring(1, 2, 3) }", 1, 45, "with 3 arguments"),
-    ("from u in docs.Users select new { a = LoadAttachment(u, \"x\") }", 1, 39, "'LoadAttachment'"),
+    ("from u in docs.Users select new { a = LoadRevision(u, \"x\") }", 1, 39, "'LoadRevision'"),
     ("from u in docs.Users join x in docs.X on u.a equals x.b select new { u.a }", 1, 32, "use LoadDocument"),
     ("docs.Users.Select(u => new { v = u }).Select(x => new { x.w })", 1, 58, "no member 'w'"),
     ("from u in docs.Users select new { a = \"\\q\" }", 1, 39, "no escape"),

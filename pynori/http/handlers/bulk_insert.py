@@ -53,6 +53,7 @@ from pynori.server.operations import Operation
 
 COMMAND_OVERHEAD_BYTES = 4096  # of a command beside its document: id, type, change vector
 EXTENDING = "commands"
+SERIES_END = b"]]}}"  # of a TimeSeriesBulkInsert; the official Python client may leave out the comma behind it
 TALLIES = ("AttachmentsProcessed", "CountersProcessed", "TimeSeriesProcessed")
 SERVER_OWNED = ("@id", "@change-vector", "@last-modified", "@flags", "@attachments", "@counters", "@timeseries")
 decode_commands = msgspec.json.Decoder(list[BulkCommand]).decode
@@ -102,6 +103,7 @@ class Insert:
         self.framer = ArrayFramer()
         self.pieces: list[bytes] = []  # of the command that is not complete yet
         self.pieces_size = 0
+        self.ends_series = False  # the last command has ended with SERIES_END
         self.first = True  # no command has been read yet
         self.batch = database.batch()
         # Keys of the ids in `batch` and in what is on its way: kept for those who ask whether a document is there.
@@ -202,10 +204,13 @@ class Insert:
         self.pieces = [] if self.framer.ended else [data[end:]]
         self.pieces_size = 0
         text = text.lstrip(b" \t\r\n")
+        if self.ends_series and text.startswith(b"{"):
+            text = b"," + text
+        self.ends_series = text.endswith(SERIES_END)
         expected, self.first = (b"[" if self.first else b","), False
         if not text.startswith(expected):
             raise BulkInsertProtocolViolation("commands must be separated by one comma")
-        return text
+        return text.replace(SERIES_END + b'{"Id":', SERIES_END + b',{"Id":')  # no string of JSON can hold this
 
     async def add(self, command: BulkCommand, is_large: bool = False) -> None:
         if isinstance(command, PutAttachment):

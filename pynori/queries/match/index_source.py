@@ -42,8 +42,8 @@ class OpenIndex:
 
     @property
     def is_reduced(self) -> bool:
-        """Whether its entries are groups."""
-        return self._index.is_map_reduce
+        """Whether its entries are results of their own, as groups are."""
+        return self._index.stores_results
 
     @property
     def always_scores(self) -> bool:
@@ -57,7 +57,7 @@ class OpenIndex:
             index.name,
             index.read(),
             index.is_auto,
-            index.is_map_reduce,
+            index.stores_results,
             _declared(index),
             self._analyzer,
             self._spatial,

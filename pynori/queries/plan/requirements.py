@@ -25,7 +25,6 @@ from pynori.rql.ast import (
     Path,
     Query,
     as_path,
-    declared_functions,
 )
 from pynori.rql.functions import FUNCTIONS, Argument, Role, is_a
 
@@ -41,7 +40,7 @@ def requirements_of(query: Query, collection: str | None) -> AutoIndexDefinition
         collector.condition(named.where, exact=False)
     for order in named.order_by:
         collector.field(order.expression)
-    declared = declared_functions(query)
+    declared = {each.name for each in query.declarations}
     for selected in query.select.fields if query.select is not None else ():
         if isinstance(selected.expression, Call) and selected.expression.name not in declared:
             collector.arguments(selected.expression)

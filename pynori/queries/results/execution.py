@@ -7,7 +7,7 @@ rows and the ids to include, however many results there are.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from itertools import islice
 from types import MappingProxyType
@@ -262,7 +262,7 @@ class Execution:
             yield batch
             size = min(QUERY_ROWS_BATCH, size * 8)
 
-    def _rendered(self, rows: list[Row]) -> Sequence[bytes | list[bytes] | None]:
+    def _rendered(self, rows: list[Row]) -> Iterable[bytes | list[bytes] | None]:
         """What the projection makes of each row."""
         for row in rows if self.query.loads else ():
             if row.json is not None and not row.loaded:

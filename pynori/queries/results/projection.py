@@ -6,7 +6,7 @@ metadata, beside the metadata of its document. Rows come in batches, since scrip
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from typing import Final, Protocol
 
@@ -54,7 +54,7 @@ Getter = Callable[[Row], bytes | None]
 class Projector(Protocol):
     """Makes the results of rows: one, several, or None for a document that is gone."""
 
-    def render(self, rows: Sequence[Row]) -> Sequence[bytes | list[bytes] | None]: ...
+    def render(self, rows: Sequence[Row]) -> Iterable[bytes | list[bytes] | None]: ...
 
 
 class ScriptRunner(Protocol):

@@ -8,6 +8,9 @@ from typing import Any
 
 from pynori.documents.counters import Counter
 from pynori.documents.database import StreamItem
+from pynori.documents.series.commands import DELETE
+from pynori.documents.series.rows import Header, RowName
+from pynori.documents.series.times import Range
 
 
 @dataclass(frozen=True, slots=True)
@@ -30,9 +33,22 @@ def counter_change(item: StreamItem) -> dict[str, Any]:
     return {"Type": "Put" if counter.is_new else "Increment", "Name": counter.name, "Value": counter.value}
 
 
+def series_change(item: StreamItem) -> dict[str, Any] | None:
+    """Such a row is deleted only with its document."""
+    if item.deleted:
+        return None
+    header = Header.of(item.body)
+    kind = "Delete" if RowName.of(item.name).start == DELETE else "Put"
+    return {"Type": kind, "Name": header.series, **Range.between(header.first, header.last).ends()}
+
+
 # By the kind of a StreamItem.
 WATCHED_KINDS = {
     "COUNTER": WatchedKind(
         "CounterChange", counter_change, "counters", "counter", "document-counters", "document-counter"
+    ),
+    "SERIES": WatchedKind(
+        "TimeSeriesChange", series_change, "all-timeseries", "timeseries", "all-document-timeseries",
+        "document-timeseries",
     ),
 }

@@ -1,0 +1,242 @@
+"""Encode and decode the entries of a segment, bit by bit. The decoder reads no byte outside its segment."""
+
+from libc.float cimport FLT_MAX
+from libc.math cimport fabs
+from libc.string cimport memcmp, memcpy, memset
+
+from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK, leading_zeros64, load32, load64, store64, trailing_zeros64
+
+cdef enum:
+    SCALE_FLOAT = 10                   # below: so many decimal places
+    SCALE_DOUBLE = 11
+    TAG_SAME = 0                       # as in the entry before
+    TAG_NONE = 1
+    TAG_FOLLOWS = 2                    # from the next whole byte on: size, text
+    TAG_EARLIER = 3                    # plus the offset of its size
+
+cdef double[SCALE_FLOAT] SCALE_FACTORS = [1, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9]
+
+
+cdef inline double unscaled(uint64_t number, uint8_t scale) noexcept nogil:
+    cdef double value
+    cdef float single
+    if scale < SCALE_FLOAT:
+        return <double><int64_t>number / SCALE_FACTORS[scale]
+    if scale == SCALE_FLOAT:
+        memcpy(&single, &number, 4)
+        return single
+    memcpy(&value, &number, 8)
+    return value
+
+
+cdef bint scaled(double value, uint8_t scale, uint64_t* number) noexcept nogil:
+    """Whether a scale holds the value to the last bit."""
+    cdef double product
+    cdef float single
+    if scale < SCALE_FLOAT:
+        product = value * SCALE_FACTORS[scale]
+        if not fabs(product) < 1e15:
+            return False
+        number[0] = <uint64_t><int64_t>(product + (0.5 if product > 0 else -0.5))
+    elif scale == SCALE_FLOAT:
+        if not fabs(value) <= FLT_MAX:
+            return False
+        single = <float>value
+        number[0] = load32(&single)
+    else:
+        number[0] = load64(&value)
+        return True
+    product = unscaled(number[0], scale)
+    return load64(&product) == load64(&value)
+
+
+cdef void segment_rewind(SegmentCoder* coder) noexcept nogil:
+    memset(coder, 0, sizeof(SegmentCoder))
+
+
+# ---- encoding
+
+
+cdef inline void put_bits(SegmentEncoder* encoder, uint64_t bits, int count) noexcept nogil:
+    """The lowest bits of a number, 32 at most."""
+    cdef uint8_t* at = encoder.bits + (encoder.coder.position >> 3)
+    store64(at, at[0] | (bits & ((<uint64_t>1 << count) - 1)) << (encoder.coder.position & 7))
+    encoder.coder.position += count
+
+
+cdef void put_unsigned(SegmentEncoder* encoder, uint64_t number) noexcept nogil:
+    """The number's length in Elias' gamma code, then its bits below the highest."""
+    cdef int length = 64 - leading_zeros64(number) if number else 0
+    cdef int zeros = 63 - leading_zeros64(length + 1)
+    put_bits(encoder, ((length + 1) << 1 | 1) << zeros, 2 * zeros + 1)
+    if length > 33:
+        put_bits(encoder, number, 32)
+        put_bits(encoder, number >> 32, length - 33)
+    elif length > 1:
+        put_bits(encoder, number, length - 1)
+
+
+cdef inline void put_signed(SegmentEncoder* encoder, uint64_t difference) noexcept nogil:
+    put_unsigned(encoder, difference << 1 ^ <uint64_t>(<int64_t>difference >> 63))
+
+
+cdef void put_tag(SegmentEncoder* encoder, const SeriesEntry* entry) noexcept nogil:
+    cdef SegmentCoder* coder = &encoder.coder
+    cdef uint32_t index
+    cdef uint8_t* at
+    coder.entry.tag = NULL
+    coder.entry.tag_size = entry.tag_size
+    if entry.tag == NULL:
+        put_unsigned(encoder, TAG_NONE)
+        return
+    for index in range(encoder.tag_count):
+        at = encoder.bits + encoder.tag_offsets[index]
+        if at[0] == entry.tag_size and memcmp(at + 1, entry.tag, entry.tag_size) == 0:
+            put_unsigned(encoder, TAG_EARLIER + encoder.tag_offsets[index])
+            coder.entry.tag = at + 1
+            return
+    put_unsigned(encoder, TAG_FOLLOWS)
+    at = encoder.bits + (coder.position + 7) // 8
+    at[0] = <uint8_t>entry.tag_size
+    memcpy(at + 1, entry.tag, entry.tag_size)
+    at[1 + entry.tag_size] = 0
+    coder.entry.tag = at + 1
+    coder.position = (at - encoder.bits + 1 + entry.tag_size) * 8
+    if encoder.tag_count < SEGMENT_TAGS_KNOWN:
+        encoder.tag_offsets[encoder.tag_count] = <uint16_t>(at - encoder.bits)
+        encoder.tag_count += 1
+
+
+cdef inline bint has_same_tag(const SeriesEntry* one, const SeriesEntry* other) noexcept nogil:
+    if one.tag == NULL or other.tag == NULL:
+        return one.tag == other.tag
+    return one.tag_size == other.tag_size and memcmp(one.tag, other.tag, one.tag_size) == 0
+
+
+cdef void segment_begin(SegmentEncoder* encoder) noexcept nogil:
+    segment_rewind(&encoder.coder)
+    memset(&encoder.header, 0, sizeof(SeriesHeader))
+    encoder.tag_count = 0
+    encoder.bits[0] = 0
+
+
+cdef void segment_encode(SegmentEncoder* encoder, const SeriesEntry* entry) noexcept nogil:
+    cdef SegmentCoder* coder = &encoder.coder
+    cdef uint64_t step = entry.time - encoder.header.last if encoder.header.count else 0
+    cdef bint same_tag = has_same_tag(entry, &coder.entry)
+    cdef bint regular = same_tag and step == coder.step and entry.width == coder.entry.width \
+        and entry.generation == coder.entry.generation
+    cdef uint64_t number = 0
+    cdef uint32_t index
+    cdef uint8_t scale
+    put_bits(encoder, not regular, 1)
+    if not regular:
+        put_signed(encoder, step - coder.step)
+        put_signed(encoder, <uint64_t>entry.width - coder.entry.width)
+        put_signed(encoder, entry.generation - coder.entry.generation)
+        if same_tag:
+            put_unsigned(encoder, TAG_SAME)
+        else:
+            put_tag(encoder, entry)
+        coder.step, coder.entry.width, coder.entry.generation = step, entry.width, entry.generation
+    for index in range(entry.width):
+        scale = coder.scales[index]
+        if scale == SCALE_DOUBLE or not scaled(entry.values[index], scale, &number):
+            scale = 0
+            while not scaled(entry.values[index], scale, &number):
+                scale += 1
+        put_bits(encoder, scale != coder.scales[index], 1)
+        if scale != coder.scales[index]:
+            put_bits(encoder, scale, 4)
+            coder.scales[index], coder.numbers[index] = scale, 0
+        put_signed(encoder, number - coder.numbers[index])
+        coder.numbers[index] = number
+    if encoder.header.count == 0:
+        encoder.header.first = entry.time
+    encoder.header.last = entry.time
+    encoder.header.count += 1
+    encoder.header.markers += entry.width == 0
+
+
+# ---- decoding
+
+
+cdef inline uint64_t peek_bits(const Segment* segment, uint64_t position) noexcept nogil:
+    """57 bits or more; zeros behind the end."""
+    cdef uint64_t offset = position >> 3
+    cdef uint64_t bits = 0
+    if offset + 8 <= segment.size:
+        return load64(segment.bits + offset) >> (position & 7)
+    if offset < segment.size:
+        memcpy(&bits, segment.bits + offset, segment.size - offset)
+    return bits >> (position & 7)
+
+
+cdef inline uint64_t take_bits(const Segment* segment, SegmentCoder* coder, int count) noexcept nogil:
+    coder.position += count
+    return peek_bits(segment, coder.position - count) & ((<uint64_t>1 << count) - 1)
+
+
+cdef uint64_t take_unsigned(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+    """Bits that are no number lead behind the end."""
+    cdef uint64_t bits = peek_bits(segment, coder.position)
+    cdef int zeros = trailing_zeros64(bits | 128)
+    cdef int length = <int>(1 << zeros | bits >> (zeros + 1) & ((1 << zeros) - 1)) - 1
+    coder.position += 2 * zeros + 1
+    if length <= 1:
+        return length
+    if length <= 33:
+        return <uint64_t>1 << (length - 1) | take_bits(segment, coder, length - 1)
+    if length > 64:
+        coder.position += segment.size * 8
+        return 0
+    bits = take_bits(segment, coder, 32)
+    return <uint64_t>1 << (length - 1) | take_bits(segment, coder, length - 33) << 32 | bits
+
+
+cdef inline uint64_t take_signed(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+    cdef uint64_t number = take_unsigned(segment, coder)
+    return number >> 1 ^ (0 - (number & 1))
+
+
+cdef bint take_tag(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+    cdef uint64_t code = take_unsigned(segment, coder)
+    cdef uint64_t offset = (coder.position + 7) // 8 if code == TAG_FOLLOWS else code - TAG_EARLIER
+    if code == TAG_NONE:
+        coder.entry.tag = NULL
+        coder.entry.tag_size = 0
+    elif code != TAG_SAME:
+        if offset >= segment.size or offset + segment.bits[offset] >= segment.size:
+            return False
+        coder.entry.tag = segment.bits + offset + 1
+        coder.entry.tag_size = segment.bits[offset]
+        if code == TAG_FOLLOWS:
+            coder.position = (offset + 1 + coder.entry.tag_size) * 8
+    return True
+
+
+cdef int segment_decode(const Segment* segment, SegmentCoder* coder) noexcept nogil:
+    cdef SeriesEntry* entry = &coder.entry
+    cdef uint32_t index
+    if coder.count == segment.header.count:
+        return E_NOT_FOUND
+    if take_bits(segment, coder, 1):
+        coder.step += take_signed(segment, coder)
+        entry.width += <uint32_t>take_signed(segment, coder)
+        entry.generation += take_signed(segment, coder)
+        if entry.width > SERIES_WIDTH_MAX or not take_tag(segment, coder):
+            return E_CORRUPT
+    if coder.count == 0:
+        entry.time = segment.header.first
+    elif 0 < coder.step <= <uint64_t>(segment.header.last - entry.time):
+        entry.time += coder.step
+    else:
+        return E_CORRUPT
+    for index in range(entry.width):
+        if take_bits(segment, coder, 1):
+            coder.scales[index] = <uint8_t>take_bits(segment, coder, 4)
+            coder.numbers[index] = 0
+        coder.numbers[index] += take_signed(segment, coder)
+        entry.values[index] = unscaled(coder.numbers[index], coder.scales[index])
+    coder.count += 1
+    return OK if coder.position <= segment.size * 8 else E_CORRUPT

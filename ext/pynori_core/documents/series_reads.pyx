@@ -1,0 +1,184 @@
+"""Time series for Python: the loops over single entries. pynori/documents/series has the rest."""
+
+from libc.math cimport INFINITY, NAN, isnan
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
+
+from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_init, output_release
+
+from datetime import UTC, datetime
+
+cdef object parse_moment = datetime.fromisoformat
+cdef object NAIVE_ORIGIN = datetime(1, 1, 1)
+cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
+
+
+cdef bint series_view(DocumentSnapshot snapshot, Snapshot* view, Series* series, str id, str name) except -1:
+    """Enter the snapshot, unless no series can have this id and name."""
+    cdef Text id_text = text_of(id)
+    cdef Text name_text = text_of(name)
+    if not 0 < id_text.size <= ID_SIZE_MAX or not 0 < name_text.size <= ID_SIZE_MAX or "\0" in name:
+        return False
+    snapshot.enter()
+    snapshot_view(&snapshot.snapshot, view)
+    series_init(series, &view.tables, id_text.data, id_text.size, name_text.data, name_text.size)
+    return True
+
+
+def measure_series(DocumentSnapshot snapshot not None, str id not None, str name not None, int64_t low, int64_t high,
+                   uint64_t count_max):
+    """(count, first time, last time) of the first count_max entries of a range; zeros without any."""
+    cdef Snapshot view
+    cdef Series series
+    cdef SeriesExtent extent
+    cdef int code
+    if not series_view(snapshot, &view, &series, id, name):
+        return 0, 0, 0
+    with nogil:
+        code = series_measure(&series, low, high, count_max, &extent)
+    snapshot.leave()
+    if code != OK:
+        raise snapshot_exception(&view, code)
+    return extent.count, extent.first, extent.last
+
+
+def read_series(DocumentSnapshot snapshot not None, str id not None, str name not None, int64_t low, int64_t high,
+                uint32_t count_max, bytes lane, bint share):
+    """The first count_max entries of a range: (times, a column for each value, tags).
+
+    Times are int64, columns are doubles with NaN where an entry is shorter; each has room for count_max of them.
+    lane: only the entries that belong to this lane, or with `share` what it adds to entries; None: all.
+    """
+    cdef Snapshot view
+    cdef Series series
+    cdef SeriesReader reader
+    cdef SeriesEntry* entry = &reader.entry
+    cdef bytearray times = bytearray(<size_t>count_max * 8)
+    cdef list columns = [], tags = []
+    cdef double* cells[SERIES_WIDTH_MAX]
+    cdef const uint8_t* known = NULL
+    cdef uint32_t count = 0, width = 0, index
+    cdef int code
+    tag = None
+    if (lane is not None and len(lane) != LANE_SIZE) or not series_view(snapshot, &view, &series, id, name):
+        return times, columns, tags
+    code = series_open(&reader, &series, low, high, NULL)
+    try:
+        if share:
+            reader.share_of = lane
+        while code == OK and count < count_max:
+            code = series_step(&reader)
+            if code != OK or entry.width == 0 \
+                    or (lane is not None and not share and memcmp(reader.winner.id, <char*>lane, LANE_SIZE) != 0):
+                continue
+            while width < entry.width:
+                column = bytearray(len(times))
+                columns.append(column)
+                cells[width] = <double*><char*>column
+                for index in range(count):
+                    cells[width][index] = NAN
+                width += 1
+            for index in range(width):
+                cells[index][count] = entry.values[index] if index < entry.width else NAN
+            if entry.tag != known:
+                known = entry.tag
+                tag = None if known == NULL else (<const char*>known)[:entry.tag_size].decode("utf-8", "replace")
+            tags.append(tag)
+            (<int64_t*><char*>times)[count] = entry.time
+            count += 1
+        if code != OK and code != E_NOT_FOUND:
+            raise snapshot_exception(&view, code)
+    finally:
+        series_close(&reader)
+        snapshot.leave()
+    return times, columns, tags
+
+
+def fold_doubles(bytes column not None):
+    """(first, last, least, greatest, sum, count, sum of squared deviations) of the doubles that are not NaN."""
+    cdef const char* cells = column
+    cdef double value, first = NAN, last = NAN, least = INFINITY, greatest = -INFINITY, total = 0
+    cdef double shifted = 0, squares = 0       # about the first value: large values then lose no digits
+    cdef Py_ssize_t index, count = 0
+    for index in range(len(column) // 8):
+        memcpy(&value, cells + index * 8, 8)
+        if isnan(value):
+            continue
+        if count == 0:
+            first = value
+        last, least, greatest = value, min(least, value), max(greatest, value)
+        total += value
+        shifted += value - first
+        squares += (value - first) * (value - first)
+        count += 1
+    return first, last, least, greatest, total, count, squares - shifted * shifted / max(count, 1)
+
+
+cdef int64_t series_time_of(object given) except -1:
+    cdef int64_t time
+    if isinstance(given, str):
+        moment = parse_moment(given)
+        span = moment - (NAIVE_ORIGIN if moment.tzinfo is None else UTC_ORIGIN)
+        time = (<int64_t>span.days * 86400 + <int64_t>span.seconds) * 1000 + <int64_t>span.microseconds // 1000
+    else:
+        time = given
+    if not 0 <= time <= SERIES_TIME_MAX:
+        raise ValueError("the time is outside the years 1 to 9999")
+    return time
+
+
+def series_time(given):
+    """The time of a text in ISO 8601, which is in UTC unless it says otherwise. Raises ValueError."""
+    return series_time_of(given)
+
+
+cdef int series_entry_of(object given, uint32_t width_max, SeriesEntry* entry) except -1:
+    """The tag stays in `given`."""
+    cdef tuple values = tuple(given.values)
+    cdef Text text
+    entry.time = series_time_of(given.time)
+    if not values:
+        raise ValueError("it must contain at least one value")
+    if len(values) > width_max:
+        raise ValueError(f"it has {len(values)} values, more than SERIES_VALUES_MAX ({width_max})")
+    entry.width = 0
+    for value in values:
+        entry.values[entry.width] = float(value)
+        if isnan(entry.values[entry.width]):
+            raise ValueError("entries cannot have NaN as one of their values")
+        entry.width += 1
+    tag = given.tag
+    entry.tag = NULL
+    if tag is not None:
+        text = text_of(tag)
+        if text.size > SERIES_TAG_SIZE_MAX:
+            raise ValueError("its tag is longer than SERIES_TAG_SIZE_BYTES_MAX (255)")
+        entry.tag = text.data
+        entry.tag_size = <uint32_t>text.size
+    return 0
+
+
+def pack_entries(entries, uint32_t width_max):
+    """Objects with `time`, `values` and `tag` as a command carries them: (bytes, whether they are in order).
+
+    Raises ValueError, which says which entry is wrong.
+    """
+    cdef Output output
+    cdef SeriesEntry entry
+    cdef int64_t before = 0, number = 0
+    cdef bint in_order = True
+    output_init(&output, 0)
+    try:
+        for given in entries:
+            number += 1
+            series_entry_of(given, min(width_max, <uint32_t>SERIES_WIDTH_MAX), &entry)
+            in_order = in_order and entry.time >= before
+            before = entry.time
+            series_pack(&output, &entry)
+        if output.failure:
+            raise MemoryError()
+        return (<char*>output.data)[:output.size], in_order
+    except (ValueError, TypeError, OverflowError) as error:
+        raise ValueError(f"entry {number}: {error}") from None
+    finally:
+        output_release(&output)

@@ -1,0 +1,111 @@
+"""Builds the command that changes one time series. `ext/pynori_core/writer/series.pyx` carries it out."""
+
+from __future__ import annotations
+
+import math
+import struct
+from collections.abc import Sequence
+from typing import Final, Self
+
+import msgspec
+from pynori_core.documents import pack_entries, series_time
+
+from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.series.times import TIME_MAX, time_of
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.limits import ID_SIZE_BYTES_MAX, SERIES_NAME_SIZE_BYTES_MAX, SERIES_VALUES_MAX
+
+APPEND, DELETE, INCREMENT, COPY = range(4)
+ROLLUP_SEPARATOR: Final = "@"  # between the name of a series and that of a policy
+ROLLUP_WIDTH: Final = 6  # a rollup has first, last, least, greatest, sum and count of each value
+
+
+class Entry(msgspec.Struct, gc=False):
+    """time: in ISO 8601, or as a number. A value may be the text `Infinity`, which JSON has no number for."""
+
+    time: str | int
+    values: tuple[float | str, ...]
+    tag: str | None = None
+
+
+def is_incremental(name: str) -> bool:
+    return name[:4].lower() == "inc:" and ROLLUP_SEPARATOR not in name
+
+
+class SeriesChange:
+    """Operations on one series, which happen in their order. All methods raise InvalidArgument or LimitExceeded."""
+
+    __slots__ = ("_grows", "_id", "_name", "_parts")
+
+    def __init__(self, id: str, name: str, *, by_policy: bool = False) -> None:
+        """by_policy: only a policy may create a rollup."""
+        self._id = id
+        self._name = name
+        self._grows = False
+        self._parts = [bytes([by_policy or ROLLUP_SEPARATOR not in name]), _packed_name(id, name)]
+
+    def append(self, entries: Sequence[Entry]) -> Self:
+        """Add entries, in any order. Each replaces the one of its time."""
+        if entries and is_incremental(self._name):
+            raise self.refused("Cannot perform append operations on Incremental Time Series")
+        return self._add(APPEND, entries)
+
+    def increment(self, entries: Sequence[Entry]) -> Self:
+        """Add values to those of their time."""
+        if entries and not is_incremental(self._name):
+            raise self.refused("Cannot perform increment operations on Non Incremental Time Series, named without INC:")
+        if any(isinstance(value, str) or math.isinf(value) for each in entries for value in each.values):
+            raise self.refused("an increment must be a finite number")
+        return self._add(INCREMENT, entries)
+
+    def delete(self, low: int = 0, high: int = TIME_MAX) -> Self:
+        """Delete the entries of a range, both ends included."""
+        self._parts.append(struct.pack("<Bqq", DELETE, low, high))
+        return self
+
+    def copy(self, id: str, name: str, low: int = 0, high: int = TIME_MAX) -> Self:
+        """Append the entries that another series has in a range."""
+        source = id.encode()
+        if len(source) > ID_SIZE_BYTES_MAX:
+            raise self.refused("the id of the source is longer than ID_SIZE_BYTES_MAX")
+        self._parts += [struct.pack("<BqqH", COPY, low, high, len(source)), source, _packed_name(id, name)]
+        self._grows = True
+        return self
+
+    def command(self) -> ExtensionCommand:
+        return ExtensionCommand(Kind.SERIES, self._id, b"".join(self._parts), grows=self._grows)
+
+    def refused(self, reason: str) -> InvalidArgument:
+        return InvalidArgument(f"time series '{self._name}' of document '{self._id[:512]}': {reason}")
+
+    def _add(self, operation: int, entries: Sequence[Entry]) -> Self:
+        if not entries:
+            return self
+        width_max = SERIES_VALUES_MAX * (ROLLUP_WIDTH if ROLLUP_SEPARATOR in self._name else 1)
+        try:
+            packed, is_in_order = pack_entries(entries, width_max)
+        except ValueError as error:
+            raise self.refused(str(error)[:200]) from None
+        if not is_in_order:
+            packed, _ = pack_entries(sorted(entries, key=lambda each: series_time(each.time)), width_max)
+        self._parts += [struct.pack("<BI", operation, len(packed)), packed]
+        self._grows = True
+        return self
+
+
+def bounds_of(low: object, high: object) -> tuple[int, int]:
+    """The range of a deletion or a copy. Its ends are cut like the times of entries; None is an open end."""
+    return 0 if low is None else time_of(low), TIME_MAX if high is None else time_of(high)
+
+
+def _packed_name(id: str, name: str) -> bytes:
+    if not name.strip() or min(name) < " ":
+        raise InvalidArgument(f"the name of a time series of document '{id[:512]}' is empty or has a control character")
+    spelling = name.encode()
+    # The name of a rollup has room for that of a policy.
+    if len(spelling) > SERIES_NAME_SIZE_BYTES_MAX * (2 if ROLLUP_SEPARATOR in name else 1):
+        raise LimitExceeded(
+            f"the name of the time series '{name[:40]}...' is longer than SERIES_NAME_SIZE_BYTES_MAX "
+            f"({SERIES_NAME_SIZE_BYTES_MAX})"
+        )
+    return struct.pack("<H", len(spelling)) + spelling

@@ -1,0 +1,191 @@
+"""The `TimeSeries` of a database's record: policies by collection, and the names of values.
+
+The policies of a collection form a chain, from the raw entries to the longest period. Each is made of the one before.
+"""
+
+from __future__ import annotations
+
+import calendar
+from collections.abc import Iterable, Mapping
+from itertools import pairwise
+from typing import Any, Final, Literal, TypeVar
+
+import msgspec
+
+from pynori.documents.series.commands import ROLLUP_SEPARATOR
+from pynori.documents.series.times import Period
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.limits import SERIES_NAME_SIZE_BYTES_MAX, SERIES_POLICIES_MAX
+from pynori.text.filters import lower
+
+Shape = TypeVar("Shape")
+
+RAW_POLICY: Final = "rawpolicy"
+ENDLESS: Final = 2**31 - 1
+DAY_S: Final = 86_400
+_MONTH_DAYS: Final = [calendar.monthrange(year, month)[1] for year in range(1, 9) for month in range(1, 13)]
+
+
+class TimeValue(msgspec.Struct, rename="pascal", frozen=True):
+    """A number of seconds or months; by default it is endless."""
+
+    value: int = ENDLESS
+    unit: Literal["None", "Second", "Month"] = "None"
+
+    @property
+    def is_endless(self) -> bool:
+        return self.value >= ENDLESS
+
+    @property
+    def is_period(self) -> bool:
+        return 0 < self.value < ENDLESS and self.unit != "None"
+
+    @property
+    def period(self) -> Period:
+        return Period(months=self.value) if self.unit == "Month" else Period(self.value * 1_000)
+
+    def seconds(self) -> tuple[int, int]:
+        """How long it is at least, and at most."""
+        if self.unit != "Month":
+            return self.value, self.value
+        cycles, months = divmod(self.value, 48)
+        days = [cycles * sum(_MONTH_DAYS[:48]) + sum(_MONTH_DAYS[at : at + months]) for at in range(48)]
+        return min(days) * DAY_S, max(days) * DAY_S
+
+    def is_shorter(self, other: TimeValue) -> bool:
+        """Raises InvalidArgument when that depends on the month."""
+        (least, most), (other_least, other_most) = self.seconds(), other.seconds()
+        if self.unit != other.unit and least <= other_most and other_least <= most:
+            raise InvalidArgument(
+                f"Unable to compare {self} with {other}, since a month might have different number of days."
+            )
+        return most < other_most
+
+    def divides(self, other: TimeValue) -> bool:
+        """Whether each frame of the other consists of whole frames of this."""
+        if self.unit == other.unit:
+            return other.value % self.value == 0
+        return self.unit == "Second" and DAY_S % self.value == 0
+
+    def __str__(self) -> str:
+        """In the words that clients know: an hour is 60 minutes, but 12 months are 1 year."""
+        is_months = self.unit == "Month"
+        units = {"year": 12, "month": 1} if is_months else {"day": DAY_S, "hour": 3_600, "minute": 60, "second": 1}
+        rest, words = self.value, []
+        for word, size in units.items():
+            if rest > size or (rest == size and (is_months or size == 1)):
+                count, rest = divmod(rest, size)
+                words.append(f"{count} {word}{'' if count == 1 else 's'}")
+        return " ".join(words)
+
+
+class Policy(msgspec.Struct, rename="pascal", frozen=True):
+    name: str = RAW_POLICY
+    retention_time: TimeValue = TimeValue()
+    aggregation_time: TimeValue = TimeValue(0)
+
+    def series_name(self, raw_name: str) -> str:
+        return raw_name if self.name == RAW_POLICY else f"{raw_name}{ROLLUP_SEPARATOR}{self.name}"
+
+
+class CollectionPolicies(msgspec.Struct, rename="pascal"):
+    disabled: bool = False
+    policies: list[Policy] = []
+    raw_policy: Policy = Policy()
+
+    @property
+    def chain(self) -> list[Policy]:
+        return [self.raw_policy, *self.policies]
+
+    @property
+    def has_work(self) -> bool:
+        return not self.disabled and (bool(self.policies) or not self.raw_policy.retention_time.is_endless)
+
+    def check(self) -> None:
+        """Put the policies in order. Raises InvalidArgument, LimitExceeded."""
+        if len(self.policies) > SERIES_POLICIES_MAX:
+            raise LimitExceeded(f"a collection has more policies than SERIES_POLICIES_MAX ({SERIES_POLICIES_MAX})")
+        self.raw_policy = Policy(retention_time=self.raw_policy.retention_time)
+        for each in self.policies:
+            if not each.name.strip() or ROLLUP_SEPARATOR in each.name or min(each.name) < " " \
+                    or len(each.name.encode()) >= SERIES_NAME_SIZE_BYTES_MAX or lower(each.name) == RAW_POLICY:
+                raise InvalidArgument(
+                    f"The policy {each.name[:40]!r} needs a 'Name' of its own, without '@' and shorter than "
+                    f"SERIES_NAME_SIZE_BYTES_MAX ({SERIES_NAME_SIZE_BYTES_MAX})"
+                )  # fmt: skip
+            if not each.aggregation_time.is_period:
+                raise InvalidArgument(f"The aggregation time of the policy '{each.name}' must be {_POSITIVE}")
+        for each in self.chain:
+            if not (each.retention_time.is_period or each.retention_time.is_endless):
+                raise InvalidArgument(f"The retention time of the policy '{each.name}' must be {_POSITIVE}")
+        _check_distinct("policy", (each.name for each in self.policies))
+        self.policies.sort(key=lambda each: each.aggregation_time.seconds())
+        for source, policy in pairwise(self.chain):
+            _check_link(source, policy)
+
+
+_POSITIVE: Final = "greater than zero, with the unit Second or Month"
+
+
+def _check_link(source: Policy, policy: Policy) -> None:
+    frame = policy.aggregation_time
+    if not source.retention_time.is_endless and source.retention_time.is_shorter(frame):
+        raise InvalidArgument(
+            f"The policy '{source.name}' has a retention time of '{source.retention_time}' but should be aggregated by "
+            f"policy '{policy.name}' with the aggregation time frame of {frame}"
+        )
+    if source.aggregation_time == frame:
+        raise InvalidArgument(f"The policy '{source.name}' has the same aggregation time as the policy '{policy.name}'")
+    if source.name != RAW_POLICY and not source.aggregation_time.divides(frame):
+        raise InvalidArgument(
+            f"The aggregation time of the policy '{policy.name}' ({frame}) must be divided by the aggregation time of "
+            f"'{source.name}' ({source.aggregation_time}) without a remainder."
+        )
+
+
+def _check_distinct(what: str, names: Iterable[str]) -> None:
+    seen: set[str] = set()
+    for name in names:
+        if lower(name) in seen:
+            raise InvalidArgument(f"The {what} '{name}' is named twice; the case of letters does not count")
+        seen.add(lower(name))
+
+
+class Configuration(msgspec.Struct, rename="pascal"):
+    collections: dict[str, CollectionPolicies] = {}
+    policy_check_frequency: str | None = None
+    named_values: dict[str, dict[str, list[str]]] = {}  # by collection and series
+
+    def check(self) -> None:
+        """Put the policies in order. Raises InvalidArgument, LimitExceeded."""
+        _check_distinct("collection", self.collections)
+        for each in self.collections.values():
+            each.check()
+
+    def policies_of(self, collection: str) -> CollectionPolicies:
+        return self.collections.get(spelling_in(self.collections, collection)) or CollectionPolicies()
+
+    def value_names(self, collection: str, name: str) -> list[str] | None:
+        """A rollup has those of its raw series."""
+        by_series = self.named_values.get(spelling_in(self.named_values, collection), {})
+        return by_series.get(spelling_in(by_series, name.partition(ROLLUP_SEPARATOR)[0]))
+
+
+def spelling_in(table: Mapping[str, object], name: str) -> str:
+    """The key of a table that differs from a name in the case of letters at most; else the name."""
+    lowered = lower(name)
+    return next((each for each in table if lower(each) == lowered), name)
+
+
+def converted(given: Any, shape: type[Shape]) -> Shape:
+    """JSON values as a struct. A member that is null has its default. Raises InvalidArgument."""
+    try:
+        return msgspec.convert(_without_nulls(given or {}), shape)
+    except (msgspec.ValidationError, RecursionError) as error:
+        raise InvalidArgument(f"the configuration of 'TimeSeries' cannot be read: {error}") from None
+
+
+def _without_nulls(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _without_nulls(each) for name, each in value.items() if each is not None}
+    return list(map(_without_nulls, value)) if isinstance(value, list) else value

@@ -1,0 +1,71 @@
+"""The ranges of time series that go along with the documents of a load or a query."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.series.reads import ALL, Series, series_of
+from pynori.documents.series.times import Period, Range
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.limits import SERIES_RESULTS_MAX
+from pynori.text.filters import lower
+
+ALL_SERIES: Final = "@all_timeseries"
+
+
+@dataclass(frozen=True, slots=True)
+class Include:
+    """part: a range, the period up to the last entry, or the number of last entries."""
+
+    name: str
+    part: Range | Period | int
+
+    @classmethod
+    def last(cls, name: str, amount: object, unit: object = None) -> Include:
+        """unit: `Second` or `Month`; None: the amount counts entries. Raises InvalidArgument."""
+        text = str(amount)
+        if not (text.isascii() and text.isdigit() and len(text) < len(str(ALL)) and int(text) > 0):
+            raise InvalidArgument(f"the include of time series '{name}' needs a number above 0, not {text[:40]!r}")
+        count = int(text)
+        if unit is None:
+            return cls(name, count)
+        period = {"second": Period(count * 1_000), "month": Period(months=count)}.get(str(unit).lower())
+        if period is None:
+            raise InvalidArgument(f"the include of time series '{name}' needs Second or Month, not {str(unit)[:40]!r}")
+        return cls(name, period)
+
+    def range_in(self, series: Series) -> Range | None:
+        """None: it counts from the end of a series that has no entries."""
+        if isinstance(self.part, Range):
+            return self.part
+        time = series.last(self.part if isinstance(self.part, int) else 1)
+        if time is None:
+            return None
+        return Range.between(time if isinstance(self.part, int) else self.part.shift(time, -1))
+
+
+def included_series(snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Include]]) -> dict[str, Any]:
+    """The member of an answer for includes, each with the id of its document. Raises LimitExceeded."""
+    documents: dict[str, dict[str, list[msgspec.Raw]]] = {}
+    spellings: dict[tuple[str, str], str] = {}
+    left = SERIES_RESULTS_MAX
+    for id, include in wanted:
+        by_name = documents.setdefault(id, {})
+        for series in series_of(snapshot, id) if include.name == ALL_SERIES else [Series(snapshot, id, include.name)]:
+            part = include.range_in(series)
+            if part is None:
+                continue
+            left -= max(1, series.extent(part.low, part.high, left + 1).entries)
+            if left < 0:
+                limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
+                raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes pass {limit}")
+            entries = b",".join(msgspec.json.encode(each.shown())[1:-1] for each in series.chunks(part.low, part.high))
+            shown = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
+            name = spellings.setdefault((id, lower(series.name)), series.name)
+            by_name.setdefault(name, []).append(msgspec.Raw(shown))
+    return {"TimeSeriesIncludes": documents}

@@ -1,0 +1,159 @@
+"""One round of the policies over all time series of a database.
+
+A round first follows the item stream, and rolls up again what lies in changed segments. Then it visits each series, for
+the frames whose time is over by now and for retention. Each step reads its own snapshot in a thread.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from typing import Final, TypeVar
+
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind
+from pynori.documents.series.commands import ROLLUP_SEPARATOR, SeriesChange
+from pynori.documents.series.configuration import Configuration
+from pynori.documents.series.reads import Series, metadata_of
+from pynori.documents.series.rollups import Levels
+from pynori.documents.series.rows import RowName
+from pynori.documents.series.times import TIME_MAX
+from pynori.errors import DocumentConflict, DocumentDoesNotExist, with_our_errors
+from pynori.limits import SERIES_POLICY_DOCUMENTS_AT_ONCE, SERIES_POLICY_ROWS_STEP
+from pynori.text.filters import lower
+
+Result = TypeVar("Result")
+Changed = dict[str, list[RowName]]  # segments, by the lower-case name of their raw series
+
+POSITION: Final = "rollups"  # the etag up to which changed segments are rolled up
+
+
+class PolicyRound:
+    """now: the time by which frames are over and entries have expired. Belongs to the database's event loop."""
+
+    def __init__(self, database: Database, configuration: Configuration, now: int) -> None:
+        self._database = database
+        self._configuration = configuration
+        self._now = now
+        self._began_at = database.position(POSITION)
+        self._reading = asyncio.Lock()  # a round takes one thread; only its writes wait side by side
+
+    async def run(self) -> None:
+        """Raises: PynoriError."""
+        await self._follow_stream()
+        after = ""
+        while ids := await self._read(partial(_owners, after)):
+            await self._each({id: {} for id in ids})
+            after = ids[-1]
+
+    async def _follow_stream(self) -> None:
+        etag, end = self._began_at, self._database.last_etag
+        while etag < end:
+            changed, etag = await self._read(partial(self._changed, etag))
+            await self._each(changed)
+            batch = self._database.batch()
+            batch.set_position(POSITION, etag)
+            await self._database.submit(batch)
+
+    def _changed(self, etag: int, snapshot: DocumentSnapshot) -> tuple[dict[str, Changed], int]:
+        """The next changed segments by the id of their document, and the etag up to which they go."""
+        items = snapshot.extensions_since(Kind.SEGMENT, etag, SERIES_POLICY_ROWS_STEP, bodies=False)
+        changed: dict[str, Changed] = {}
+        for item in items:
+            if self._configuration.policies_of(item.collection).policies:
+                row = RowName.of(item.name)
+                changed.setdefault(item.id, {}).setdefault(row.series.partition(ROLLUP_SEPARATOR)[0], []).append(row)
+        return changed, items[-1].etag if len(items) == SERIES_POLICY_ROWS_STEP else snapshot.counts()[2]
+
+    async def _each(self, documents: dict[str, Changed]) -> None:
+        """Visit documents side by side, so that their writes share commits."""
+        waiting = iter(documents.items())
+
+        async def work() -> None:
+            for id, changed in waiting:
+                try:
+                    await self._visit(id, changed)
+                except (DocumentDoesNotExist, DocumentConflict):
+                    continue
+
+        workers = [work() for _ in range(min(len(documents), SERIES_POLICY_DOCUMENTS_AT_ONCE))]
+        for outcome in await asyncio.gather(*workers, return_exceptions=True):
+            if outcome is not None:
+                raise outcome
+
+    async def _visit(self, id: str, changed: Changed) -> None:
+        """changed: what to roll up again; without any, what is due by now."""
+        metadata = await self._read(partial(metadata_of, id=id))
+        policies = self._configuration.policies_of(metadata.get("@collection") or "@empty")
+        if not policies.has_work:
+            return
+        names = (each.partition(ROLLUP_SEPARATOR)[0] for each in metadata.get("@timeseries") or ())
+        for lowered, name in {lower(each): each for each in names}.items():
+
+            def levels(snapshot: DocumentSnapshot, name: str = name) -> Levels:
+                return Levels(Series(snapshot, id, name), policies.chain, self._now)
+
+            if changed:
+                for level, low, high in await self._read(partial(_ranges, levels, changed.get(lowered, []))):
+                    for later in range(level + 1, len(policies.chain)):
+                        await self._roll(levels, later, low, high)
+                continue
+            for level in range(len(policies.chain)):
+                # What expires is named first and rolled up then: no entry goes that the next level has not seen.
+                expiry, ranges = await self._read(partial(self._due, levels, level))
+                for low, high in ranges:
+                    await self._roll(levels, level + 1, low, high)
+                await self._write(expiry)
+
+    def _due(
+        self, levels_in: Callable[[DocumentSnapshot], Levels], level: int, snapshot: DocumentSnapshot
+    ) -> tuple[SeriesChange | None, list[tuple[int, int]]]:
+        """The deletion of what has expired in a level, and the ranges that the next one has to roll up."""
+        levels = levels_in(snapshot)
+        series = levels.series(level)
+        expired = levels.expired(level, levels.raw.appended_at() > self._began_at)
+        expiry = None if expired is None else SeriesChange(series.id, series.name).delete(*expired)
+        if level + 1 == len(levels.chain):
+            return expiry, []
+        return expiry, [(levels.rolled_until(level + 1), TIME_MAX), *filter(None, [expired])]
+
+    async def _roll(self, levels: Callable[[DocumentSnapshot], Levels], level: int, low: int | None, high: int) -> None:
+        def step(low: int, snapshot: DocumentSnapshot) -> tuple[SeriesChange | None, int | None]:
+            return levels(snapshot).roll(level, low, high)
+
+        while low is not None:
+            change, low = await self._read(partial(step, low))
+            await self._write(change)
+
+    async def _read(self, read: Callable[[DocumentSnapshot], Result]) -> Result:
+        async with self._reading:
+            with closing(self._database.snapshot()) as snapshot:
+                return await asyncio.to_thread(with_our_errors(read), snapshot)
+
+    async def _write(self, change: SeriesChange | None) -> None:
+        if change is not None:
+            await self._database.extend(change.command())
+
+
+def _owners(after: str, snapshot: DocumentSnapshot) -> list[str]:
+    return snapshot.extension_owners(Kind.SEGMENT, after, SERIES_POLICY_ROWS_STEP)
+
+
+def _ranges(
+    levels_in: Callable[[DocumentSnapshot], Levels], rows: list[RowName], snapshot: DocumentSnapshot
+) -> list[tuple[int, int, int]]:
+    """The level and the range of changed segments; neighbours are joined."""
+    levels = levels_in(snapshot)
+    ranges: list[tuple[int, int, int]] = []
+    for level in range(len(levels.chain) - 1):
+        series = levels.series(level)
+        for low, high in sorted((row.start, series.reach(row)) for row in rows if row.series == lower(series.name)):
+            if ranges and ranges[-1][0] == level and low <= ranges[-1][2] + 1:
+                ranges[-1] = level, ranges[-1][1], max(high, ranges[-1][2])
+            else:
+                ranges.append((level, low, high))
+    return ranges

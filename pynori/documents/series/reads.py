@@ -1,0 +1,156 @@
+"""Reads one time series from a snapshot, a chunk of entries at a time."""
+
+from __future__ import annotations
+
+import math
+from array import array
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import repeat
+from typing import Any, Final, NamedTuple
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot, StreamItem, format_ticks, measure_series, read_series
+
+from pynori.documents.kinds import Kind
+from pynori.documents.series.commands import APPEND, ROLLUP_SEPARATOR
+from pynori.documents.series.rows import Header, RowName
+from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, time_text
+from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
+from pynori.runtime import jobs
+from pynori.text.filters import lower
+
+ALL: Final = 2**63 - 1  # as a count
+
+
+class Extent(NamedTuple):
+    """How many entries a range has, and the times of the first and the last; zeros without any."""
+
+    entries: int
+    first: int
+    last: int
+
+
+class ShownEntry(msgspec.Struct, rename="pascal", omit_defaults=True, gc=False):
+    """An entry as clients read it. node_values: what each instance has added to an incremental one."""
+
+    timestamp: str
+    tag: str | None
+    values: Sequence[float | str]
+    is_rollup: bool
+    node_values: dict[str, Sequence[float | str]] | None = None
+
+
+@dataclass(slots=True)
+class Chunk:
+    """Entries in the order of their times. A column has NaN where an entry has fewer values."""
+
+    times: Sequence[int]
+    columns: list[array[float]]
+    tags: list[str | None]
+    is_rollup: bool
+
+    def select(self, positions: Sequence[int]) -> Chunk:
+        columns = [array("d", map(column.__getitem__, positions)) for column in self.columns]
+        return Chunk([self.times[at] for at in positions], columns, [self.tags[at] for at in positions], self.is_rollup)
+
+    def values(self) -> list[tuple[Any, ...]]:
+        """The values of each entry, as JSON can hold them."""
+        rows = zip(*self.columns, strict=True)
+        if math.isfinite(sum(map(sum, self.columns))):
+            return list(rows)
+        return [tuple(shown_number(value) for value in row if not math.isnan(value)) for row in rows]
+
+    def shown(self, offset_ms: int | None = None) -> list[ShownEntry]:
+        if offset_ms is None:
+            texts = [format_ticks(time * TICKS_PER_MS) for time in self.times]
+        else:
+            texts = [time_text(time, offset_ms) for time in self.times]
+        return list(map(ShownEntry, texts, self.tags, self.values(), repeat(self.is_rollup)))
+
+
+def shown_number(value: float) -> float | str:
+    """Clients read a number that JSON lacks from its name."""
+    if math.isfinite(value):
+        return value
+    return "NaN" if math.isnan(value) else "Infinity" if value > 0 else "-Infinity"
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """A series that need not exist. Ranges include both ends. The methods raise the errors of the engine."""
+
+    snapshot: DocumentSnapshot
+    id: str
+    name: str
+
+    def chunks(
+        self, low: int = 0, high: int = TIME_MAX, *, lane: bytes | None = None, share: bool = False
+    ) -> Iterator[Chunk]:
+        """lane: only the entries that belong to this lane, or with `share` what it adds to entries."""
+        while low <= high:
+            jobs.check()
+            times, columns, tags = read_series(
+                self.snapshot, self.id, self.name, low, high, SERIES_CHUNK_ENTRIES, lane, share
+            )
+            if not tags:
+                return
+            size = len(tags) * 8
+            read = array("q", times[:size])
+            yield Chunk(read, [array("d", each[:size]) for each in columns], tags, ROLLUP_SEPARATOR in self.name)
+            if len(tags) < SERIES_CHUNK_ENTRIES:
+                return
+            low = read[-1] + 1
+
+    def extent(self, low: int = 0, high: int = TIME_MAX, count: int = ALL) -> Extent:
+        """Of the first `count` entries of a range."""
+        return Extent(*measure_series(self.snapshot, self.id, self.name, low, high, count))
+
+    def first(self, low: int = 0, high: int = TIME_MAX) -> int | None:
+        """The time of the first entry of a range."""
+        found = self.extent(low, high, 1)
+        return found.first if found.entries else None
+
+    def last(self, count: int = 1) -> int | None:
+        """The time at which the last `count` entries begin; None without any."""
+        tails = [Header.of(each.body) for each in self.tails()]
+        if not tails:
+            return None
+        end = max(each.last for each in tails)
+        low = max(each.first for each in tails)
+        while (found := self.extent(low)).entries < count and low > 0:
+            low = max(0, end - (end - low + 1) * 4)
+        return self.extent(low, count=max(found.entries - count, 0) + 1).last if found.entries else None
+
+    # ---- rows
+
+    def appended_at(self) -> int:
+        """The etag of the last append."""
+        changes = self.snapshot.extensions(Kind.SERIES, self.id, lower(self.name).encode() + b"\0", bodies=False)
+        return max((each.etag for each in changes if RowName.of(each.name).start == APPEND), default=0)
+
+    def tails(self) -> Iterator[StreamItem]:
+        """The last segment of each lane."""
+        prefix = lower(self.name).encode() + b"\0"
+        if len(self.name.encode()) > 2 * SERIES_NAME_SIZE_BYTES_MAX or "\0" in self.name:
+            return
+        before = None
+        while found := self.snapshot.extensions(Kind.SEGMENT, self.id, prefix, first=before, descending=True, count=1):
+            yield found[0]
+            before = prefix + RowName.of(found[0].name).lane
+
+    def reach(self, row: RowName) -> int:
+        """The last time that a segment may hold, or may have held: that before the next one of its lane."""
+        behind = row._replace(start=row.start + 1).encode()
+        found = self.snapshot.extensions(Kind.SEGMENT, self.id, behind[:-8], first=behind, count=1, bodies=False)
+        return RowName.of(found[0].name).start - 1 if found else TIME_MAX
+
+
+def series_of(snapshot: DocumentSnapshot, id: str) -> list[Series]:
+    """The series of a document, as its metadata lists them."""
+    return [Series(snapshot, id, name) for name in metadata_of(snapshot, id).get("@timeseries") or ()]
+
+
+def metadata_of(snapshot: DocumentSnapshot, id: str) -> dict[str, Any]:
+    json = snapshot.json(id, True)
+    return dict(msgspec.json.decode(json)["@metadata"]) if isinstance(json, bytes) else {}

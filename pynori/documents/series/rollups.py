@@ -1,0 +1,147 @@
+"""What the policies of a collection ask of one series: rollups to write, entries to delete, and where queries read.
+
+A frame is rolled up when its time is over, and again when its entries change. Retention deletes whole frames of the
+next policy, so a frame has either all of its entries or none. A rollup is computed from the entries and never added
+to: to do the work twice, or on two nodes, changes nothing.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator
+from dataclasses import dataclass, replace
+from itertools import islice
+
+from pynori.documents.series.aggregation import Fold, frames_of
+from pynori.documents.series.commands import ROLLUP_WIDTH, Entry, SeriesChange
+from pynori.documents.series.configuration import Policy
+from pynori.documents.series.reads import Chunk, Series
+from pynori.documents.series.times import TIME_MAX
+from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_VALUES_MAX
+
+
+@dataclass(frozen=True, slots=True)
+class Levels:
+    """A raw series and its rollups. A level is a position in the chain of policies; the raw series has 0."""
+
+    raw: Series
+    chain: list[Policy]
+    now: int
+
+    def series(self, level: int) -> Series:
+        return replace(self.raw, name=self.chain[level].series_name(self.raw.name))
+
+    def frame(self, level: int, time: int) -> tuple[int, int]:
+        return self.chain[level].aggregation_time.period.frame(time)
+
+    def ceiling(self, level: int, time: int) -> int:
+        """The start of the first frame that does not begin before a time."""
+        return self.frame(level, time - 1)[1] if time > 0 else 0
+
+    def kept_from(self, level: int) -> int:
+        """The time before which the entries of a level have expired."""
+        retention = self.chain[level].retention_time
+        if retention.is_endless:
+            return 0
+        time = retention.period.shift(self.now, -1)
+        if level + 1 < len(self.chain):
+            return max(0, self.frame(level + 1, time)[0])
+        return self.ceiling(level, time) if level else time
+
+    def rolled_until(self, level: int) -> int:
+        """The end of the last frame that a rollup has, or has had: later levels tell of those that have expired."""
+        last = self.series(level).last()
+        expired = min(self.kept_from(level), self.rolled_until(level + 1)) if level + 1 < len(self.chain) else 0
+        return expired if last is None else max(expired, self.frame(level, last)[1])
+
+    def roll(self, level: int, low: int, high: int = TIME_MAX) -> tuple[SeriesChange | None, int | None]:
+        """The change that makes the frames around a range agree with the level before, and where to go on, if at all.
+        """
+        low = max(self.frame(level, low)[0], min(map(self.kept_from, range(level, len(self.chain)))))
+        high = min(self.frame(level, high)[1], self.frame(level, self.now)[0]) - 1
+        source, target = self.series(level - 1), self.series(level)
+        kept_from = self.kept_from(level - 1)
+        if low < kept_from:
+            first = source.first(low, kept_from - 1)
+            low = kept_from if first is None else max(low, self.frame(level, first)[0])
+        # A step compares a bounded number of frames of either side.
+        stored = target.extent(low, high, SERIES_CHUNK_ENTRIES)
+        until = self.frame(level, stored.last)[1] - 1 if stored.entries == SERIES_CHUNK_ENTRIES else high
+        period = self.chain[level].aggregation_time.period
+        frames = list(islice(frames_of(source.chunks(low, until), period), SERIES_CHUNK_ENTRIES))
+        if len(frames) == SERIES_CHUNK_ENTRIES:
+            until = frames[-1].end - 1
+        wanted = {max(0, each.start): _rolled(each.groups[None]) for each in frames if each.groups}
+        change = _difference(target, wanted, low, until, kept_from)
+        return change, until + 1 if until < high else None
+
+    def expired(self, level: int, is_written: bool) -> tuple[int, int] | None:
+        """The range that retention deletes now; None when it has no entries.
+
+        is_written: entries have arrived lately, so the frame of the last one may get more of them.
+        """
+        series, until = self.series(level), self.kept_from(level)
+        if is_written and level + 1 < len(self.chain) and (last := series.last()) is not None:
+            until = min(until, self.frame(level + 1, last)[0])
+        return None if series.first(0, until - 1) is None else (0, series.extent(0, until - 1).last)
+
+    def parts(self) -> list[tuple[Series, int, int]]:
+        """Which level a query reads from which time to which: rollups stand in for what has expired. Oldest first."""
+        parts = []
+        level, high = 0, TIME_MAX
+        for older in range(1, len(self.chain)):
+            series, kept_from = self.series(level), self.kept_from(level)
+            if self.kept_from(older) >= kept_from:
+                continue
+            low = min(self.frame(older, high + 1)[0], self.rolled_until(older))
+            if (first := series.first(kept_from)) is not None:
+                low = min(low, max(self.frame(older, first)[0], self.ceiling(older, kept_from)))
+            parts.append((series, low, high))
+            level, high = older, low - 1
+        return [(self.series(level), 0, high), *reversed(parts)]
+
+
+def chunks_of(parts: list[tuple[Series, int, int]], low: int, high: int) -> Iterator[Chunk]:
+    for series, first, last in parts:
+        yield from series.chunks(max(low, first), min(high, last))
+
+
+def _rolled(folds: list[Fold]) -> tuple[float, ...]:
+    """The values of a rollup. Infinities of both signs have no sum, and an entry cannot hold NaN: that sum is 0."""
+    return tuple(
+        0.0 if math.isnan(value) else value
+        for each in folds[:SERIES_VALUES_MAX]
+        for value in (each.first, each.last, each.least, each.greatest, each.total, each.count)
+    )
+
+
+def _difference(
+    target: Series, wanted: dict[int, tuple[float, ...]], low: int, high: int, kept_from: int
+) -> SeriesChange | None:
+    """The change from what a rollup has in a range to what it should have.
+
+    Before `kept_from` the source may have lost its entries. There a frame never gives way to one of fewer entries.
+    """
+    gaps: list[list[int]] = []
+    is_in_gap = False
+    for chunk in target.chunks(low, high):
+        for time, shown in zip(chunk.times, chunk.values(), strict=True):
+            values, new = tuple(map(float, shown)), wanted.get(time)
+            is_gone = new is None and time >= kept_from
+            if is_gone and is_in_gap:
+                gaps[-1][1] = time
+            elif is_gone:
+                gaps.append([time, time])
+            elif new is not None and (new == values or (time < kept_from and _count(new) < _count(values))):
+                del wanted[time]
+            is_in_gap = is_gone
+    if not gaps and not wanted:
+        return None
+    change = SeriesChange(target.id, target.name, by_policy=True)
+    for gap in gaps:
+        change.delete(*gap)
+    return change.append([Entry(time, values) for time, values in wanted.items()])
+
+
+def _count(values: tuple[float, ...]) -> float:
+    return values[ROLLUP_WIDTH - 1] if len(values) >= ROLLUP_WIDTH else 0

@@ -1,0 +1,39 @@
+"""The names and headers of the rows of time series, for those who follow the item stream. FORMAT.md has the bytes."""
+
+from __future__ import annotations
+
+import struct
+from typing import Final, NamedTuple
+
+_SUFFIX: Final = struct.Struct(">x16sQ")
+_HEADER: Final = struct.Struct("<2xH4x4sqq")
+
+
+class RowName(NamedTuple):
+    """series: in lower case. start: no entry of the segment is earlier; of a change, its operation."""
+
+    series: str
+    lane: bytes
+    start: int
+
+    @classmethod
+    def of(cls, name: bytes) -> RowName:
+        return cls(name[: -_SUFFIX.size].decode(errors="replace"), *_SUFFIX.unpack(name[-_SUFFIX.size :]))
+
+    def encode(self) -> bytes:
+        return self.series.encode() + _SUFFIX.pack(self.lane, self.start)
+
+
+class Header(NamedTuple):
+    """series: as spelt. first, last: the times of a segment's entries, or the range of a change."""
+
+    series: str
+    node_tag: str
+    first: int
+    last: int
+
+    @classmethod
+    def of(cls, body: bytes) -> Header:
+        size, tag, first, last = _HEADER.unpack_from(body)
+        spelling = body[_HEADER.size : _HEADER.size + size].decode(errors="replace")
+        return cls(spelling, tag[::-1].strip(b"\0").decode(errors="replace"), first, last)

@@ -1,0 +1,119 @@
+"""Times, ranges and periods of time series. A time is a number of milliseconds since 0001-01-01 UTC."""
+
+from __future__ import annotations
+
+import calendar
+import re
+from dataclasses import dataclass
+from datetime import date
+from typing import Final
+
+from pynori_core.documents import format_ticks, series_time
+
+from pynori.errors import InvalidArgument
+
+TICKS_PER_MS: Final = 10_000
+DAY_MS: Final = 86_400_000
+TIME_MAX: Final = date.max.toordinal() * DAY_MS - 1
+UNIX_EPOCH: Final = (date(1970, 1, 1).toordinal() - 1) * DAY_MS
+_BELOW_MS: Final = re.compile(r"\.\d{3}(\d{1,4})")
+
+
+def time_of(text: object) -> int:
+    """The time of a text in ISO 8601, cut to milliseconds. Without an offset it is in UTC. Raises InvalidArgument."""
+    try:
+        if isinstance(text, str):
+            return series_time(text)
+    except ValueError:
+        pass
+    raise InvalidArgument(f"{str(text)[:40]!r} is not a time like 2026-12-31T23:59:59.999Z")
+
+
+def time_text(time: int, offset_ms: int | None = None) -> str:
+    """A time as the wire has it. With an offset it is a local time, without the Z."""
+    text = format_ticks(min(max(time + (offset_ms or 0), 0), TIME_MAX) * TICKS_PER_MS)
+    return text if offset_ms is None else text[:-1]
+
+
+def offset_of(text: object) -> int:
+    """The milliseconds of an offset from UTC, such as `02:00` or `-05:30:00`. Raises InvalidArgument."""
+    match = re.fullmatch(r"([+-]?)([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d)(?:\.0+)?)?", str(text).strip())
+    if match is None:
+        raise InvalidArgument(f"{str(text)[:40]!r} is not an offset like 02:00 or -05:30")
+    seconds = (int(match[2]) * 60 + int(match[3])) * 60 + int(match[4] or 0)
+    return seconds * (-1_000 if match[1] == "-" else 1_000)
+
+
+@dataclass(frozen=True, slots=True)
+class Range:
+    """Both ends belong to it. They are kept in ticks, since the caches of clients want them back as they were sent."""
+
+    low_ticks: int = 0
+    high_ticks: int = TIME_MAX * TICKS_PER_MS
+
+    @classmethod
+    def parse(cls, low: object, high: object) -> Range:
+        """None and "" are open ends. Raises InvalidArgument."""
+        return cls(_ticks_of(low, 0), _ticks_of(high, TIME_MAX))
+
+    @classmethod
+    def between(cls, low: int, high: int = TIME_MAX) -> Range:
+        return cls(low * TICKS_PER_MS, high * TICKS_PER_MS)
+
+    @property
+    def low(self) -> int:
+        return -(-self.low_ticks // TICKS_PER_MS)
+
+    @property
+    def high(self) -> int:
+        return self.high_ticks // TICKS_PER_MS
+
+    def ends(self) -> dict[str, str | None]:
+        """As answers name them; an open end is null."""
+        return {
+            "From": format_ticks(self.low_ticks) if self.low_ticks > 0 else None,
+            "To": format_ticks(self.high_ticks) if self.high < TIME_MAX else None,
+        }
+
+
+def _ticks_of(text: object, open_end: int) -> int:
+    if text is None or text == "":
+        return open_end * TICKS_PER_MS
+    below = _BELOW_MS.search(str(text))
+    return time_of(text) * TICKS_PER_MS + (0 if below is None else int(below[1].ljust(4, "0")))
+
+
+@dataclass(frozen=True, slots=True)
+class Period:
+    """A number of milliseconds or of months. Its *frames* follow each other from the beginning of the calendar."""
+
+    milliseconds: int = 0
+    months: int = 0
+
+    def frame(self, time: int) -> tuple[int, int]:
+        """The start of the frame that a time lies in, and that of the next one."""
+        if not self.months:
+            start = time - time % self.milliseconds
+            return start, start + self.milliseconds
+        day = _date_of(time)
+        month = (day.year * 12 + day.month - 1) // self.months * self.months
+        return min(time, _time_of_day(month, 1)), max(time + 1, _time_of_day(month + self.months, 1))
+
+    def shift(self, time: int, count: int) -> int:
+        """The time so many periods later, or earlier, within the calendar."""
+        if self.months:
+            day = _date_of(time)
+            time = _time_of_day(day.year * 12 + day.month - 1 + count * self.months, day.day) + time % DAY_MS
+        return min(max(time + count * self.milliseconds, 0), TIME_MAX)
+
+
+def _date_of(time: int) -> date:
+    return date.fromordinal(min(max(time, 0), TIME_MAX) // DAY_MS + 1)
+
+
+def _time_of_day(months: int, day: int) -> int:
+    """months: since the year 0. A day that the month lacks is its last one."""
+    year, month = divmod(months, 12)
+    if not date.min.year <= year <= date.max.year:
+        return -DAY_MS if year < date.min.year else TIME_MAX + DAY_MS
+    return (date(year, month + 1, min(day, calendar.monthrange(year, month + 1)[1])).toordinal() - 1) * DAY_MS

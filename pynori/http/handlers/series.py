@@ -1,0 +1,125 @@
+"""Time series of one document: changes, ranges, streams and statistics. A long answer is made while it is sent."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import closing
+
+from pynori_core.base import EngineError, xxh3_64_of
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.series.reads import Series, series_of
+from pynori.documents.series.times import Range, offset_of, time_text
+from pynori.errors import from_engine
+from pynori.http.request import Request
+from pynori.http.response import Answer, Response, StreamResponse, encode_json, etag_field
+from pynori.http.series_commands import SeriesOperation
+from pynori.http.series_ranges import Pager, entry_pieces, parallel
+from pynori.http.stream import read_ahead
+from pynori.limits import WHOLE_ANSWER_SIZE_BYTES_MAX
+from pynori.text.filters import lower
+
+
+async def post(request: Request) -> Response:
+    """Delete, increment and append entries of a time series, as one transaction."""
+    database = request.open_database().database
+    id = request.required("docid")
+    await database.extend(request.decoded(SeriesOperation).command(id))
+    return Response(204)
+
+
+async def get(request: Request) -> Answer:
+    """Return a range of a time series."""
+    id, name = request.required("docid"), request.required("name")
+    part, pager = Range.parse(request.text("from"), request.text("to")), Pager(request)
+
+    def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+        series = Series(snapshot, id, name)
+        if exists(series):
+            yield from pager.take(series, part)
+
+    return await answer(request, pieces)
+
+
+async def ranges(request: Request) -> Answer:
+    """Return several ranges of the time series of a document."""
+    id, pager = request.required("docid"), Pager(request)
+    request.required("name")
+    wanted = [(name, Range.parse(low, high)) for name, low, high in parallel(request, "name", "from", "to")]
+
+    def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+        if not any(exists(Series(snapshot, id, name)) for name, _ in wanted):
+            return
+        by_name: dict[str, tuple[str, list[Iterator[bytes]]]] = {}
+        for name, part in wanted:
+            if pager.left:
+                by_name.setdefault(lower(name), (name, []))[1].append(pager.take(Series(snapshot, id, name), part))
+        yield b'{"Id":%b,"Values":{' % encode_json(id)
+        for place, (name, taken) in enumerate(by_name.values()):
+            yield b"%b%b:" % (b"," if place else b"", encode_json(name))
+            for number, each in enumerate(taken):
+                yield b"," if number else b"["
+                yield from each
+            yield b"]"
+        yield b"}}"
+
+    return await answer(request, pieces)
+
+
+async def stream(request: Request) -> Answer:
+    """Return a range of a time series as a stream."""
+    id, name = request.required("docid"), request.required("name")
+    part = Range.parse(request.text("from"), request.text("to"))
+    offset_ms = offset_of(request.text("offset")) if request.text("offset") else None
+
+    def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+        series = Series(snapshot, id, name)
+        yield b'{"Results":['
+        if exists(series):
+            yield from entry_pieces(chunk.shown(offset_ms) for chunk in series.chunks(part.low, part.high))
+        yield b"]}"
+
+    return await answer(request, pieces)
+
+
+async def statistics(request: Request) -> Answer:
+    """Return the number of entries, and the first and last time, of each time series of a document."""
+    id = request.required("docid")
+
+    def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+        if snapshot.head(id, conflict_raises=True) is None:
+            return
+        shown = [
+            {"Name": each.name, "NumberOfEntries": count, "StartDate": time_text(first), "EndDate": time_text(last)}
+            for each in series_of(snapshot, id)
+            for count, first, last in [each.extent()]
+        ]
+        yield encode_json({"DocumentId": id, "TimeSeries": shown})
+
+    return await answer(request, pieces)
+
+
+def exists(series: Series) -> bool:
+    """Replication may bring segments before their document."""
+    return series.snapshot.head(series.id, conflict_raises=True) is not None and series.first() is not None
+
+
+async def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator[bytes]]) -> Answer:
+    """What `pieces` makes of one snapshot; 404 when that is nothing."""
+    database = request.open_database().database
+
+    def read() -> Iterator[bytes]:
+        try:
+            with closing(database.snapshot()) as snapshot:
+                yield from pieces(snapshot)
+        except EngineError as error:
+            raise from_engine(error) from error
+
+    made = await read_ahead(StreamResponse(read()), WHOLE_ANSWER_SIZE_BYTES_MAX)
+    if isinstance(made, StreamResponse):
+        return made
+    if not made.body:
+        return Response(404)
+    etag = f"{xxh3_64_of(made.body):016x}"
+    is_known = request.etag(b"if-none-match") == etag
+    return Response(304 if is_known else 200, b"" if is_known else made.body, etag_field(etag))

@@ -1,0 +1,102 @@
+"""The configuration of time series in a database's record: policies, and the names of values."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+import msgspec
+
+from pynori.cluster.records import Record
+from pynori.documents.series.configuration import (
+    RAW_POLICY,
+    CollectionPolicies,
+    Configuration,
+    Policy,
+    converted,
+    spelling_in,
+)
+from pynori.errors import InvalidArgument
+from pynori.http.request import Request
+from pynori.http.response import Response, json_response
+from pynori.server.series_policies import checked_series
+from pynori.text.filters import lower
+
+
+class ValueNames(msgspec.Struct, rename="pascal"):
+    collection: str
+    time_series: str
+    value_names: list[str]
+    update: bool = False
+
+
+def get(request: Request) -> Response:
+    """Return the configuration of time series."""
+    found = request.open_database().record["TimeSeries"]
+    return Response(404) if found is None else json_response(found)
+
+
+async def post(request: Request) -> Response:
+    """Set the configuration of time series."""
+    given = checked_series(request.json_object())
+    index = await request.server.state.records.update(request.database_name, lambda old: old.update(TimeSeries=given))
+    return json_response({"RaftCommandIndex": index})
+
+
+async def put_policy(request: Request) -> Response:
+    """Add or replace a policy of a collection's time series."""
+    given = request.json_object()
+    if not given.get("Name"):
+        raise InvalidArgument(f"the policy has no 'Name'; that for raw entries is '{RAW_POLICY}'")
+    policy = converted(given, Policy)
+    return await replace_policy(request, policy.name, policy)
+
+
+async def delete_policy(request: Request) -> Response:
+    """Remove a policy of a collection's time series; its rollups stay."""
+    return await replace_policy(request, request.required("name"), None)
+
+
+async def post_names(request: Request) -> Response:
+    """Name the values of a time series in a collection."""
+    given = converted(request.json_object(), ValueNames)
+    if not (given.collection and given.time_series and given.value_names):
+        raise InvalidArgument("'Collection', 'TimeSeries' and 'ValueNames' must not be empty")
+
+    def change(configuration: Configuration) -> None:
+        by_series = configuration.named_values.setdefault(spelling_in(configuration.named_values, given.collection), {})
+        name = spelling_in(by_series, given.time_series)
+        if not given.update and by_series.get(name, given.value_names) != given.value_names:
+            raise InvalidArgument(
+                f"Failed to update the names for time-series '{name}' in collection '{given.collection}': "
+                "it has other ones, and 'Update' is false"
+            )
+        by_series[name] = given.value_names
+
+    return await update(request, change)
+
+
+async def replace_policy(request: Request, name: str, policy: Policy | None) -> Response:
+    collection = request.required("collection")
+
+    def change(configuration: Configuration) -> None:
+        spelling = spelling_in(configuration.collections, collection)
+        if policy is None and spelling not in configuration.collections:
+            return
+        known = configuration.collections.setdefault(spelling, CollectionPolicies())
+        if lower(name) == RAW_POLICY:
+            known.raw_policy = policy or Policy()
+        else:
+            others = [each for each in known.policies if lower(each.name) != lower(name)]
+            known.policies = others if policy is None else [*others, policy]
+
+    return await update(request, change)
+
+
+async def update(request: Request, change: Callable[[Configuration], None]) -> Response:
+    def in_record(record: Record) -> None:
+        configuration = converted(record["TimeSeries"], Configuration)
+        change(configuration)
+        record["TimeSeries"] = checked_series(msgspec.to_builtins(configuration))
+
+    index = await request.server.state.records.update(request.database_name, in_record)
+    return json_response({"RaftCommandIndex": index})

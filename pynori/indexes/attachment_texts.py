@@ -1,0 +1,38 @@
+"""The text of an attachment for a map, which asks for it by hash and size.
+
+An index notes no reference to it: a content never changes, and a document is written anew when its attachments change.
+"""
+
+from __future__ import annotations
+
+import base64
+from typing import Final
+
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.contents import Content, read_content
+from pynori.documents.script_extensions import answer
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.limits import INDEX_ATTACHMENT_SIZE_BYTES_MAX
+
+# Python's names of the encodings of .NET.
+ENCODINGS: Final = {
+    "utf8": "utf-8", "default": "utf-8", "ascii": "ascii", "latin1": "latin-1", "unicode": "utf-16-le",
+    "bigendianunicode": "utf-16-be", "utf32": "utf-32-le",
+}  # fmt: skip
+
+
+def attachment_text(snapshot: DocumentSnapshot, question: str) -> bytes:
+    """The text as JSON. Raises: PynoriError."""
+    return answer(snapshot, question, {"attachmentText": _text})
+
+
+def _text(snapshot: DocumentSnapshot, hash: str, size_bytes: int, encoding: str) -> str:
+    codec = ENCODINGS.get(encoding.lower().replace("-", ""))
+    if codec is None:
+        raise InvalidArgument(f"the encoding '{encoding[:40]}' is none of {', '.join(ENCODINGS)}")
+    if size_bytes > INDEX_ATTACHMENT_SIZE_BYTES_MAX:
+        limit = f"INDEX_ATTACHMENT_SIZE_BYTES_MAX ({INDEX_ATTACHMENT_SIZE_BYTES_MAX})"
+        raise LimitExceeded(f"the map reads an attachment of {size_bytes} bytes, more than {limit}")
+    content = read_content(snapshot, Content(base64.b64decode(hash), size_bytes))
+    return content.decode(codec, "replace").removeprefix("\ufeff")

@@ -1,0 +1,207 @@
+"""Feeds an index whose maps run over counters, or over the segments of time series.
+
+Each row becomes an object that the maps get in place of a document. Its entries stand under a hash of the row's id and
+name. The index's meta keeps both under that hash, so that the row is found again when something that it loads changes.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable, Iterator, Sequence
+from typing import TYPE_CHECKING, Any, Final
+
+import msgspec
+
+from pynori.documents.counters import Counter
+from pynori.documents.kinds import Kind
+from pynori.documents.series.aggregation import folds_of
+from pynori.documents.series.reads import Series, shown_number
+from pynori.documents.series.rows import Header, RowName
+from pynori.indexes.feeding import Feeder, FeedResult, MapItem
+from pynori.limits import INDEX_SCRIPT_DOCUMENTS_MAX, INDEX_SEGMENTS_STEP
+from pynori.text.filters import lower
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot, StreamItem
+    from pynori_core.index import IndexWriter
+
+    from pynori.indexes.maps import Maps
+    from pynori.indexes.reduce_feeder import StaticReduceFeeder
+    from pynori.indexes.references import References
+    from pynori.indexes.static_feeder import StaticMapFeeder
+
+Place = tuple[str, bytes]  # the id and the name of a row
+
+KINDS: Final = {"Counters": Kind.COUNTER, "TimeSeries": Kind.SEGMENT}
+
+
+class KnownRow(msgspec.Struct, array_like=True):
+    """What the meta keeps of a row. last: the latest time that a segment has had."""
+
+    id: str
+    name: bytes
+    last: int
+
+
+_decode_known = msgspec.msgpack.Decoder(KnownRow).decode
+
+
+class ExtensionFeeder:
+    """Finds the rows, and leaves maps and entries to the feeder that an index over documents would have."""
+
+    references: References | None = None
+
+    def __init__(self, maps: Maps, inner: StaticMapFeeder | StaticReduceFeeder) -> None:
+        self.kind = KINDS[maps.source]
+        self._maps = maps
+        self._inner = inner
+        self._step = INDEX_SEGMENTS_STEP if self.kind is Kind.SEGMENT else INDEX_SCRIPT_DOCUMENTS_MAX
+        self.collections = inner.collections
+        self.loaded_collections = inner.loaded_collections
+        self.reads_values = inner.reads_values
+        self.declared_fields = inner.declared_fields
+
+    def last_etag(self, documents: DocumentSnapshot) -> int:
+        """The etag up to which it has to read each of its collections."""
+        return documents.extension_counts(self.kind)[2]
+
+    def start(self, writer: IndexWriter) -> None:
+        self._inner.references = self.references
+        self._inner.start(writer)
+
+    def feed(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
+    ) -> FeedResult:
+        rows = documents.extensions_since(self.kind, since_etag, INDEX_SCRIPT_DOCUMENTS_MAX, bodies=False)
+        result = FeedResult(since_etag, more=len(rows) == INDEX_SCRIPT_DOCUMENTS_MAX)
+        places: dict[Place, None] = {}
+        for row in rows:
+            if len(places) >= min(self._step, documents_max):
+                result.more = True
+                break
+            result.last_etag = row.etag
+            name = RowName.of(row.name).series if self.kind is Kind.SEGMENT else row.name.decode()
+            if not self._maps.reads(row.collection, name):
+                self._take_out(writer, (row.id, row.name), result)  # its document may have been in another collection
+            elif lower(row.collection) == lower(collection):
+                places.update(dict.fromkeys(_overlapped(writer, documents, row) if self.kind is Kind.SEGMENT else ()))
+                places[row.id, row.name] = None
+                if row.deleted:
+                    self._take_out(writer, (row.id, row.name), result)
+        return self._put(writer, documents, collection, list(places), result)
+
+    def feed_ids(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
+    ) -> FeedResult:
+        known = map(_decode_known, filter(None, map(writer.meta, ids)))
+        return self._put(writer, documents, collection, [(each.id, each.name) for each in known], FeedResult(0))
+
+    def forget(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
+    ) -> FeedResult:
+        return FeedResult(since_etag)  # `feed` meets the deletions of rows
+
+    def remove(self, writer: IndexWriter, id: str) -> None:
+        """No entry stands under the id of a document."""
+
+    def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
+        return self._inner.finish(writer, documents)
+
+    def _put(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, places: list[Place], result: FeedResult
+    ) -> FeedResult:
+        owners: dict[str, str] = {}
+        for first in range(0, len(places), self._step):
+            items = []
+            for id, name in places[first : first + self._step]:
+                row = documents.extension(self.kind, id, name)
+                if row is None or row.deleted or lower(row.collection) != lower(collection):
+                    continue
+                key = _key_of((id, name))
+                owners[key] = id
+                last = _last_time(writer, (id, name), row) if self.kind is Kind.SEGMENT else 0
+                writer.set_meta(key, msgspec.msgpack.encode(KnownRow(id, name, last)))
+                result.documents += 1
+                if (shown := self._shown(documents, row)) is None:
+                    self._inner.remove(writer, key)
+                else:
+                    items.append(MapItem(key, msgspec.json.encode(shown), shown["Name"]))
+            self._inner.put(writer, documents, collection, items, result)
+        result.errors = [(owners.get(key, key), action, message) for key, action, message in result.errors]
+        return result
+
+    def _take_out(self, writer: IndexWriter, place: Place, result: FeedResult) -> None:
+        key = _key_of(place)
+        if writer.meta(key) is not None:
+            writer.set_meta(key, None)
+            self._inner.remove(writer, key)
+            if self.references is not None:
+                self.references.note(key, ())
+            result.documents += 1
+
+    def _shown(self, documents: DocumentSnapshot, row: StreamItem) -> dict[str, Any] | None:
+        head = documents.head(row.id)
+        id = row.id if head is None else head.id
+        if self.kind is Kind.SEGMENT:
+            return _segment(documents, id, row)
+        counter = Counter.of(row)
+        return {"DocumentId": id, "Name": counter.name, "Value": counter.value}
+
+
+def for_source(maps: Maps, feeder: StaticMapFeeder | StaticReduceFeeder) -> Feeder:
+    """The feeder for what the maps run over."""
+    return ExtensionFeeder(maps, feeder) if maps.source in KINDS else feeder
+
+
+def _key_of(place: Place) -> str:
+    return hashlib.blake2b(lower(place[0]).encode() + b"\0" + place[1], digest_size=16).hexdigest()
+
+
+def _segment(documents: DocumentSnapshot, id: str, row: StreamItem) -> dict[str, Any] | None:
+    """The entries of a segment that no other lane hides; None without any."""
+    header, name = Header.of(row.body), RowName.of(row.name)
+    series = Series(documents, id, header.series)
+    chunk = next(series.chunks(header.first, min(header.last, series.reach(name)), lane=name.lane), None)
+    if chunk is None:
+        return None
+    chunk.is_rollup = False  # a map sees the values as they are stored
+    entries = chunk.shown()
+    folds = folds_of(chunk, 0, len(entries))
+    return {
+        "DocumentId": id,
+        "Name": header.series,
+        "Start": entries[0].timestamp,
+        "End": entries[-1].timestamp,
+        "Count": len(entries),
+        "Min": [shown_number(each.least) for each in folds],
+        "Max": [shown_number(each.greatest) for each in folds],
+        "Sum": [shown_number(each.total) for each in folds],
+        "Entries": [
+            {"Timestamp": each.timestamp, "Tag": each.tag, "Value": each.values[0], "Values": each.values}
+            for each in entries
+        ],
+    }
+
+
+def _last_time(writer: IndexWriter, place: Place, row: StreamItem | None) -> int:
+    """The latest time of a segment, now or when it was indexed."""
+    known = writer.meta(_key_of(place))
+    before = 0 if known is None else _decode_known(known).last
+    return before if row is None or row.deleted else max(before, Header.of(row.body).last)
+
+
+def _overlapped(writer: IndexWriter, documents: DocumentSnapshot, row: StreamItem) -> Iterator[Place]:
+    """The segments of other lanes whose entries a changed one may hide, or may have hidden."""
+    changed = RowName.of(row.name)
+    series = Series(documents, row.id, changed.series)
+    for tail in series.tails():
+        other = changed._replace(lane=RowName.of(tail.name).lane)
+        if other == changed or Header.of(tail.body).last < changed.start:
+            continue
+        last = _last_time(writer, (row.id, row.name), documents.extension(Kind.SEGMENT, row.id, row.name))
+        low, high = other.encode(), other._replace(start=last).encode()
+        found: Iterable[StreamItem] = (
+            *documents.extensions(Kind.SEGMENT, row.id, low[:-8], first=low, descending=True, count=1, bodies=False),
+            *documents.extensions(Kind.SEGMENT, row.id, low[:-8], first=low, last=high, bodies=False),
+        )
+        yield from ((row.id, each.name) for each in found)

@@ -1,0 +1,128 @@
+"""Time series in `select`: `timeseries(from ...)`, and calls of what `declare timeseries` has declared."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.series.configuration import Configuration
+from pynori.errors import InvalidQuery
+from pynori.queries.json_text import decode, encode, quoted
+from pynori.queries.match.rows import Row
+from pynori.queries.request import QueryRequest
+from pynori.queries.results.names import names_of
+from pynori.queries.results.projection import Fields, Sources
+from pynori.queries.results.series_filter import value_at
+from pynori.queries.results.series_query import SeriesQuery, SeriesResult
+from pynori.queries.values import Values
+from pynori.rql.ast import Call, Expression, Path, Query, TimeSeriesDeclaration, TimeSeriesQuery, is_id
+
+ID: Final = ("@metadata", "@id")
+UNNAMED: Final = "__timeSeriesQueryFunction"  # with a number, the name of a result that has none
+
+
+class SeriesFunctions:
+    """The time-series queries of one query. Raises InvalidQuery."""
+
+    def __init__(self, query: Query, values: Values, configuration: Configuration) -> None:
+        self._query = query
+        self._values = values
+        self._declared = {
+            each.name: (each.parameters, SeriesQuery(each.query, values, configuration))
+            for each in query.declarations
+            if isinstance(each, TimeSeriesDeclaration)
+        }
+        self._selected = [] if query.select is None else [each.expression for each in query.select.fields]
+        self._inline = {
+            each.position: SeriesQuery(each, values, configuration)
+            for each in self._selected
+            if isinstance(each, TimeSeriesQuery)
+        }
+
+    @property
+    def are_selected(self) -> bool:
+        return any(map(self.answers, self._selected))
+
+    def answers(self, node: Expression) -> bool:
+        return isinstance(node, TimeSeriesQuery) or (isinstance(node, Call) and node.name in self._declared)
+
+    def call(self, snapshot: DocumentSnapshot, id: str, name: str, arguments: Sequence[Any]) -> SeriesResult:
+        """Run a declared one for a document."""
+        if name not in self._declared:
+            raise InvalidQuery(f"the query declares no time series {name}()")
+        parameters, query = self._declared[name]
+        if len(arguments) != len(parameters):
+            raise InvalidQuery(f"{name}() takes {len(parameters)} arguments, but was called with {len(arguments)}")
+        return query.run(snapshot, id, dict(zip(parameters, arguments, strict=True)))
+
+    def for_script(self, snapshot: DocumentSnapshot, name: str, arguments: list[Any]) -> msgspec.Raw:
+        """A query that names no document means the first argument."""
+        id = str(value_at(arguments[0], ID) or "") if arguments else ""
+        return msgspec.Raw(b"{%b}" % self.call(snapshot, id, name, arguments).members())
+
+    def run(self, node: Expression, row: Row) -> SeriesResult:
+        document = decode(row.json or b"{}")
+        documents = decode(encode(row.loaded))
+        if self._query.source.alias is not None:
+            documents[self._query.source.alias] = document
+        if not isinstance(node, Call):
+            return self._inline[node.position].run(row.snapshot, row.id, documents)
+
+        def argument(given: Expression) -> Any:
+            if isinstance(given, Path) and not given.quoted:
+                return value_at(documents if given.parts[0] in documents else document, given.parts)
+            if is_id(given):
+                return value_at(argument(given.arguments[0]), ID) if given.arguments else row.id
+            return self._values.of(given)
+
+        return self.call(row.snapshot, row.id, node.name, list(map(argument, node.arguments)))
+
+
+class SeriesFields:
+    """A `select` with time series among its fields. One that stands alone and has no name is the whole result."""
+
+    def __init__(self, query: Query, functions: SeriesFunctions, sources: Sources, request: QueryRequest) -> None:
+        assert query.select is not None
+        if query.group_by:
+            raise InvalidQuery("a group of documents has no time series")
+        fields = list(query.select.fields)
+        self._is_whole = len(fields) == 1 and fields[0].alias is None and not request.streams
+        inline = [at for at, each in enumerate(fields) if isinstance(each.expression, TimeSeriesQuery)]
+        for number, at in enumerate(inline):
+            fields[at] = replace(fields[at], alias=fields[at].alias or f"{UNNAMED}{number}")
+        named = zip(names_of(fields, query), fields, strict=True)
+        self._series = {name: each.expression for name, each in named if functions.answers(each.expression)}
+        self._others = Fields(query, [each for each in fields if not functions.answers(each.expression)], sources)
+        self._functions = functions
+        self._request = request
+
+    @property
+    def names(self) -> list[str]:
+        """The members of a result that hold time series."""
+        return [] if self._is_whole else list(self._series)
+
+    def render(self, rows: Sequence[Row]) -> Iterator[bytes | None]:
+        """One at a time, since each may be large."""
+        for row, others in zip(rows, self._others.render(rows), strict=True):
+            yield None if others is None else self._one(row, others)
+
+    def _one(self, row: Row, others: bytes) -> bytes:
+        """others: the object of the other fields, whose last member is the metadata."""
+        members = []
+        for name, node in self._series.items():
+            result = self._functions.run(node, row)
+            has_names = self._request.time_series_names and result.value_names is not None
+            named = b'"@timeseries-named-values":' + encode(result.value_names) if has_names else b""
+            if self._is_whole:
+                return b"{%b,%b%b}}" % (result.members(), others[1:-2], named and b"," + named)
+            if self._request.streams:
+                members.append(b"%b:%b" % (quoted(name), result.results))
+            else:
+                metadata = b',"@metadata":{%b}' % named if self._request.time_series_names else b""
+                members.append(b"%b:{%b%b}" % (quoted(name), result.members(), metadata))
+        # A client that streams the entries has to meet the metadata first.
+        return b"%b,%b}" % (others[:-1], b",".join(members))

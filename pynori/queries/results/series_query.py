@@ -1,0 +1,178 @@
+"""Runs a time-series query for one document: finds the range, filters and scales the entries, and groups them."""
+
+from __future__ import annotations
+
+from array import array
+from collections.abc import Callable, Hashable, Iterator, Mapping
+from dataclasses import dataclass, replace
+from itertools import compress
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.series.aggregation import frames_of
+from pynori.documents.series.commands import ROLLUP_SEPARATOR, ROLLUP_WIDTH
+from pynori.documents.series.configuration import Configuration, Policy
+from pynori.documents.series.reads import Chunk, Series, shown_number
+from pynori.documents.series.rollups import Levels, chunks_of
+from pynori.documents.series.times import DAY_MS, Period, Range, offset_of, time_of, time_text
+from pynori.errors import InvalidQuery, LimitExceeded
+from pynori.limits import SERIES_RESULTS_MAX
+from pynori.queries.json_text import METADATA, encode
+from pynori.queries.results.series_filter import EntryScope, value_at
+from pynori.queries.results.series_groups import NEED_ENTRIES, aggregations_of, groups_of, interpolated
+from pynori.queries.values import Values
+from pynori.rql.ast import Duration, Expression, Parameter, Path, TimeSeriesQuery
+from pynori.rql.series import duration
+from pynori.runtime import jobs
+
+MILLISECONDS: Final = {
+    "millisecond": 1, "second": 1_000, "minute": 60_000, "hour": 3_600_000, "day": DAY_MS, "week": 7 * DAY_MS,
+}  # fmt: skip
+MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
+
+
+@dataclass(frozen=True, slots=True)
+class SeriesResult:
+    """count: of entries. results: a JSON array of entries or groups. value_names: as configured."""
+
+    count: int
+    results: bytes
+    value_names: list[str] | None
+
+    def members(self) -> bytes:
+        return b'"Count":%d,"Results":%b' % (self.count, self.results)
+
+
+class SeriesQuery:
+    """One time-series query with its parameters. All of it raises InvalidQuery, InvalidArgument or LimitExceeded."""
+
+    def __init__(self, query: TimeSeriesQuery, values: Values, configuration: Configuration) -> None:
+        self._query = query
+        self._values = values
+        self._configuration = configuration
+        self._now = time_of(values.now.isoformat())
+        self._aggregations = aggregations_of(query.select, values) if query.select or query.group_by else {}
+        self._scale = None if query.scale is None else values.number(query.scale, "scale")
+        self._offset_ms = None if query.offset is None else offset_of(values.of(query.offset))
+        keys = list(query.group_by)
+        self._period = self._period_of(keys.pop(0)) if keys and not isinstance(keys[0], Path) else None
+        self._key = keys[0] if keys else None
+        if len(keys) > 1:
+            raise InvalidQuery("a time series is grouped by a period and one more key at most")
+        if self._period is None and (query.interpolation or "Slope" in self._aggregations):
+            raise InvalidQuery("slope() and interpolation need a period in the group by of the time series")
+        if query.edge and query.low is not None:
+            raise InvalidQuery(f"a time series cannot have both '{query.edge}' and 'between'")
+        loaded = None if query.load is None else query.load.path
+        if loaded is not None and not (isinstance(loaded, Path) and loaded.without(query.alias).text.lower() == "tag"):
+            raise InvalidQuery("a time series can load only its Tag")
+
+    def _period_of(self, node: Expression) -> Period:
+        given = node if isinstance(node, Duration) else duration(self._values.text(node, "the period of a time series"))
+        if given is None:
+            raise InvalidQuery(f"{str(self._values.of(node))[:40]!r} is not a period like 1h, 7 days or 1 month")
+        return Period(given.count * MILLISECONDS.get(given.unit, 0), given.count * MONTHS.get(given.unit, 0))
+
+    def run(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> SeriesResult:
+        """id: of the document whose series is meant when the query names no other. bound: as in EntryScope."""
+        series = self._source(snapshot, id, bound)
+        head = snapshot.head(series.id)
+        if head is None:
+            return SeriesResult(0, b"[]", None)
+        names = self._configuration.value_names(head.collection, series.name)
+        scope = EntryScope(self._query, series, self._values, bound, names or ())
+        is_raw = ROLLUP_SEPARATOR not in series.name
+        chain = self._configuration.policies_of(head.collection).chain if is_raw else [Policy()]
+        parts = Levels(series, chain, self._now).parts()
+        part = self._range(parts, scope)
+        chunks = self._prepared(chunks_of(parts, part.low, part.high), scope)
+        entries = results = 0
+        pieces = []
+        for count, shown in self._groups(chunks, scope, part) if self._aggregations else self._entries(chunks):
+            entries, results = entries + count, results + len(shown)
+            if results > SERIES_RESULTS_MAX:
+                raise LimitExceeded(
+                    f"time series '{series.name}' of '{series.id}' gives more results than SERIES_RESULTS_MAX "
+                    f"({SERIES_RESULTS_MAX}); ask for a shorter range or longer periods, or stream the series"
+                )
+            pieces.append(encode(shown)[1:-1])
+        return SeriesResult(entries, b"[%b]" % b",".join(pieces), names)
+
+    def _source(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> Series:
+        source = self._query.source
+        if isinstance(source, Parameter):
+            return Series(snapshot, id, self._values.text(source, "the name of a time series"))
+        parts = source.parts
+        if len(parts) > 1 and parts[0] in bound:
+            owner, parts = bound[parts[0]], parts[1:]
+            id = owner if isinstance(owner, str) else str(value_at(owner, (METADATA, "@id")) or "")
+        name = ".".join(parts)
+        given = None if source.quoted else bound.get(name)
+        return Series(snapshot, id, given if isinstance(given, str) else name)
+
+    def _range(self, parts: list[tuple[Series, int, int]], scope: EntryScope) -> Range:
+        query = self._query
+        if query.low is not None and query.high is not None:
+            return Range.parse(scope.constant(query.low), scope.constant(query.high))
+        if query.span is None:
+            return Range()
+        period = self._period_of(query.span)
+        for series, low, high in parts if query.edge == "first" else reversed(parts):
+            if (first := series.first(low, high)) is None:
+                continue
+            if query.edge == "first":
+                return Range.between(first, period.shift(first, 1))
+            last = min(series.last() or first, high)
+            return Range.between(period.shift(last, -1), last)
+        return Range()
+
+    def _prepared(self, chunks: Iterator[Chunk], scope: EntryScope) -> Iterator[Chunk]:
+        """The entries that pass the condition, scaled."""
+        condition = None if self._query.where is None else scope.condition(self._query.where)
+        for chunk in chunks:
+            if chunk.is_rollup and not NEED_ENTRIES.isdisjoint(self._aggregations):
+                raise InvalidQuery("percentile() and stddev() need single entries, but the range reaches into a rollup")
+            if condition is not None:
+                chunk = chunk.select(list(compress(range(len(chunk.tags)), condition(chunk))))
+            if chunk.tags:
+                yield chunk if self._scale is None else _scaled(chunk, self._scale)
+
+    def _entries(self, chunks: Iterator[Chunk]) -> Iterator[tuple[int, list[Any]]]:
+        return ((len(chunk.tags), chunk.shown(self._offset_ms)) for chunk in chunks)
+
+    def _groups(self, chunks: Iterator[Chunk], scope: EntryScope, part: Range) -> Iterator[tuple[int, list[Any]]]:
+        period, offset_ms = self._period, self._offset_ms
+        frames = frames_of(chunks, period, offset_ms or 0, self._key_of(scope), "Percentile" in self._aggregations)
+        groups = groups_of(frames, self._aggregations)
+        if period is not None and self._query.interpolation is not None:
+            groups = interpolated(groups, self._query.interpolation, period, offset_ms or 0)
+        for group in jobs.checked(groups):
+            shown: dict[str, Any] = {name: list(map(shown_number, row)) for name, row in group.numbers.items()}
+            if period is None:
+                shown |= part.ends()
+            else:
+                shown |= {"From": time_text(group.start, offset_ms), "To": time_text(group.end, offset_ms)}
+            shown["Key"] = msgspec.Raw(group.key) if isinstance(group.key, bytes) else None
+            yield int(group.numbers["Count"][0]), [shown]
+
+    def _key_of(self, scope: EntryScope) -> Callable[[str | None], Hashable] | None:
+        """What gives the JSON of an entry's key."""
+        if self._key is None:
+            return None
+        of_tag = scope.of_tag(self._key)
+        if of_tag is None:
+            raise InvalidQuery("beside a period, a time series is grouped by Tag or by a field of `load Tag as name`")
+        return lambda tag: encode(of_tag(tag))
+
+
+def _scaled(chunk: Chunk, factor: float) -> Chunk:
+    columns = [array("d", [value * factor for value in column]) for column in chunk.columns]
+    if chunk.is_rollup:
+        for first in range(0, len(columns) - ROLLUP_WIDTH + 1, ROLLUP_WIDTH):
+            least, greatest, count = first + 2, first + 3, first + 5
+            columns[count] = chunk.columns[count]
+            if factor < 0:
+                columns[least], columns[greatest] = columns[greatest], columns[least]
+    return replace(chunk, columns=columns)
