@@ -144,6 +144,7 @@ QUERY_TEXT_PART_SIZE_BYTES_MAX: Final = 512
 QUERY_PATTERN_TERMS_STEP: Final = 4_096  # terms that one call of the script engine compares with a regular expression
 QUERY_DISTINCT_MAX: Final = 1_000_000  # different results of one `select distinct`
 BY_QUERY_BATCH: Final = 1_024  # documents that a deletion or a patch by query writes in one transaction
+BY_QUERY_AHEAD_SIZE_BYTES: Final = 32 * MIB  # ids that such an operation reads before it writes
 BY_QUERY_DETAILS_MAX: Final = 100_000  # documents that the result of such an operation lists
 QUERY_FACETS_MAX: Final = 128
 QUERY_FACET_VALUES_MAX: Final = 100_000  # terms of one facet in one answer; paging leads to more

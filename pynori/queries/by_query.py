@@ -2,24 +2,24 @@
 
 The query runs once. Its ids are worked off in batches, and each batch is a transaction of its own, so other writes pass
 in between. A document that is gone by then, or that a batch cannot write, stands in the details and stops nothing.
-Memory holds one batch, and the details if the client asked for them.
+Memory holds some ids, one batch, and the details if the client asked for them.
 """
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
-from itertools import islice
+from itertools import chain, islice
 from typing import TYPE_CHECKING, Any, Protocol
 
 from pynori.documents.mass_patch import MassPatch, PatchedPart
 from pynori.documents.patch import PatchCommand, PatchResult, PatchScript
 from pynori.errors import Conflict, InvalidQuery, JavaScriptParseError, OperationFailed, QuerySyntaxError
-from pynori.limits import BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
-from pynori.queries.json_text import encode
+from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
+from pynori.queries.json_text import decode, encode
 from pynori.queries.service import Prepared
 from pynori.queries.threads import QueryThreads
 from pynori.rql.ast import FunctionDeclaration, Path, Query
@@ -27,6 +27,7 @@ from pynori.runtime import jobs
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database
+    from pynori.queries.results.execution import Execution
     from pynori.runtime.clock import Clock
 
 # The .NET client makes an object of this class of each entry of `Details`.
@@ -77,9 +78,8 @@ async def run(
                 "allow stale results, or wait for the index"
             )
         operation.progress = {"Processed": 0, "Total": execution.facts.total}
-        ids = execution.ids()
         size = min(BY_QUERY_BATCH, options.operations_max or BY_QUERY_BATCH)
-        while batch := await threads.run(lambda: take(ids, size), prepared.job):
+        async for batch in batches_of(execution, size, threads, prepared.job):
             operation.check_killed()
             began_ms = clock.monotonic_ms()
             results = await prepared.job.step(partial(work, batch))
@@ -91,6 +91,26 @@ async def run(
     finally:
         execution.close()
     return {"Total": done, "Query": prepared.request.text, "Details": details if options.details else []}
+
+
+async def batches_of(execution: Execution, size: int, threads: QueryThreads, job: jobs.Job) -> AsyncIterator[list[str]]:
+    """The ids of the results. They are read ahead: while the query is open, no written page can leave memory."""
+    ids = execution.ids()
+    has_more = True
+    while has_more:
+        ahead: list[bytes] = []  # JSON, which is a fifth of the strings
+        size_bytes = 0
+        while has_more and size_bytes < BY_QUERY_AHEAD_SIZE_BYTES:
+            found = await threads.run(lambda: take(ids, BY_QUERY_BATCH), job)
+            has_more = len(found) == BY_QUERY_BATCH
+            ahead.append(encode(found))
+            size_bytes += len(ahead[-1])
+        if not has_more:
+            job.brake_with(None)
+            execution.close()
+        waiting = chain.from_iterable(map(decode, ahead))
+        while batch := take(waiting, size):
+            yield batch
 
 
 def take(ids: Iterator[str], count: int = BY_QUERY_BATCH) -> list[str]:

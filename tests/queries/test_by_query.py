@@ -1,0 +1,28 @@
+"""An operation by query reaches each document once, however far it reads ahead."""
+
+import asyncio
+from typing import Any
+
+import pytest
+
+from pynori.queries import by_query
+
+
+@pytest.mark.parametrize("ahead_bytes", [1, 60, 10_000])
+@pytest.mark.parametrize("condition", ["", "where n >= 0"])
+def test_each_document_is_patched_once(desk: Any, monkeypatch: Any, ahead_bytes: int, condition: str) -> None:
+    monkeypatch.setattr(by_query, "BY_QUERY_BATCH", 4)
+    monkeypatch.setattr(by_query, "BY_QUERY_AHEAD_SIZE_BYTES", ahead_bytes)
+
+    async def test(opened: Any) -> None:
+        for number in range(20):
+            await opened.put(f"a/{number}", "A", n=number)
+        body = {"Query": f"from A {condition} update {{ this.n += 100 }}"}
+        begun = await opened.api.json("PATCH", "/databases/db/queries?staleTimeout=00:00:20", body)
+        path = f"/databases/db/operations/state?id={begun['OperationId']}"
+        while (state := await opened.api.json("GET", path))["Status"] == "InProgress":
+            await asyncio.sleep(0.01)
+        assert state["Result"]["Total"] == 20
+        assert await opened.results("from A") == [{"n": 100 + number} for number in range(20)]
+
+    desk(test)
