@@ -155,6 +155,9 @@ class Backend(ABC):
         """As `pynori.documents.transfer.parcel_after`."""
 
     @abstractmethod
+    def parcel_of_chunks(self, names: bytes) -> bytes: ...
+
+    @abstractmethod
     def put_parcel(self, parcel: bytes) -> None: ...
 
     # ---- indexes

@@ -8,7 +8,7 @@ from pynori.api.backend import Backend
 from pynori.cli import exit_codes
 from pynori.cli.place import database_at
 from pynori.cli.terminal import end, say
-from pynori.documents.transfer import read_parcel
+from pynori.documents.transfer import Parcel, chunk_names, read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 
@@ -42,17 +42,23 @@ def command(source: str, target: str) -> None:
 
 def _copy_items(source: Backend, target: Backend) -> None:
     etag, source_id, target_id = 0, source.database_id(), target.database_id()
-    while True:
-        data = source.parcel_after(etag)
+
+    def store(data: bytes) -> Parcel:
         parcel = read_parcel(data)
         if parcel.source != source_id:
             raise OperationFailed(f"the node of {source.location} has changed during the copy")
         target.put_parcel(data)
         if target.database_id() != target_id:
             raise OperationFailed(f"the node of {target.location} has changed during the copy")
-        if parcel.is_last:
-            return
-        etag = parcel.last_etag
+        return parcel
+
+    is_whole = False
+    while not is_whole:
+        items = store(source.parcel_after(etag))
+        etag, is_whole = items.last_etag, items.is_last
+        for names in chunk_names(items):
+            # A chunk is missing when its attachment was just deleted. That deletion has to come too.
+            is_whole &= len(store(source.parcel_of_chunks(b"".join(names))).chunks) == len(names)
 
 
 def _copy_indexes(source: Backend, target: Backend) -> tuple[int, list[str]]:

@@ -157,6 +157,9 @@ class ServerBackend(Backend):
     def parcel_after(self, etag: int) -> bytes:
         return self._send("GET", "/admin/items", after=etag).body
 
+    def parcel_of_chunks(self, names: bytes) -> bytes:
+        return self._send("POST", "/admin/items/chunks", names).body
+
     def indexes(self) -> list[dict[str, Any]]:
         return list(self._send("GET", "/indexes", pageSize=2 * limits.INDEXES_MAX).json()["Results"])
 

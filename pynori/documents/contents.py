@@ -29,6 +29,7 @@ CHUNK_SIZE_BYTES = 511 * 1024  # part of the format: with its row, a chunk fills
 HASH_SIZE_BYTES = 32
 # Ids of the notes that the writer keeps: references by hash, hashes without any, and the number of used contents.
 USED, UNUSED, TOTAL = "contents/used", "contents/unused", "contents/total"
+CONTENT_NAME = struct.Struct("<32sQ")  # digest and size, as `Outgoing.contents` lists them
 CHUNK_NUMBER = struct.Struct(">I")
 
 

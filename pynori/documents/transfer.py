@@ -1,37 +1,100 @@
-"""A whole database on its way into another, in the frames of replication: items keep their versions and times."""
+"""A whole database on its way into another, in the frames of replication: items keep their versions and times.
+
+The contents of attachments follow the items that name them, so the target does not sweep them away.
+"""
 
 from __future__ import annotations
 
+import struct
+from collections.abc import Iterator
+from contextlib import closing
+from typing import Annotated
+
 import msgspec
-from pynori_core.documents import EMPTY_FRAME, Batch, DocumentStore, add_frame, format_database_id, outgoing
+from pynori_core.documents import (
+    EMPTY_FRAME,
+    Batch,
+    DocumentSnapshot,
+    DocumentStore,
+    add_frame,
+    format_database_id,
+    outgoing,
+)
 
 from pynori import limits
+from pynori.documents.contents import (
+    CHUNK_NUMBER,
+    CHUNK_SIZE_BYTES,
+    CONTENT_NAME,
+    HASH_SIZE_BYTES,
+    USED,
+    Content,
+    noted_count,
+)
+from pynori.documents.kinds import Kind
 from pynori.documents.numbers import POSITION_PREFIX, id_prefix
-from pynori.errors import InvalidArgument, with_our_errors
+from pynori.errors import Corrupt, InvalidArgument, with_our_errors
+
+CHUNK_NAME = struct.Struct(f"{HASH_SIZE_BYTES}s{CHUNK_NUMBER.size}s")
 
 
 class Parcel(msgspec.Struct):
-    """Some items. It travels as MessagePack."""
+    """Some items, or some chunks of contents. It travels as MessagePack."""
 
     source: str  # the id of the instance
-    frame: bytes
-    last_etag: int
-    is_last: bool
+    frame: bytes = b""
+    last_etag: int = 0
+    is_last: bool = False
+    contents: bytes = b""  # digest and size of each content that the frame names
+    chunks: list[bytes] = []  # each behind its name
     # In the last one: what the source has seen, and by HiLo tag the highest number that it has given away.
     vector: str = ""
-    numbers: dict[str, int] = {}
+    numbers: dict[str, Annotated[int, msgspec.Meta(ge=0)]] = {}
 
 
 @with_our_errors
 def parcel_after(store: DocumentStore, etag: int) -> bytes:
     """The next parcel. Blocks."""
     found = outgoing(store, etag, "", limits.REPLICATION_BATCH_ITEMS_MAX, limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
-    parcel = Parcel(format_database_id(store.database_id), found.frame, found.last_etag, found.ended)
+    parcel = Parcel(format_database_id(store.database_id), found.frame, found.last_etag, found.ended, found.contents)
     if found.ended:
         tags = {id_prefix(name)[:-1] for name, _, _, _ in store.collections()}
         fitting = (tag for tag in tags if len((POSITION_PREFIX + tag).encode()) <= limits.COLLECTION_NAME_SIZE_MAX)
         parcel.vector = found.vector
         parcel.numbers = {tag: store.position(POSITION_PREFIX + tag) for tag in fitting}
+    return msgspec.msgpack.encode(parcel)
+
+
+def chunk_names(parcel: Parcel) -> Iterator[list[bytes]]:
+    """The chunks that the items of a parcel need, as many at a time as fit another parcel."""
+    names: list[bytes] = []
+    size_bytes = 0
+    for content in map(Content._make, dict.fromkeys(CONTENT_NAME.iter_unpack(parcel.contents))):
+        for number in range(content.chunk_count):
+            names.append(content.digest + CHUNK_NUMBER.pack(number))
+            size_bytes += min(content.size_bytes, CHUNK_SIZE_BYTES)
+            if size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES or len(names) == limits.REPLICATION_BATCH_ITEMS_MAX:
+                yield names
+                names, size_bytes = [], 0
+    if names:
+        yield names
+
+
+@with_our_errors
+def parcel_of_chunks(store: DocumentStore, names: bytes) -> bytes:
+    """names: one step of `chunk_names`, joined. Those of deleted attachments are left out. Blocks. Raises: Corrupt."""
+    if len(names) % CHUNK_NAME.size or len(names) > CHUNK_NAME.size * limits.REPLICATION_BATCH_ITEMS_MAX:
+        raise InvalidArgument(f"the names of a parcel's chunks cannot have {len(names)} bytes")
+    parcel, size_bytes = Parcel(format_database_id(store.database_id)), 0
+    with closing(DocumentSnapshot(store)) as snapshot:
+        for digest, number in CHUNK_NAME.iter_unpack(names):
+            if size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
+                raise InvalidArgument("these chunks are too large for one parcel")
+            if (chunk := snapshot.extension(Kind.CONTENT, digest.hex(), number)) is not None:
+                parcel.chunks.append(digest + number + chunk.body)
+                size_bytes += len(chunk.body)
+            elif noted_count(snapshot, USED, digest):
+                raise Corrupt(f"the attachment with the hash {Content(digest, 0).hash} has lost its content")
     return msgspec.msgpack.encode(parcel)
 
 
@@ -51,5 +114,7 @@ def batch_of(store: DocumentStore, data: bytes) -> Batch:
     for tag, number in parcel.numbers.items():
         if number > store.position(POSITION_PREFIX + tag):
             batch.set_position(POSITION_PREFIX + tag, number)
+    for chunk in parcel.chunks:
+        batch.extend(Kind.CONTENT, chunk[:HASH_SIZE_BYTES].hex(), chunk)
     add_frame(batch, parcel.frame or EMPTY_FRAME, parcel.vector)
     return batch

@@ -30,7 +30,6 @@ from pynori.api.backend import Backend, Load, Question, Transaction
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
-from pynori.documents.transfer import batch_of, parcel_after
 from pynori.documents.watching import ChangePage, changes_after
 from pynori.embed.ids import NewIds
 from pynori.embed.store import MEMORY
@@ -187,7 +186,14 @@ class Held(Backend):
             self._sleepers.discard(committed.set)
 
     def parcel_after(self, etag: int) -> bytes:
+        from pynori.documents.transfer import parcel_after
+
         return parcel_after(self.store, etag)
+
+    def parcel_of_chunks(self, names: bytes) -> bytes:
+        from pynori.documents.transfer import parcel_of_chunks
+
+        return parcel_of_chunks(self.store, names)
 
     # ---- writes
 
@@ -210,6 +216,8 @@ class Held(Backend):
 
     @with_our_errors
     def put_parcel(self, parcel: bytes) -> None:
+        from pynori.documents.transfer import batch_of
+
         self._ids.give_back()
         self._writer.execute_frame(batch_of(self.store, parcel))
         self._wake()

@@ -269,6 +269,9 @@ class Joined(Backend):
     def parcel_after(self, etag: int) -> bytes:
         return self._call(bytes, "parcel_after", etag)
 
+    def parcel_of_chunks(self, names: bytes) -> bytes:
+        return self._call(bytes, "parcel_of_chunks", names)
+
     def put_parcel(self, parcel: bytes) -> None:
         self._call(type(None), "put_parcel", parcel)
 

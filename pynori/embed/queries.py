@@ -26,6 +26,7 @@ from pynori.embed.definitions import FolderDefinitions
 from pynori.errors import DatabaseClosed, OperationCanceled
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
+from pynori.queries.ready import ReadyQueries
 from pynori.queries.request import from_body
 from pynori.queries.running import RunningQueries
 from pynori.queries.service import Prepared, prepare
@@ -75,6 +76,7 @@ class EmbeddedQueries:
             self._indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
             opened.push_async_callback(self._indexes.close)
             await self._indexes.open()
+            self._ready = ReadyQueries(database, self._indexes, self._clock)
             self._opened = opened.pop_all()
         self._follow()
 
@@ -127,7 +129,17 @@ class EmbeddedQueries:
 
     def answer(self, body: bytes) -> bytes:
         """The answer to the body of `POST /queries`."""
+        try:
+            return self._answer(body)
+        except Exception as error:
+            if self._is_closed:  # whatever the query has made of an index that closed under it
+                raise DatabaseClosed(CLOSED) from error
+            raise
+
+    def _answer(self, body: bytes) -> bytes:
         prepared = self._on_loop(partial(self._prepare, body))
+        if isinstance(prepared, bytes):
+            return prepared
         step = partial(prepared.job.step, partial(_whole, prepared), limits.QUERY_TIME_MS_DEFAULT, _late)
         if asyncio._get_running_loop() is None:
             return step()
@@ -137,7 +149,10 @@ class EmbeddedQueries:
         finally:
             prepared.job.cancel(OperationCanceled("Nobody waits for the query any more"))
 
-    async def _prepare(self, body: bytes) -> Prepared:
+    async def _prepare(self, body: bytes) -> Prepared | bytes:
+        """A small query that has come before gets its answer at once."""
+        if (ready := self._ready.answer(body)) is not None:
+            return ready[0]
         request, database = from_body(msgspec.json.decode(body)), self._database
         return await prepare(
             database, self._indexes, request, database.scripts, self._clock, lambda key: None, 0, self._running

@@ -32,7 +32,7 @@ compression of answers.
 ## Errors
 
 An error is an object of `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients look at
-its last part.
+its last part. The header field `Pynori-Error` has the `code` of its class in `pynori.errors`.
 
 | status | last part of `Type` | meaning |
 | --- | --- | --- |

@@ -109,6 +109,7 @@ ROUTES: tuple[Route, ...] = (
     Route("POST", "/databases/{db}/admin/indexes/stop", index_administration.stop, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/items", items.get_parcel, DATABASE_ADMIN),
     whole("POST", "/databases/{db}/admin/items", items.post_parcel, DATABASE_ADMIN),
+    whole("POST", "/databases/{db}/admin/items/chunks", items.get_chunks, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/record", databases.record_of_path, DATABASE_ADMIN),
     whole("POST", "/databases/{db}/admin/refresh/config", time_rules.post, DATABASE_ADMIN),
     Route("DELETE", "/databases/{db}/admin/sorters", code_definitions.delete_sorter, DATABASE_ADMIN),

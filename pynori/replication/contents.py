@@ -6,30 +6,28 @@ meanwhile. So an attachment never arrives without its bytes, and bytes that are 
 
 from __future__ import annotations
 
-import struct
 from collections import deque
 from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, aclosing, closing
 
 from pynori import limits
-from pynori.documents.contents import USED, Content, Contents, noted_count
+from pynori.documents.contents import CONTENT_NAME, USED, Content, Contents, noted_count
 from pynori.documents.uploads import Uploads
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.replication import messages
 from pynori.runtime import log
 
-_NAME = struct.Struct("<32sQ")  # digest and size
 Ask = Callable[[int, bytes], Awaitable[bytes]]  # sends a message of a kind, and gives the receiver's answer
 
 
 def _encode(contents: Iterable[Content]) -> bytes:
-    return b"".join(_NAME.pack(*each) for each in contents)
+    return b"".join(CONTENT_NAME.pack(*each) for each in contents)
 
 
 def _decode(payload: bytes) -> list[Content]:
-    if len(payload) % _NAME.size:
+    if len(payload) % CONTENT_NAME.size:
         raise InvalidArgument(f"a list of contents cannot have {len(payload)} bytes")
-    return [Content(*each) for each in dict.fromkeys(_NAME.iter_unpack(payload))]
+    return [Content(*each) for each in dict.fromkeys(CONTENT_NAME.iter_unpack(payload))]
 
 
 async def send_contents(contents: Contents, names: bytes, ask: Ask) -> None:

@@ -3,6 +3,7 @@
 import csv
 import io
 import json
+import random
 from pathlib import Path
 
 import pyarrow.parquet
@@ -11,7 +12,9 @@ from click.testing import CliRunner, Result
 import pynori
 from pynori.cli import exit_codes
 from pynori.cli.main import cli
+from pynori.client.http import HttpClient
 
+PHOTO = "attachments?id=rows/1-A&name=photo"
 BY_N = "from row in docs.Rows select new { row.n }"
 
 
@@ -47,7 +50,7 @@ def test_query_in_each_form(tmp_path: Path, url: str, dead_url: str) -> None:
 
 
 def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
-    """With versions, times, indexes and the position of a watch; the id of a deleted document is not given again."""
+    """With versions, times, attachments, indexes and the position of a watch; no id is given again."""
     with pynori.open(tmp_path / "db") as db:
         rows = db.collection("Rows")
         rows.delete(rows.put_many({"n": n} for n in range(5_000))[-1])
@@ -58,6 +61,9 @@ def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
     with pynori.open(url) as db:
         assert db.collection("Rows").put({"n": 6}) == "rows/5001-A"
         assert [each.id for each in db.watch(since=position, timeout=0)] == ["rows/5001-A"]
+    server, _, name = url.rpartition("/")
+    with HttpClient(server) as client:
+        client.request("PUT", f"/databases/{name}/{PHOTO}", content := random.Random(1).randbytes(9_000_000))
     run("copy", url, tmp_path / "back")
     run("compact", tmp_path / "back")
     run("check", tmp_path / "back")
@@ -65,3 +71,7 @@ def test_a_folder_goes_to_a_server_and_back(tmp_path: Path, url: str) -> None:
         assert db.get_json("rows/7-A") == text
         assert db.collection("Rows").put({"n": 6}) == "rows/5002-A"
         assert db.query("from index ByN where n = 6").ids == ["rows/7-A", "rows/5001-A", "rows/5002-A"]
+        db.collection("Rows").update("rows/1-A", n=-1)
+    run("copy", tmp_path / "back", f"{url}-again")
+    with HttpClient(server) as client:
+        assert client.request("GET", f"/databases/{name}-again/{PHOTO}") == content

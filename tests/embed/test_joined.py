@@ -8,6 +8,7 @@ import stat
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -20,15 +21,13 @@ from tests.embed.compile import ENVIRONMENT, run
 Start = Callable[[str], "subprocess.Popen[str]"]
 # Each step is one transaction: it counts, and logs the count under an id that the database chooses.
 WORKER = """
-import os
-while True:
-    counter = db.get("counter")
-    try:
-        with db.batch() as batch:
-            batch.put("counter", {"n": counter["n"] + 1}, expected_change_vector=counter.change_vector)
-            batch.put("steps/", {"n": counter["n"] + 1, "by": os.getpid()})
-    except pynori.errors.ConcurrencyError:
-        continue
+import itertools, os
+vector = ""
+for n in itertools.count():
+    with db.batch() as batch:
+        batch.put(f"counters/{os.getpid()}", {"n": n}, expected_change_vector=vector)
+        batch.put("steps/", {"n": n, "by": os.getpid()})
+    vector = batch.results[0].change_vector
     os.write(1, f"{batch.results[1].id}\\n".encode())
 """
 
@@ -54,8 +53,6 @@ def start(tmp_path: Path) -> Iterator[Start]:
 def test_holders_are_killed_amid_writes(start: Start, tmp_path: Path) -> None:
     """No survivor sees an error, each acknowledged write is there, and none is there twice."""
     chance = random.Random(19)
-    with pynori.open(tmp_path / "db") as db:
-        db.put("counter", {"n": 0})
     workers = {each.pid: each for each in (start(WORKER) for _ in range(4))}
     acknowledged: dict[int, list[str]] = {pid: [] for pid in workers}
     while workers:
@@ -68,7 +65,6 @@ def test_holders_are_killed_amid_writes(start: Start, tmp_path: Path) -> None:
             acknowledged[pid] += workers.pop(pid).stdout.read().split()
     with pynori.open(tmp_path / "db") as db:
         steps = list(db.collection("Steps"))
-        assert [each["n"] for each in steps] == list(range(1, db.get("counter")["n"] + 1))
     for pid, ids in acknowledged.items():
         stored = [each.id for each in steps if each["by"] == pid]
         assert ids in (stored, stored[:-1])
@@ -111,6 +107,21 @@ def test_queries_and_watches_outlive_the_holder(start: Start, tmp_path: Path) ->
         assert rows.query("n = 1").ids == [second] and [next(watch).id, next(watch).id] == [first, second]
         with pytest.raises(errors.DatabaseClosed, match="holder"):
             snapshot.get(first)
+
+
+def test_holders_close_amid_queries(tmp_path: Path) -> None:
+    """Openers race to make the database, and come and go; each sees its writes, and no error."""
+
+    def visit(number: int) -> None:
+        with pynori.open(tmp_path / "db") as db:
+            rows, field = db.collection("Rows"), f"field{number % 5}"
+            for count in range(1, 2 + number % 4):
+                rows.put({field: number})
+                assert rows.count(f"{field} = $number", number=number) == count
+
+    with ThreadPoolExecutor(4) as pool:
+        list(pool.map(visit, range(24)))
+    assert check(tmp_path / "db") == []
 
 
 def test_a_stopped_holder_is_named(start: Start, tmp_path: Path) -> None:

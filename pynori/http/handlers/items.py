@@ -6,10 +6,12 @@ import asyncio
 import contextlib
 
 from pynori import limits
-from pynori.documents.transfer import batch_of, parcel_after
+from pynori.documents.transfer import batch_of, parcel_after, parcel_of_chunks
 from pynori.documents.watching import ChangePage, changes_after
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
+
+MESSAGE_PACK = b"application/msgpack"
 
 
 async def changes(request: Request) -> Response:
@@ -45,7 +47,13 @@ async def get_parcel(request: Request) -> Response:
     """Return the items behind an etag, for a copy of the database."""
     database, etag = request.open_database().database, request.number("after", 0)
     database.tombstones.hold_a_while(etag)
-    return Response(200, await asyncio.to_thread(parcel_after, database.store, etag), b"", b"application/msgpack")
+    return Response(200, await asyncio.to_thread(parcel_after, database.store, etag), b"", MESSAGE_PACK)
+
+
+async def get_chunks(request: Request) -> Response:
+    """Return the chunks of attachments that the body names, for a copy of the database."""
+    store = request.open_database().database.store
+    return Response(200, await asyncio.to_thread(parcel_of_chunks, store, request.body), b"", MESSAGE_PACK)
 
 
 async def post_parcel(request: Request) -> Response:
