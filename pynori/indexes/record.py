@@ -79,7 +79,9 @@ class IndexRecord:
 
     async def delete(self, name: str) -> bool:
         """Delete an index of this name; returns whether one was deleted. Raises IndexNotDeleted when it is locked."""
-        _, found = await self._change("index.delete", 2, name=name)
+        # A node deletes automatic indexes by itself, also beside nodes that know only version 1. They have no lock.
+        _, automatic = self._definitions.index_tables(self._database)
+        _, found = await self._change("index.delete", 1 if name in automatic else 2, name=name)
         return bool(found)
 
     async def note_rolled(self, name: str, node: str) -> None:

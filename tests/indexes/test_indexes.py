@@ -8,6 +8,7 @@ from collections.abc import Callable
 import pytest
 
 from pynori import limits
+from pynori.cluster.commands.table import COMMANDS
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from tests.indexes.shop import NAME, Shop
@@ -115,6 +116,16 @@ def test_a_query_whose_new_index_was_replaced_at_once_uses_the_larger_one(
         monkeypatch.setattr(shop.indexes, "reconcile", be_overtaken)
         index = await shop.auto("Users", "Name")
         assert index.name == "Auto/Users/ByAgeAndName"
+
+    run(steps)
+
+
+def test_automatic_indexes_go_by_a_command_that_older_nodes_know(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A node deletes them by itself, also in the middle of an upgrade."""
+    monkeypatch.delitem(COMMANDS, ("index.delete", 2))
+
+    async def steps(shop: Shop) -> None:
+        assert await shop.indexes.delete((await shop.auto("Users", "Name")).name)
 
     run(steps)
 
