@@ -12,7 +12,7 @@ from pynori.importer.rows import UNDECODABLE, Row
 from pynori.importer.tables.layout import Layout, check_records
 from pynori.importer.tables.records import read_records
 
-_ENTRY_START = re.compile(r'\s*\{\s*"line":\s*\d+,\s*"reason":\s*"(?:[^"\\]|\\.)*",\s*"row":')
+_ENTRY_START = re.compile(r'\s*\{\s*"line":\s*\d+,\s*"reason":\s*"(?:[^"\\]|\\.)*",\s*"row":\s*["{]')
 
 
 class Rejection(msgspec.Struct, omit_defaults=True, forbid_unknown_fields=True):

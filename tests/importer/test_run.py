@@ -192,6 +192,12 @@ def test_rejected_rows_come_in_once_mended(shop: Shop) -> None:
     assert shop.numbers() == [1.5, 2.5, 3] and {"n": 2.5, "zip": "10115"} in shop.documents().values()
 
 
+def test_rows_that_only_begin_like_rejected_ones_are_documents(shop: Shop) -> None:
+    shop.file.write_text('{"line": 1, "reason": "late", "row": 12, "n": 5}\n')
+    shop.run()
+    assert shop.numbers() == [5]
+
+
 def test_a_dry_run_changes_nothing(shop: Shop) -> None:
     """It shows the guesses, the first rows and the rejected ones, and sends no command to the terminal."""
     shop.file.write_bytes(gzip.compress(b"n;\x1b[2J\n1;a\n2\n"))
