@@ -41,6 +41,14 @@ COMPACTION_LAST_ROWS: Final = 2_000  # a compaction with fewer rows to catch up 
 COMPACTION_ROUNDS_MAX: Final = 16  # after this many rounds of catching up it finishes in any case
 CLOSE_POLL_MS: Final = 5  # a closing database looks for its last reader
 
+# ---- revisions
+CONFLICT_REVISIONS_KEPT: Final = 1_024  # of one document, unless configured; the engine has the same number
+REVISIONS_STEP: Final = 256  # revisions that one read or one command takes; documents of one step of an operation
+REVERT_STEP_SIZE_BYTES: Final = 8 * MIB  # of reverted documents that are in memory together
+REVERT_WARNINGS_MAX: Final = 1_000  # documents that the result of a revert names as left alone
+REVISION_RULES_RETRY_MS: Final = 200  # after the writer has refused a new configuration
+INCLUDED_REVISIONS_SIZE_BYTES_MAX: Final = 128 * MIB  # of one answer: they are in memory at once
+
 # ---- attachments, counters and time rules
 NAME_SIZE_BYTES_MAX: Final = 512  # of an attachment, its content type, or a counter: names are lower-cased like ids
 ATTACHMENT_SIZE_BYTES_MAX: Final = 64 * 1024 * MIB  # a download first counts the chunks, on the event loop
@@ -418,6 +426,7 @@ IMPORT_UNFINISHED_KEPT_MS: Final = 7 * 24 * 3_600_000  # how long the server rem
 IMPORT_SEGMENT_ROWS: Final = 10_000  # rows of one bulk insert; an interrupted import repeats no more
 IMPORT_SEGMENT_SIZE_BYTES: Final = 16 * MIB
 IMPORT_ROW_SIZE_BYTES_MAX: Final = DOCUMENT_SIZE_BYTES_MAX
+IMPORT_STEP_LINES: Final = 256  # lines of what documents carry that wait for the writer together
 IMPORT_REFUSED_MAX: Final = 1_000  # rows that the server refuses; an import with more ends
 IMPORT_REJECTED_SHOWN_MAX: Final = 20  # rejected rows on the screen; a file holds all
 CLIENT_TIMEOUT_MS: Final = 60_000  # for each answer of the server

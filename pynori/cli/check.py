@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import click
@@ -10,6 +11,9 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.files import DIRECTORY, environments, environments_within, using
 from pynori.cli.terminal import say, show
+
+FINDINGS_MAX = 100  # about the extensions of one database
+FORMAT_EXTENDED = 5  # of tables that may hold some
 
 
 @click.command
@@ -29,7 +33,7 @@ def command(directory: Path) -> None:
     problems = 0
     for environment in dict.fromkeys([*environments(directory), *environments_within(directory / "Indexes")]):
         with using(environment):
-            findings = check(str(environment)) or check_of_index(environment)
+            findings = check(str(environment)) or check_of_index(environment) or check_of_database(environment)
         problems += len(findings)
         for finding in findings:
             show(f"{environment}: {finding}")
@@ -44,3 +48,19 @@ def check_of_index(environment: Path) -> list[str]:
 
     with Env.open(str(environment), read_only=True) as env, env.read() as txn:
         return check_index(txn) if is_index(txn) else []
+
+
+def check_of_database(environment: Path) -> list[str]:
+    """The same of a database: its tables first, then what holds across the rows that documents carry."""
+    from pynori_core.documents import DocumentStore
+    from pynori_core.storage import Env
+    from pynori_core.tools import check_documents, tables_format
+
+    with Env.open(str(environment), read_only=True) as env, env.read() as txn:
+        findings = check_documents(txn)
+        if findings or tables_format(txn) < FORMAT_EXTENDED:
+            return findings
+    from pynori.documents.extension_check import check_extensions
+
+    with closing(DocumentStore.open(str(environment), "A", read_only=True)) as store:
+        return list(check_extensions(store))[:FINDINGS_MAX]

@@ -15,7 +15,8 @@ from pynori.cli.files import whole_file, write_lines
 from pynori.cli.rows import BrokenFile, array_elements
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, say
-from pynori.client.http import HttpClient, database_path
+from pynori.client.http import HttpClient, RequestFailed, database_path
+from pynori.importer.extensions import extension_kind
 
 
 class _Metadata(msgspec.Struct):
@@ -35,17 +36,26 @@ class _Document(msgspec.Struct):
     type=click.Path(dir_okay=False, path_type=Path),
     help="The file to write. Without it, the documents go to stdout.",
 )
+@click.option("--documents-only", is_flag=True, help="Leave out attachments, counters, time series and revisions.")
 @URL
-def command(database: str, collection: str | None, output: Path | None, url: str) -> None:
-    """Write the documents of a database as JSON lines.
+def command(database: str, collection: str | None, output: Path | None, url: str, documents_only: bool = False) -> None:
+    """Write the documents of a database as JSON lines, and behind them what they carry.
 
     \b
     pynori export --database shop --output shop.jsonl
     pynori export --database shop --collection Orders | gzip > orders.jsonl.gz
     """
+    carried = 0
+
+    def counted(line: bytes) -> bytes:
+        nonlocal carried
+        carried += bool(extension_kind(line))
+        return line
+
     try:
         with server_at(url) as client:
-            lines = _documents(client, database, collection)
+            read = _everything if not documents_only and _carries(client, database) else _documents
+            lines = map(counted, read(client, database, collection))
             if output is None:
                 count = write_lines(sys.stdout.buffer, lines)
             else:
@@ -59,7 +69,32 @@ def command(database: str, collection: str | None, output: Path | None, url: str
         sys.exit(exit_codes.DONE)
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename or output or 'standard output'}: {error.strerror}")
-    say(f"{count} documents exported")
+    say(f"{count - carried} documents exported" + (f", and {carried} lines of what they carry" if carried else ""))
+
+
+def _carries(client: HttpClient, database: str) -> bool:
+    statistics = client.get_json(database_path(database, "/stats"))
+    kinds = ("RevisionDocuments", "Attachments", "CounterEntries", "TimeSeriesSegments")
+    return any(statistics.get(f"CountOf{kind}") for kind in kinds)
+
+
+def _everything(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:
+    """RavenDB lacks the route."""
+    begun = bytearray()
+    try:
+        for piece in client.stream("GET", database_path(database, "/export", {"collection": collection or ""})):
+            ended, newline, rest = piece.rpartition(b"\n")
+            if newline:
+                yield from bytes(begun + ended).split(b"\n")
+                begun.clear()
+            begun += rest
+    except RequestFailed as error:
+        if not error.wire_name.endswith("RouteNotFoundException"):
+            raise
+        say("This server gives only its documents, without attachments, counters, time series and revisions.")
+        yield from _documents(client, database, collection)
+    if begun:
+        raise BrokenFile("it ends within a line")
 
 
 def _documents(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:

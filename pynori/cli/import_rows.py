@@ -6,13 +6,14 @@ import os
 import stat
 import sys
 import tempfile
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, BinaryIO
 
 import click
+import msgspec
 
 from pynori.cli import exit_codes
 from pynori.cli.import_report import Report, show_preview
@@ -196,3 +197,7 @@ class RemoteTarget:
             if error.status not in REFUSING_STATUSES:
                 raise
             raise Refused(str(error)) from error
+
+    def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
+        answer = self._client.request("POST", database_path(self._database, "/import/extensions"), pieces)
+        return msgspec.json.decode(answer, type=dict[str, dict[int, str]])["Refused"]

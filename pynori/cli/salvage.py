@@ -53,18 +53,22 @@ def salvage(environment: Path, target: Path) -> bool:
     """Write what is left of one environment. Returns whether nothing is lost."""
     from pynori_core.tools import Salvage
 
-    possible = 0
+    from pynori.documents.export.writing import salvaged_lines
+
+    possible = count = 0
     with Salvage(environment) as wreck:
         wreck.survey()
         losses = list(wreck.losses())
         lines = []
         for etag, id, _, judgement in wreck.documents():
+            count += 1
             if judgement == "possible":
                 possible += 1
                 lines.append(f"document {id}, etag {etag}, may have been changed or deleted later")
             if judgement == "conflict":
                 lines.append(f"document {id}, etag {etag}, is one of several versions in conflict")
-        count = write(target, (json for _, _, json, _ in wreck.documents()))
+        documents = (json for _, _, json, _ in wreck.documents())
+        carried = write(target, chain(documents, map(msgspec.json.encode, salvaged_lines(wreck)))) - count
         outdated = write(beside(target, "outdated.jsonl"), (json for _, _, json, _ in wreck.documents(outdated=True)))
         values = write(beside(target, "state.jsonl"), map(state_line, wreck.state()))
     write(beside(target, "lost.txt"), (line.encode("utf-8") for line in losses + lines))
@@ -74,6 +78,7 @@ def salvage(environment: Path, target: Path) -> bool:
         show(f"{environment}: and {len(losses) - LOSSES_SHOWN_MAX} more, in {beside(target, 'lost.txt')}")
     parts = [f"{count} documents in {target}" if count else "no documents"]
     parts += [f"{possible} of them may not be the newest"] if possible else []
+    parts += [f"{carried} lines of what they carry"] if carried else []
     parts += [f"{outdated} outdated ones beside it"] if outdated else []
     parts += [f"{values} values of the state beside it"] if values else []
     say(f"{environment}: " + ", ".join(parts) + ("" if losses or lines else "; nothing is lost"))

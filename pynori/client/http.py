@@ -49,7 +49,7 @@ class HttpClient:
     def close(self) -> None:
         self._connection.close()
 
-    def request(self, method: str, path: str, body: bytes | None = None) -> bytes:
+    def request(self, method: str, path: str, body: bytes | Iterator[bytes] | None = None) -> bytes:
         """The body of the answer. Raises: RequestFailed for a status of 400 and more, ServerNotReachable."""
         response = self._send(method, path, body)
         try:
@@ -90,7 +90,7 @@ class HttpClient:
             if not response.isclosed():
                 self.close()
 
-    def _send(self, method: str, path: str, body: bytes | None) -> http.client.HTTPResponse:
+    def _send(self, method: str, path: str, body: bytes | Iterator[bytes] | None) -> http.client.HTTPResponse:
         was_open = self._connection.sock is not None
         headers = {"Content-Type": "application/json; charset=utf-8"} if body is not None else {}
         if not was_open:

@@ -138,6 +138,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("STOP_WORDS_MAX", "stop words of one filter", "Use several filters."),
         Limit("GRAM_SIZE_MAX", "characters of one gram", "Use shorter grams."),
     ),
+    "Revisions": (
+        Limit("INCLUDED_REVISIONS_SIZE_BYTES_MAX", "revisions that one answer includes", "Ask for fewer documents."),
+        Limit("REVERT_WARNINGS_MAX", "documents that a revert names as left alone", "Revert one collection at a time."),
+    ),
     "Attachments and counters": (
         Limit("NAME_SIZE_BYTES_MAX", "a name or a content type", "Choose a shorter one."),
         Limit("ATTACHMENT_SIZE_BYTES_MAX", "one attachment", "Split the file."),
@@ -178,6 +182,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("IMPORT_SPOOL_SIZE_BYTES_MAX", "a table from a pipe or a request", "Import it from a file."),
         Limit("IMPORT_WORKBOOK_SIZE_BYTES_MAX", "strings and styles of a workbook", "Save the sheet as CSV."),
         Limit("IMPORTS_RUNNING_MAX", "imports over HTTP at a time", "Repeat the request when one has ended."),
+        Limit("IMPORT_SEGMENT_ROWS", "refused lines of one request to `/import/extensions`", "Use `pynori import`."),
         Limit("IMPORT_REFUSED_MAX", "rows that the server refuses", "Read the reasons in the file of rejected rows."),
         Limit("CLIENT_RESPONSE_SIZE_BYTES_MAX", "an answer that is held in memory", "Ask for less."),
     ),

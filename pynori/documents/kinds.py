@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from dataclasses import dataclass
 from enum import IntEnum, IntFlag
 
-from pynori_core.documents import Batch
+from pynori_core.documents import Batch, DocumentSnapshot
+
+from pynori.limits import LISTED_DOCUMENTS_MAX
 
 
 class Kind(IntEnum):
@@ -24,11 +27,17 @@ class Flag(IntFlag):
     """Those bits of `StreamItem.item_flags` and `Batch.flags` that Python looks at."""
 
     RESOLVED = 2
+    HAS_REVISIONS = 8
+    HAS_ATTACHMENTS = 16
+    HAS_COUNTERS = 32
+    HAS_SERIES = 64
     ARCHIVED = 128
     REVERTED = 256
+    REVISION = 512
     DELETE_REVISION = 1024
     CONFLICTED = 2048
     FORCED = 4096
+    FROM_OLD = 8192
 
 
 @dataclass(slots=True)
@@ -48,3 +57,10 @@ class ExtensionCommand:
 def note_command(id: str, name: bytes, body: bytes) -> ExtensionCommand:
     """Write a note; without a body, erase it. A full disk does not refuse it, for expiry needs notes to make room."""
     return ExtensionCommand(Kind.NOTE, id, len(name).to_bytes(2, "little") + name + body, grows=False)
+
+
+def owners_of(snapshot: DocumentSnapshot, kind: Kind) -> Iterator[str]:
+    """The ids that have rows of a kind, in the order of their keys."""
+    ids = [""]
+    while ids := snapshot.extension_owners(kind, ids[-1], LISTED_DOCUMENTS_MAX):
+        yield from ids

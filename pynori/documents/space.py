@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from pynori_core.documents import DocumentStore
+from pynori_core.documents import DocumentStore, item_kinds
 from pynori_core.tools import space
+
+from pynori.documents.kinds import Kind
 
 if TYPE_CHECKING:
     from pynori_core.tools import CollectionSpace, TreeSpace
@@ -52,11 +55,15 @@ class SpaceReport:
         made.append(f"{'page images in memory':<34}{self.version_bytes:>16,}")
         for collection in self.collections:
             line = (
-                f"collection {collection['name']}: {collection['documents']} documents of "
+                f"collection {collection['name'] or '(none)'}: {collection['documents']} documents of "
                 f"{collection['document_bytes']:,} bytes, {collection['tombstones']} tombstones of "
                 f"{collection['tombstone_bytes']:,}"
             )
             if collection["versions"]:
                 line += f", {collection['versions']} versions in conflict of {collection['version_bytes']:,}"
+            counts: Mapping[str, object] = collection
+            for name in (item_kinds()[kind]["name"].decode() for kind in Kind):
+                if counts[f"{name}s"]:
+                    line += f", {counts[f'{name}s']} {name}s of {counts[f'{name}_bytes']:,}"
             made.append(line)
         return made

@@ -15,6 +15,7 @@ from pynori.documents.database import Batch, CommandResult
 from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import CheckCommand, DeleteCommand, PatchCommand, PatchResult, PatchScript, PutCommand
 from pynori.documents.requests import check_deletion
+from pynori.documents.revisions import changed_count, force_revision
 from pynori.errors import BadRequest, InvalidArgument, UnknownCommand
 from pynori.http.attachment_commands import CopyAttachment, DeleteAttachment, MoveAttachment, PutAttachment
 from pynori.http.batch_command import BatchCommand as BatchCommand
@@ -32,6 +33,12 @@ class Put(BatchCommand, tag="PUT"):
 
     document: msgspec.Raw = msgspec.Raw()
     original_change_vector: str | None = None
+    force_revision_creation_strategy: str | None = None
+
+    @property
+    def forces_revision(self) -> bool:
+        """Whether the version that it replaces is to be kept."""
+        return self.force_revision_creation_strategy == "Before"
 
     @property
     def needs_identity(self) -> bool:
@@ -48,8 +55,9 @@ class Put(BatchCommand, tag="PUT"):
     def add(self, batch: Batch) -> None:
         batch.put(self.id or "", self.body(), self.change_vector)
 
-    def steps(self) -> Sequence[PutCommand]:
-        return (PutCommand(self.id or "", self.body(), self.change_vector),)
+    def steps(self) -> Sequence[Step]:
+        put = PutCommand(self.id or "", self.body(), self.change_vector)
+        return (force_revision(self.needed_id(), keeps_vector=True), put) if self.forces_revision else (put,)
 
     def propose(self, proposal: Proposal) -> None:
         body = self.body()
@@ -191,6 +199,19 @@ class CheckReads(BatchCommand, tag="BatchTrackChanges"):
         return {"Type": self.kind, "Result": len(result)}
 
 
+class ForceRevision(BatchCommand, tag="ForceRevisionCreation"):
+    """Keep the present version of a document as a revision, unless it is one."""
+
+    is_prepared: ClassVar[bool] = True
+
+    def steps(self) -> Sequence[Step]:
+        return (force_revision(self.needed_id()),)
+
+    def answer(self, result: CommandResult) -> dict[str, Any]:
+        created = changed_count(result) > 0
+        return {**(Put().answer(result) if created else {}), "Type": self.kind, "RevisionCreated": created}
+
+
 class ValueCommand(BatchCommand):
     """What the two kinds have in common that change a compare-exchange value if its index is still `Index`."""
 
@@ -225,7 +246,7 @@ class HeartBeat(BatchCommand, tag="HeartBeat"):
 
 
 AnyCommand = (
-    Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue
+    Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue | ForceRevision
     | PutAttachment | DeleteAttachment | CopyAttachment | MoveAttachment | ChangeCounters
     | ChangeSeries | IncrementSeries | CopySeries | InsertSeries
 )  # fmt: skip

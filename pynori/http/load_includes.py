@@ -8,7 +8,7 @@ from typing import Any
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.errors import with_our_errors
-from pynori.http.handlers import counters
+from pynori.http.handlers import counters, revisions
 from pynori.http.request import Request
 from pynori.http.response import encode_json
 from pynori.http.series_ranges import series_includes
@@ -17,6 +17,8 @@ from pynori.http.series_ranges import series_includes
 LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str]], dict[str, Any]]
 
 LOAD_INCLUDES: dict[str, LoadInclude] = {
+    "revisions": revisions.load_includes,
+    "revisionsbefore": revisions.load_includes,
     "counter": counters.included,
     **dict.fromkeys(("timeseries", "timeseriestime", "timeseriescount"), series_includes),
 }

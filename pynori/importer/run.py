@@ -17,6 +17,7 @@ import msgspec
 
 from pynori import limits
 from pynori.importer.documents import DocumentMaker, Rejected
+from pynori.importer.extensions import ExtensionRows, extension_kind
 from pynori.importer.ledger import fingerprint, scratch_database
 from pynori.importer.reader import Reader
 from pynori.importer.rejected import Rejection, rejection
@@ -59,7 +60,8 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             observer.begun()
             for note in filter(None, [*reader.notes(), resume.note]):
                 observer.note(note)
-            _Run(reader, target, resume, observer, counts, scratch).store_all(before.document_count)
+            with closing(ExtensionRows(target)) as extensions:
+                _Run(reader, target, resume, observer, counts, scratch, extensions).store_all(before.document_count)
             resume.finish(keep_ledger=counts.rejected > 0)
     except sqlite3.OperationalError as error:
         raise OSError(errno.EIO, f"{error}; TMPDIR names its folder", "a temporary file") from error
@@ -74,7 +76,7 @@ class _Document(msgspec.Struct, gc=False):
 class _Run:
     def __init__(
         self, reader: Reader, target: Target, resume: Resume, observer: Observer, counts: Counts,
-        scratch: sqlite3.Connection,
+        scratch: sqlite3.Connection, extensions: ExtensionRows,
     ) -> None:  # fmt: skip
         self._reader = reader
         self._target = target
@@ -86,6 +88,8 @@ class _Run:
         self._maker = DocumentMaker(reader.options)
         self._has_own_ids = False
         self._scratch = scratch
+        self._extensions = extensions
+        self._extension_count = 0  # of the stored rows
         scratch.execute("create table ids (id)")
 
     def store_all(self, documents_before: int) -> None:
@@ -110,7 +114,7 @@ class _Run:
         if self._has_own_ids:
             self._count_replaced()
             growth = self._target.facts().document_count - documents_before
-            if documents_before and not self._confirmed_count and growth < self._counts.stored:
+            if documents_before and not self._confirmed_count and growth < self._counts.stored - self._extension_count:
                 note(f"The database has grown by {growth} documents: a row replaces the document that has its id.")
 
     def _store_segment(self, rows: Sequence[Row]) -> None:
@@ -119,8 +123,12 @@ class _Run:
         with_id: list[_Document] = []
         without_id: list[_Document] = []
         reasons: dict[int, str] = {}
+        extensions: list[tuple[int, bytes, bytes]] = []
         make = self._maker.make
         for index, row in enumerate(rows, first):
+            if kind := extension_kind(row.text):
+                extensions.append((index, kind, row.text))
+                continue
             try:
                 id, body = make(row)
             except Rejected as error:
@@ -134,6 +142,7 @@ class _Run:
         self._send(with_id)
         self._give_ids(without_id, [fingerprint(rows[each.index - first]) for each in without_id])
         self._send(without_id)
+        reasons |= self._send_extensions(extensions)
         reasons |= {index: reason for index, reason in state.refused.items() if first <= index < first + len(rows)}
         if with_id:
             self._has_own_ids = True
@@ -184,6 +193,14 @@ class _Run:
             self._state.refused[documents[0].index] = reason
         else:
             raise BrokenFile(f"the server refuses more than IMPORT_REFUSED_MAX rows, the last one because: {reason}")
+
+    def _send_extensions(self, rows: list[tuple[int, bytes, bytes]]) -> dict[int, str]:
+        options = self._reader.options
+        if options.new_ids or options.id_field is not None:
+            return {index: "it belongs to the id of a document, and this import gives other ids" for index, *_ in rows}
+        refused = self._extensions.send(rows)
+        self._extension_count += len(rows) - len(refused)
+        return refused
 
     def _remember(self, ids: list[str]) -> None:
         keys = msgspec.json.encode([lower(id) for id in ids]).decode()

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Protocol
 
@@ -42,3 +42,6 @@ class Target(Protocol):
 
     def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
         """Store (id, body) in order. Raises: Refused; some of the first ones may be stored then."""
+
+    def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
+        """Store lines of an export that are no documents. Returns why some are refused, by their position."""

@@ -66,7 +66,6 @@ class Function:
     """One function. takes: its arguments in words, for errors.
 
     optional: how many of the last arguments may be left out. repeats: the last one may come any number of times.
-    kept: False for what clients may ask for and the database does not keep: null in `select`, nothing in `include`.
     """
 
     name: str
@@ -75,7 +74,6 @@ class Function:
     takes: str = "no arguments"
     optional: int = 0
     repeats: bool = False
-    kept: bool = True
 
     def accepts(self, count: int) -> bool:
         """Whether it takes so many arguments."""
@@ -98,10 +96,6 @@ def _filter(name: str, takes: str, *arguments: Argument) -> Function:
 def _place_condition(name: str) -> Function:
     takes = "a field, a shape, and at most an error percentage"
     return _condition(name, takes, Argument.PLACE, Argument.SHAPE, Argument.VALUE, optional=1)
-
-
-def _unkept(name: str, *roles: Role) -> Function:
-    return Function(name, roles, (Argument.OTHER,), "any arguments", optional=1, repeats=True, kept=False)
 
 
 def _embedding(name: str) -> Function:
@@ -180,8 +174,8 @@ _ROWS: Final = (
     Function("timeseries", (Role.INCLUDE,), (Argument.OTHER,) * 4,
              "at most a document, a name, and two times or last(count) or last(amount, unit)", optional=3),
     Function("timings", (Role.INCLUDE,)),
-    # What clients may ask for, and the database does not keep
-    _unkept("revisions", Role.INCLUDE),
+    # Revisions
+    Function("revisions", (Role.INCLUDE,), (Argument.OTHER,), "a moment, or paths of change vectors", repeats=True),
 )  # fmt: skip
 
 FUNCTIONS: Final = {each.name: each for each in _ROWS}

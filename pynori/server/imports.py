@@ -8,13 +8,14 @@ from __future__ import annotations
 import asyncio
 import concurrent.futures
 import tempfile
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
 from contextlib import suppress
 from pathlib import Path
 from typing import Any, TypeVar
 
 from pynori import limits
 from pynori.documents.database import Batch, Database
+from pynori.documents.export.storing import store_lines
 from pynori.documents.numbers import exists
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
 from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
@@ -135,6 +136,13 @@ class LocalTarget:
             if error.status not in REFUSING_STATUSES or isinstance(error, OperationCanceled | StorageFailed):
                 raise
             raise Refused(str(error)) from error
+
+    def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
+        async def read() -> AsyncIterator[bytes]:
+            while piece := await asyncio.to_thread(next, pieces, b""):
+                yield piece
+
+        return self._on_loop(lambda: store_lines(self._database, read()))
 
 
 @with_our_errors

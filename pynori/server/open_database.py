@@ -26,6 +26,7 @@ from pynori.server.operations import Operations
 from pynori.server.part import Part
 from pynori.server.record_checks import why_failed
 from pynori.server.replication import DatabaseReplication
+from pynori.server.revisions import DatabaseRevisions
 from pynori.server.series_policies import SeriesPolicies
 from pynori.server.time_rules import TimeRules
 
@@ -59,6 +60,7 @@ class OpenDatabase:
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
         self._unfollowed: list[str] = []  # why parts could not follow the record as it is now
         self._parts: list[Part] = []  # in the order in which they open
+        self.revisions = self._part(DatabaseRevisions(database, clock))
         self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = self._part(ClusterTransactions(database, record, state))

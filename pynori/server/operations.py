@@ -24,6 +24,8 @@ CLIENT_CLASSES = {
     "BulkInsert": ("Documents.Operations.BulkInsertProgress", BULK_RESULT),
     "DeleteByQuery": ("Documents.Operations.DeterminateProgress", BULK_RESULT),
     "UpdateByQuery": ("Documents.Operations.DeterminateProgress", BULK_RESULT),
+    "DatabaseRevert": ("Documents.Operations.Revisions.RevertResult",) * 2,
+    "EnforceRevisionConfiguration": ("Documents.Operations.Revisions.EnforceConfigurationResult",) * 2,
     "DatabaseCompact": ("", "ServerWide.Operations.CompactionResult"),
 }
 

@@ -22,18 +22,16 @@ from pynori.server.bodies import (
     not_supported,
     typed,
 )
+from pynori.server.revisions import REVISION_FIELDS
 from pynori.server.series_policies import checked_series
 from pynori.server.time_rules import checked_configuration
 
-# Fields of a record that switch on what the server would not do: lists of tasks, and single configurations.
+# Fields of a record that switch on what the server would not do: lists of tasks.
 MISSING_TASKS = {
     "PeriodicBackups": "backups",
     **dict.fromkeys(("SinkPullReplications", "HubPullReplications"), "pull replication"),
     **dict.fromkeys(("RavenEtls", "SqlEtls", "OlapEtls", "ElasticSearchEtls", "QueueEtls", "SnowflakeEtls"), "ETL"),
     **dict.fromkeys(("QueueSinks", "CdcSinks"), "sinks"),
-}
-MISSING_CONFIGURATIONS = {
-    "RevisionsForConflicts": "revisions",
 }
 RECORD_TYPES = {
     **dict.fromkeys(("Disabled", "Encrypted"), SWITCH),
@@ -72,6 +70,7 @@ def _typed_record(given: Mapping[str, Any]) -> Record:
         ("Client", checked_client),
         ("TimeSeries", checked_series),
         ("ConflictSolverConfig", checked_conflict_rules),
+        *REVISION_FIELDS.items(),
     ):
         if record.get(field):
             record[field] = checked(record[field])
@@ -92,14 +91,8 @@ def _refuse_missing_features(record: Record) -> None:
         raise not_supported("Encrypted", "encrypted files")
     if (record.get("Sharding") or {}).get("Shards"):
         raise not_supported("Sharding", "shards")
-    revisions = typed(record.get("Revisions") or {}, Default=OBJECT, Collections=NAMED_OBJECTS)
-    if any(map(_is_on, (revisions.get("Default"), *(revisions.get("Collections") or {}).values()))):
-        raise not_supported("Revisions", "revisions")
     for field, feature in MISSING_TASKS.items():
         if any(map(_is_on, record.get(field) or ())):
-            raise not_supported(field, feature)
-    for field, feature in MISSING_CONFIGURATIONS.items():
-        if _is_on(record.get(field)):
             raise not_supported(field, feature)
 
 

@@ -19,6 +19,7 @@ from typing import Any
 from pynori_core.documents import (
     Batch,
     DocumentReader,
+    DocumentSnapshot,
     DocumentStore,
     DocumentStream,
     add_frame,
@@ -28,11 +29,13 @@ from pynori_core.documents import (
 )
 from pynori_core.writer import DocumentWriter
 
+from pynori.documents.revisions import RevisionRule, RevisionRules
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 from tests.damage.sample import read_files
 
 HERE = Path(__file__).resolve().parent / "tables"
-FORMAT = 4  # TABLES_FORMAT of the engine
+FORMAT = 5  # TABLES_FORMAT_EXTENDED of the engine
 SIZE_BYTES_MAX = 100 * 1024
 GROUP = f"{'R' * 21}A"
 
@@ -106,13 +109,29 @@ def fill(here: Side, there: Side) -> None:
     here.writer.execute(batch)
     here.delete("orders/7")
     here.put("late/1", "Late", n=1)
+    fill_extensions(here, there)
+
+
+def fill_extensions(here: Side, there: Side) -> None:
+    """Rows of every kind from both sides, revisions under a limit, and a document that an index wrote."""
+    here.writer.execute(batch_with(RevisionRules(None, {b"users": RevisionRule(3)}).command()))
+    for side in (here, there):
+        side.writer.execute(batch_with(*one_of_each("users/8")))
+    here.pull(there.store, "B")
+    here.delete("users/9")
+    batch = Batch()
+    batch.from_index = True
+    batch.put("totals/1", b'{"n":1,"@metadata":{"@collection":"Totals"}}')
+    here.writer.execute(batch)
 
 
 def truth_of(store: DocumentStore) -> dict[str, Any]:
     """Everything that a database of this format answers."""
     reader = DocumentReader(store)
     conflicted = conflicted_ids(store, "", 1_000)
+    carried = values_of(DocumentSnapshot(store))
     return {
+        **({"carried": carried, "rows": rows_of(store)} if carried else {}),
         "counts": list(store.counts()), "conflicts": list(store.conflict_counts()), "vector": store.change_vector,
         "position": store.position("replication/B"),
         "items": [

@@ -11,6 +11,7 @@ from pynori_core.documents import Batch, DocumentReader, DocumentStore, conflict
 from pynori_core.tools import check
 from pynori_core.writer import DocumentWriter
 
+from pynori.cli.check import check_of_database
 from tests.compat.make_tables import HERE, Side, truth_of
 
 FORMATS = sorted(path.name for path in HERE.iterdir() if path.name.isdigit())
@@ -29,7 +30,7 @@ def test_golden_tables(golden: tuple[str, Path]) -> None:
     """Every item, version in conflict, count, position and vector is there; it takes a resolution and a write."""
     format, directory = golden
     truth = json.loads((HERE / format / "truth.json").read_text())
-    assert check(directory) == []
+    assert check(directory) == check_of_database(directory) == []
     store = DocumentStore.open(str(directory), "A")
     assert json.loads(json.dumps(truth_of(store))) == truth
     assert {"FromClusterTransaction", "Resolved"} <= {item[5] for item in truth["items"]} and truth["versions"]
@@ -42,7 +43,7 @@ def test_golden_tables(golden: tuple[str, Path]) -> None:
     assert resolved.change_vector.count(",") >= 1 and "B:" in written.change_vector
     writer.close()
     store.close()
-    assert check(directory) == []
+    assert check(directory) == check_of_database(directory) == []
     store = DocumentStore.open(str(directory), "A")
     found = DocumentReader(store).get("both/1")
     assert found is not None and b'"both"' in found.json
@@ -62,5 +63,7 @@ def test_golden_tables_are_sent_to_another_instance(golden: tuple[str, Path], tm
     theirs = truth_of(newcomer.store)
     assert theirs["versions"].keys() == truth["versions"].keys() and theirs["large"] == truth["large"]
     alone = {item[0]: item[:6] + item[7:] for item in truth["items"] if item[0] not in truth["versions"]}
+    assert theirs.get("carried") == truth.get("carried")
+    alone = {id: item for id, item in alone.items() if "FromIndex" not in item[5]}
     assert {item[0]: item[:6] + item[7:] for item in theirs["items"] if item[0] not in truth["versions"]} == alone
     newcomer.close()

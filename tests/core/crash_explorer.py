@@ -21,10 +21,12 @@ from typing import NamedTuple
 
 from pynori_core.storage import MODES, SimDisk, limit_journals
 
-from tests.core.crash_history import DocumentWorld, State, TreeWorld, World
+from tests.core.crash_history import DocumentWorld, ExtensionWorld, State, TreeWorld, World
 from tests.indexes.crash_world import IndexWorld
 
-PROFILES: dict[str, type[World]] = {"trees": TreeWorld, "documents": DocumentWorld, "indexes": IndexWorld}
+PROFILES: dict[str, type[World]] = {
+    "trees": TreeWorld, "documents": DocumentWorld, "extensions": ExtensionWorld, "indexes": IndexWorld,
+}  # fmt: skip
 SECTORS = (4096, 512)
 ALL, SOME = -1, -2  # changes of names
 SUBSET_UNITS_MAX = 10

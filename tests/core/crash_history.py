@@ -26,14 +26,16 @@ from pynori_core.storage import Env, SimDisk, WriteTxn
 from pynori_core.tools import check_documents, check_environment, check_transaction
 from pynori_core.writer import DocumentWriter
 
+from pynori.documents.revisions import RevisionRule, RevisionRules
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from tests.core.carrying import any_command, batch_with, rows_of
 
 State = dict[Any, Any]
 NEVER = 1 << 40  # a checkpoint comes when the history says so, not when the journal is long
 TREES = (b"first", b"second")
 USER = (b"", b"last user transaction")
 JOURNAL_ROLL_TRIES_MAX = 40
-PLACES, LEFT, VERSIONS, KNOWN = 0, 1, 2, 3  # in a state of documents, beside its ids
+PLACES, LEFT, VERSIONS, KNOWN, ROWS = range(5)  # in a state of documents, beside its ids
 DEPARTURES_MAX = 10_000
 
 
@@ -524,7 +526,7 @@ class DocumentWorld(World):
         """As execute, of what the versions here decide: the state is what can be read then (tests/core/test_versions.py
         and test_replication.py say that it is right)."""
         self.execute(batch, {})
-        self.state = self.states[self.last] = read_state(self.store)
+        self.state = self.states[self.last] = self.state_of(self.store)
 
     def step_refused(self, dice: random.Random) -> None:
         """A batch whose last command is refused leaves nothing."""
@@ -567,16 +569,44 @@ class DocumentWorld(World):
         self.store.close()
 
     @staticmethod
-    def read(disk: SimDisk, deep: bool) -> tuple[int, State]:
+    def state_of(store: DocumentStore) -> State:
+        return read_state(store)
+
+    @classmethod
+    def read(cls, disk: SimDisk, deep: bool) -> tuple[int, State]:
         store = DocumentStore.open(disk, "A")
         number = store.environment()["published_txn"]
-        state = read_state(store)
+        state = cls.state_of(store)
         store.close()
         if deep:
             with Env.open(disk, read_only=True) as env, env.read() as txn:
                 findings = check_transaction(txn, env.statistics()["file_pages"])[0] + check_documents(txn)
             assert not findings, "\n".join(findings)
         return number, state
+
+
+class ExtensionWorld(DocumentWorld):
+    """The same with revisions on, and with attachments, counters and time series; their rows are under ROWS."""
+
+    kinds = (*DocumentWorld.kinds, "carry")
+    weights = (*DocumentWorld.weights, 40)
+
+    def execute(self, batch: Batch, state: State, refused: bool = False) -> None:
+        """The state is what can be read afterwards; tests/core/test_extensions.py says that it is right."""
+        super().execute(batch, state, refused)
+        self.state = self.states[self.last] = self.state_of(self.store)
+
+    def step_carry(self, dice: random.Random) -> None:
+        batch, id = batch_with(RevisionRules(RevisionRule(2)).command()), self.some(dice)
+        self.put(batch, dict(self.state), id, 100, dice)
+        for _ in range(dice.randrange(1, 5)):
+            any_command(dice, id).add(batch)
+        self.execute(batch, {})
+
+    @staticmethod
+    def state_of(store: DocumentStore) -> State:
+        rows = frozenset(rows_of(store))
+        return read_state(store) | ({ROWS: rows} if rows else {})
 
 
 def read_state(store: DocumentStore) -> State:

@@ -18,7 +18,9 @@ from pynori_core.storage import Env, SimDisk
 from pynori_core.tools import check_documents
 from pynori_core.writer import DocumentWriter
 
+from pynori.documents.kinds import ExtensionCommand
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from tests.core.carrying import batch_with
 
 ITEMS_MAX, BYTES_MAX = 1000, 1 << 20
 
@@ -55,6 +57,9 @@ class Instance:
         batch = Batch()
         batch.resolve(id, None if body is None else json.dumps(body).encode(), versions)
         return self.writer.execute(batch)[0].change_vector
+
+    def run(self, *commands: ExtensionCommand) -> None:
+        self.writer.execute(batch_with(*commands))
 
     def get(self, id: str) -> dict[str, Any] | None:
         found = DocumentReader(self.store).get(id)

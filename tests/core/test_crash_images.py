@@ -17,6 +17,7 @@ JOBS = [
     *(["sequences", "documents", "2", str(part), "4"] for part in range(4)),
     *(["seeds", "trees", str(first), "30", "700"] for first in (1000, 1030)),
     ["seeds", "documents", "2000", "20", "500"],
+    ["seeds", "extensions", "3000", "8", "300"],
 ]
 
 

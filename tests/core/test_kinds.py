@@ -1,6 +1,7 @@
 """Kinds of items: all parts of the engine know those of the table, and name any other as damage."""
 
 from collections.abc import Callable, Iterator
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -10,6 +11,7 @@ from pynori_core.index import FieldPaths, IndexStore
 from pynori_core.storage import Env
 from pynori_core.tools import Salvage, check_documents, dump_document, space
 
+from tests.core.carrying import one_of_each
 from tests.core.instance import Instance
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -19,7 +21,7 @@ UNKNOWN = len(item_kinds()) + 1
 
 @pytest.fixture
 def database() -> Iterator[Instance]:
-    """A document, a tombstone, and an id in conflict: a row of every kind."""
+    """A document, a tombstone, and an id in conflict."""
     with_all, other = Instance("A"), Instance("B")
     for number in range(3):
         with_all.put(f"users/{number}", "Users", n=number)
@@ -64,15 +66,15 @@ def test_every_kind_is_told_of(database: Instance) -> None:
     Who adds a kind adds a row of it to the database of this test.
     """
     kinds = item_kinds()
-    assert {item.kind for item in DocumentStream.items_since(database.store, 0)} == {
-        kind["stream_name"].decode() for kind in (kinds[1], kinds[2], kinds[3])
-    }
-    (users,) = space(database.store, collections=True)["collections"]
+    database.run(*one_of_each("users/2"))
+    with closing(DocumentSnapshot(database.store)) as snapshot:
+        streamed = {item.kind for item in snapshot.heads_since(0, 100, extensions=True)}
+    assert streamed == {kind["stream_name"].decode() for kind in kinds.values()}
+    collections = space(database.store, collections=True)["collections"]
     description = (ROOT / "pynori/documents/TABLES.md").read_text()
     for number, kind in kinds.items():
         name = kind["name"].decode()
-        assert (users[f"{name}s"] > 0) == (number < 4)  # type: ignore[literal-required]
-        assert (users[f"{name}_bytes"] > 0) == (number < 4)  # type: ignore[literal-required]
+        assert any(each[f"{name}s"] and each[f"{name}_bytes"] for each in collections)
         assert f"| {number} | {name} |" in description
     assert not database.findings()
     database.reopen()

@@ -1,7 +1,7 @@
 """The database that is damaged: about 256 KB with everything in it that a database can hold, as bytes of its files.
 
-Documents of several collections, overwritten and deleted ones, values of several pages, id ranges, a checkpoint in the
-middle, and a journal with live records behind it. The files are copied while the database is open, as a crash leaves
+Documents of several collections, overwritten and deleted ones, values of several pages, id ranges, extensions, a
+checkpoint, and a journal with records behind it. The files are copied while the database is open, as a crash leaves
 them. Beside them stands what every way of reading must answer, and which bytes must not change unnoticed.
 """
 
@@ -13,11 +13,12 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
-from pynori_core.documents import Batch, DocumentReader, DocumentStore, DocumentStream
+from pynori_core.documents import Batch, DocumentReader, DocumentSnapshot, DocumentStore, DocumentStream
 from pynori_core.storage import Env
 from pynori_core.writer import DocumentWriter
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 
 PAGE_SIZE = 8192
 SECTOR_SIZE = 4096
@@ -85,8 +86,8 @@ class Builder:
             self.versions.setdefault(id, []).append(content)
         self.writer.execute(batch)
 
-    def delete(self, *ids: str) -> None:
-        batch = Batch()
+    def delete(self, *ids: str, beside: Batch | None = None) -> None:
+        batch = beside or Batch()
         for id in ids:
             batch.delete(id, None)
             self.versions[id].append({})
@@ -97,7 +98,7 @@ class Builder:
         self.store.close()
 
 
-def build(place: Path, seed: int = 1, documents: int = 60, large: int = 30_000) -> Sample:
+def build(place: Path, seed: int = 1, documents: int = 60, large: int = 28_000) -> Sample:
     """Make the sample in `place`, a directory that does not exist yet; nothing stays there."""
     dice = random.Random(seed)
     builder = Builder(place, dice)
@@ -107,7 +108,8 @@ def build(place: Path, seed: int = 1, documents: int = 60, large: int = 30_000) 
     older = read_files(place)
     builder.put(("logs/large", "Logs", large), ("logs/larger", "Logs", large * 2), ("Raven/Hilo/users", "@hilo", 10))
     builder.put(*((f"users/{number}", "Users", 100) for number in range(0, documents, 4)))
-    builder.delete(*(f"orders/{number}-A" for number in range(0, documents, 5)))
+    carried = batch_with(*one_of_each("users/2"))
+    builder.delete(*(f"orders/{number}-A" for number in range(0, documents, 5)), beside=carried)
     builder.store.checkpoint()
     builder.put(*((f"users/{number}", "Users", 300) for number in range(1, documents, 7)))
     builder.put(("logs/large", "Logs", large * 2 // 3))
@@ -220,6 +222,8 @@ def ways(store: DocumentStore, ids: list[str]) -> dict[str, Any]:
         "items": items,
         "collections": store.collections,
         "counts": store.counts,
+        "extensions": lambda: rows_of(store),
+        "carried": lambda: values_of(DocumentSnapshot(store)),
     }
     for name in COLLECTIONS:
         made[name] = lambda name=name: reader.list_collection(name)

@@ -18,7 +18,7 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
         (CREATE, {"Disabled": "no"}, "'Disabled' must be true or false, but is \"no\""),
         (CREATE, {"Encrypted": True}, "'Encrypted' asks for encrypted files"),
         (CREATE, {"Expiration": {"DeleteFrequencyInSec": 0}}, "'DeleteFrequencyInSec' must be"),
-        (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": False}}}}, "'Revisions' asks for"),
+        (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": "no"}}}}, "'Disabled' must be"),
         (CREATE, {"PeriodicBackups": [{"Name": "nightly"}]}, "'PeriodicBackups' asks for backups"),
         (CREATE, {"Sharding": {"Shards": {"0": {}}}}, "'Sharding' asks for"),
         (CREATE, {"Settings": ["a"]}, "'Settings' must be an object"),

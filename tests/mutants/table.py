@@ -321,7 +321,7 @@ REST = (
         "    if <uint64_t>atomic_load_pointer(slot) > SLOT_VERIFIED:\n        scratch_mark_dirty(scratch, page)\n",
         "    if <uint64_t>atomic_load_pointer(slot) > SLOT_VERIFIED:\n        pass\n"),
     one("a run's memory given back with its first page", "storage/scratch", "    run.references -= 1\n", "    run.references = 0\n"),
-    one("refused batch leaves its first commands", "writer/merger", "    cdef bint several = user.command_count > 1\n",
+    one("refused batch leaves its first commands", "writer/merger", "    cdef bint several = user.command_count > 1 or refuses_late(user)\n",
         "    cdef bint several = False\n"),
     one("counters not written with the commit", "writer/merger",
         "        code = writer_flush(merger.writer)\n    if code != OK:\n        merger.next_user_txn = first\n",
@@ -339,15 +339,15 @@ VERSIONS = (
         "        writer.state.conflicts += 1\n"),
     one("what is known of others not written with the commit", "writer/row_writes",
         "        code = known_write(&writer.tables, writer.known, writer.known_count)\n", "        code = OK\n"),
-    one("what the sender had seen is not kept for later writes", "writer/writes",
+    one("what the sender had seen is not kept for later writes", "writer/row_writes",
         "    count = vector_merge(writer.vector, count, VECTOR_ENTRIES_MAX - 1, writer.known, writer.known_count)\n",
         "    pass\n"),
     one("what was made by a rule is taken for known", "documents/item_frames",
-        "    if item.header.flags & ITEM_RESOLVED or travels != TRAVELS_ONCE:\n",
+        "    if item.header.flags & ITEM_FLAGS_LATE or travels != TRAVELS_ONCE:\n",
         "    if travels != TRAVELS_ONCE:\n"),
     one("versions in conflict are taken for known", "documents/item_frames",
-        "    if item.header.flags & ITEM_RESOLVED or travels != TRAVELS_ONCE:\n",
-        "    if item.header.flags & ITEM_RESOLVED:\n"),
+        "    if item.header.flags & ITEM_FLAGS_LATE or travels != TRAVELS_ONCE:\n",
+        "    if item.header.flags & ITEM_FLAGS_LATE:\n"),
     one("dropped deletions come back as documents", "writer/versions",
         "    if not same and (count == 0 or not arriving.flags & ITEM_RESOLVED) and was_dropped(writer, arriving):\n",
         "    if False:\n"),
@@ -366,4 +366,16 @@ SETS = (
         "        code = set_clear(table, home, row_id >> SET_GROUP_SHIFT, members)\n", "        code = OK\n"),
 )
 
-MUTANTS: tuple[Mutant, ...] = (*JOURNAL, *RECORD, *RECOVERY, *CHECKPOINT, *PAGER, *ENV, *TXN, *REST, *VERSIONS, *SETS)
+EXTENSIONS = (
+    one("a put drops the lists of extensions", "writer/owners", " or subject.cover.flags & COVER_LISTS or", " or"),
+    one("extensions outlive a deletion that arrives", "writer/owners", "owner_drop(writer, &owner, True)", "OK"),
+    one("dropped extensions come back", "writer/extension_writes",
+        "if was_brought(writer, arrival.vector, arrival.vector_count):", "if False:"),
+    one("the loser of a rule is not kept", "writer/versions", "    if not version.lost:\n", "    if True:\n"),
+    one("a removed revision keeps its contents", "writer/revisions",
+        "revision_retain(writer, item.header.flags, item.body, item.body_size, -1)", "OK"),
+    one("no interim versions", "documents/item_frames", "code = send_interim(sender, item[0], vector, count)", "pass"),
+    one("a compaction keeps erased extensions", "tools/compact", "code = follow_erased(copier)", "code = OK"),
+)
+
+MUTANTS: tuple[Mutant, ...] = (*JOURNAL, *RECORD, *RECOVERY, *CHECKPOINT, *PAGER, *ENV, *TXN, *REST, *VERSIONS, *SETS, *EXTENSIONS)

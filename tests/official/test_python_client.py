@@ -285,8 +285,10 @@ def test_the_first_program_of_the_manual(store: DocumentStore, tmp_path: Path, c
 
 
 @pytest.mark.parametrize(
-    ("name", "printed"), [("attachments", "b'Hello'\n"), ("counters", "3\n"), ("time-series", "[[20.5, 41.0]]\n")]
-)
+    ("name", "printed"),
+    [("attachments", "b'Hello'\n"), ("counters", "3\n"), ("time-series", "[[20.5, 41.0]]\n"),
+     ("revisions", "[4, 3]\n")],
+)  # fmt: skip
 def test_the_first_programs_about_what_documents_carry(store, tmp_path: Path, capsys, name: str, printed: str) -> None:
     """Each prints what its page says."""
     runpy.run_path(str(first_program("python", store, tmp_path / "first.py", name)))

@@ -73,7 +73,7 @@ def test_each_function_is_answered_where_it_may_stand(desk: Run) -> None:
             for role in function.roles:
                 answer = await desk.ask(QUERIES[role].format(call(function, role)), WaitForNonStaleResults=True)
                 if role is Role.INCLUDE:
-                    assert (answer.keys() > plain) == function.kept, function.name
+                    assert answer.keys() > plain, function.name
 
     desk(test)
 

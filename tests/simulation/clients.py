@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any
 from pynori.documents.database import Database
 from pynori.errors import DocumentConflict, PynoriError, RequestTimeout, StorageFailed, Unavailable
 from tests.cluster.history import NEVER, Operation
+from tests.core.carrying import any_command, batch_with, increment
 
 if TYPE_CHECKING:
     from tests.simulation.loop import NodeLoop
@@ -28,6 +29,7 @@ if TYPE_CHECKING:
 IDS = 5
 KEYS = 2
 REPLICAS_WAIT_MS = 3_000
+CARRIER = "carrier"
 TRANSACTED = "tx"  # key and document that change together
 
 
@@ -53,6 +55,7 @@ class Work:
     resolved_away: set[int] = field(default_factory=set)  # by a rule, or by who resolved a conflict
     deleted: set[int] = field(default_factory=set)  # by a client that had seen them
     transacted: dict[str, set[int]] = field(default_factory=dict)  # acknowledged, by database
+    carried: list[Write] = field(default_factory=list)  # acknowledged changes of what CARRIER carries
     deleted_instances: Counter[str] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
     numbers: Any = field(default_factory=lambda: itertools.count(1))
@@ -89,6 +92,7 @@ class Clients:
             "write": self.write, "delete": self.delete, "read value": self.read_value, "write value": self.write_value,
             "transact": self.transact, "create": self.create, "drop": self.drop, "add instance": self.add_instance,
             "delete instance": self.delete_instance, "add node": self.add_node, "remove node": self.remove_node,
+            "carry": self.carry,
         }  # fmt: skip
         self._names, self._weights = list(weights), list(weights.values())
 
@@ -178,6 +182,16 @@ class Clients:
             self.work.deleted |= seen_in(document.json)
             deleted = await database.delete(id, document.change_vector)
             self._world.note(node.name, f"deleted {id} in {db} as {deleted.change_vector}")
+
+    async def carry(self, node: Node, db: str) -> None:
+        """Change what one document carries, whose content is the same everywhere, and count that in its counter."""
+        assert node.server is not None
+        database, group = node.server.databases.find(db).database, self._group(node, db)
+        if database.head(CARRIER) is None:
+            await database.put(CARRIER, body_of(set()))
+        self.work.counts["carry tried"] += 1
+        await database.submit(batch_with(any_command(self._chance, CARRIER), increment(CARRIER, "acts")))
+        self.work.carried.append(Write(0, group, CARRIER, database.id, self._world.time.now))
 
     # ---- compare exchange
 

@@ -4,13 +4,16 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator
+from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
 from pynori.cluster import topology
 from pynori.cluster.compare_exchange import VALUES
+from pynori.documents import attachment_check
 from pynori.server.open_database import OpenDatabase
 from tests.cluster.history import violations
-from tests.simulation.clients import TRANSACTED, seen_in
+from tests.core.carrying import values_of
+from tests.simulation.clients import CARRIER, TRANSACTED, seen_in
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
@@ -82,7 +85,7 @@ def _unlike_instances(world: World, members: list[Node], name: str) -> Iterator[
             yield f"{name} at {node.name} has no link to {apart} of {len(opened) - 1}"
         if each.database.conflict_count and world.plan.rule != "none":
             yield f"{name} at {node.name} has {each.database.conflict_count} conflicts left"
-    contents = [content(each) for _, each in opened]
+    contents = [content(each) | values_of(each.database.snapshot()) for _, each in opened]
     for (node, _), one in zip(opened[1:], contents[1:], strict=True):
         for id in sorted(one.keys() | contents[0].keys()):
             if one.get(id) != contents[0].get(id):
@@ -154,6 +157,19 @@ def _lost(world: World, members: list[Node]) -> Iterator[str]:
                 continue  # the instance that took it was deleted, and its files kept if others lacked what they hold
             yield f"{write} is part of none of {versions}"
         yield from _unlike_transacted(world, state, name, group, there)
+        yield from _lost_extensions(world, group, opened)
+
+
+def _lost_extensions(world: World, group: str, opened: list[OpenDatabase]) -> Iterator[str]:
+    """Each increment counts once, and each instance has the content of each attachment."""
+    work, instances = world.clients.work, {each.database.id for each in opened}
+    told = sum(each.database == group and each.instance in instances for each in work.carried)
+    counted = values_of(opened[0].database.snapshot()).get(f"COUNTER {CARRIER}", {}).get("acts", 0)
+    if not told <= counted <= work.counts["carry tried"]:
+        yield f"{group} counts {counted} of {told} acknowledged increments"
+    for each in opened:
+        with closing(each.database.snapshot()) as snapshot:
+            yield from attachment_check.check(snapshot)
 
 
 def _unlike_transacted(world: World, state: Any, name: str, group: str, there: dict[str, Any]) -> Iterator[str]:

@@ -45,7 +45,8 @@ class Plan:
         nodes = machines if machines == 3 else chance.choice((3, machines))
         weights: dict[str, float] = {"write": 8, "read value": 2, "write value": 3, "transact": 2}
         for name, weight in (("delete", 1.0), ("create", 0.3), ("drop", 0.2), ("add instance", 0.3),
-                             ("delete instance", 0.25), ("add node", 0.4), ("remove node", 0.15)):  # fmt: skip
+                             ("delete instance", 0.25), ("add node", 0.4), ("remove node", 0.15),
+                             ("carry", 5.0)):  # fmt: skip
             if chance.random() < 0.4:
                 weights[name] = weight
         return cls(
@@ -62,5 +63,6 @@ class Plan:
             solver["ResolveByCollection"]["Docs"] = {"Script": UNION}
         return {
             "DatabaseName": name, "ConflictSolverConfig": solver,
+            "Revisions": {"Default": {}} if "carry" in self.weights else None,
             "Topology": {"DynamicNodesDistribution": self.is_dynamic},
         }  # fmt: skip

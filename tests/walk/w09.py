@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import random
 import re
 import time
 from typing import Any
@@ -70,12 +71,16 @@ def walk_skipped(stage: Stage) -> None:
     for number in range(1, 101):
         stage.put(1, TRIAL, "users/1", {"n": number})
     stage.delete(1, TRIAL, "users/2")
+    attachment = f"/databases/{TRIAL}/attachments?id=users/1&name=note"
+    stage.ask(1, "PUT", attachment, "attached")
     stage.start(2)
     stage.wait("B has the last change", lambda: stage.field(2, TRIAL, "users/1", "n") == 100)
     stage.wait("and the deletion", lambda: stage.get(2, TRIAL, "users/2") is None)
-    stage.see("it received two items, not 101", 2, incoming(stage, 2))
+    stage.see("and the attachment", "attached", stage.ask(2, "GET", attachment))
+    stage.see("it received three items, not 103", 3, incoming(stage, 2))
     stage.see("vectors are equal", vector(stage, 1, "users/1"), vector(stage, 2, "users/1"))
     stage.see("it had received two before", 2, before)
+    walk_skipped_revisions(stage)
     stage.step("4. ten thousand writes while B is away")
     stage.kill(2)
     begun = time.monotonic()
@@ -84,7 +89,37 @@ def walk_skipped(stage: Stage) -> None:
         stage.ask(1, "POST", f"/databases/{TRIAL}/bulk_docs", {"Commands": commands})
     stage.see(f"A took them in {time.monotonic() - begun:.1f} s", True, time.monotonic() - begun < 20)
     stage.start(2)
-    stage.wait("B has all", lambda: stage.ask(2, "GET", f"/databases/{TRIAL}/stats")["CountOfDocuments"] == 10_001)
+    stage.wait("B has all", lambda: stage.ask(2, "GET", f"/databases/{TRIAL}/stats")["CountOfDocuments"] == 10_002)
+
+
+def walk_skipped_revisions(stage: Stage) -> None:
+    stage.step("2. the same with revisions")
+    keep_revisions(stage, TRIAL)
+    stage.kill(2)
+    for number in range(100):
+        stage.put(1, TRIAL, "users/3", {"n": number})
+    stage.start(2)
+    stage.wait("B has a hundred revisions", lambda: len(revisions(stage, 2, TRIAL, "users/3")) == 100)
+    stage.step("3. writes at A and B in turns, while the other one stands still at random")
+    dice = random.Random(7)
+    for number in range(100, 140):
+        node, other = (1, 2) if number % 2 else (2, 1)
+        if dice.random() < 0.5:
+            stage.freeze(other)
+        stage.put(node, TRIAL, "users/3", {"n": number})
+        stage.thaw(other)
+    stage.wait("both have all", lambda: all(len(revisions(stage, node, TRIAL, "users/3")) == 140 for node in (1, 2)))
+    stage.see("in one order", revisions(stage, 1, TRIAL, "users/3"), revisions(stage, 2, TRIAL, "users/3"))
+    stage.put(1, TRIAL, "users/3", {"n": "no conflict is left"})
+
+
+def keep_revisions(stage: Stage, db: str) -> None:
+    path = f"/databases/{db}/admin/revisions/config"
+    stage.wait("revisions are on", lambda: stage.ask(1, "POST", path, {"Default": {}}))
+
+
+def revisions(stage: Stage, node: int, db: str, id: str) -> list[Any]:
+    return [each["n"] for each in stage.ask(node, "GET", f"/databases/{db}/revisions?id={id}")["Results"]]
 
 
 def incoming(stage: Stage, node: int) -> int:

@@ -6,6 +6,7 @@ from typing import Any
 from urllib.parse import quote
 
 from tests.walk.stage import Refused, Stage
+from tests.walk.w09 import keep_revisions, revisions
 
 SPADE, COPY = "Spade", "SpadeCopy"
 
@@ -17,6 +18,7 @@ def walk(stage: Stage) -> None:
     stage.join(1, 2, 3, 4, 5)
     stage.create(1, SPADE, 3, ["A", "B", "C"])
     stage.create(1, COPY, 1, ["E"])
+    keep_revisions(stage, SPADE)
     for number in range(20):
         stage.put(1, SPADE, f"users/{number}", {"n": number})
     string = {"Type": "Raven", "Name": "copy", "Database": COPY, "TopologyDiscoveryUrls": [stage.url(5), stage.url(4)]}
@@ -29,6 +31,10 @@ def walk(stage: Stage) -> None:
     stage.delete(1, SPADE, "users/2")
     stage.wait("a change", lambda: stage.field(5, COPY, "users/1", "n") == "changed")
     stage.wait("a deletion", lambda: stage.get(5, COPY, "users/2") is None)
+    stage.see("revisions", ["changed", 1], revisions(stage, 5, COPY, "users/1"))
+    attachment = "attachments?id=users/3&name=note"
+    stage.ask(1, "PUT", f"/databases/{SPADE}/{attachment}", "attached")
+    stage.wait("an attachment", lambda: stage.ask(5, "GET", f"/databases/{COPY}/{attachment}") == "attached")
     responsible = shown(stage, 1, task["TaskId"])["ResponsibleNode"]["NodeTag"]
     links = [tag for node, tag in ((1, "A"), (2, "B"), (3, "C")) if external_links(stage, node)]
     stage.see("only the responsible node has a link", [responsible], links)
@@ -49,6 +55,12 @@ def walk(stage: Stage) -> None:
         list(stage.ask(left, "GET", f"/admin/databases?name={SPADE}")["Indexes"]),
         list(stage.ask(left, "GET", f"/admin/databases?name={COPY}")["Indexes"]),
     ))  # fmt: skip
+    stage.step("5. a clash is the copy's own matter")
+    stage.ask(5, "POST", f"/admin/replication/conflicts/solver?name={COPY}", {"ResolveToLatest": True})
+    stage.put(5, COPY, "users/4", {"n": "of the copy"})
+    stage.put(left, SPADE, "users/4", {"n": "later"})
+    stage.wait("its rule takes the later version", lambda: stage.field(5, COPY, "users/4", "n") == "later")
+    stage.see("and keeps the loser", True, "of the copy" in revisions(stage, 5, COPY, "users/4"))
     stage.step("6. the target is away for a while")
     stage.kill(5)
     for number in range(50):

@@ -56,12 +56,12 @@ cdef class DocumentStore:
         """Make a new database in an empty directory (or in memory, or on a DiskHandle); durable when this returns."""
         if len(database_id) != DATABASE_ID_SIZE:
             raise ValueError("a database id has 16 bytes")
-        return store_open(directory, database_id, tag, in_memory, allow_unsafe_filesystem)
+        return store_open(directory, database_id, tag, in_memory, allow_unsafe_filesystem, False)
 
     @staticmethod
-    def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None):
-        """Open the database in a directory or on a DiskHandle, recovering it first."""
-        return store_open(directory, None, tag, False, allow_unsafe_filesystem)
+    def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None, bint read_only=False):
+        """Open the database in a directory or on a DiskHandle, recovering it first; read_only: in memory alone."""
+        return store_open(directory, None, tag, False, allow_unsafe_filesystem, read_only)
 
     def close(self):
         """Let the files go. Raises: Busy while a read or a stream is under way; reads are refused from then on."""
@@ -203,7 +203,7 @@ cdef class DocumentStore:
 
 
 cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint in_memory,
-                              str allow_unsafe_filesystem):
+                              str allow_unsafe_filesystem, bint read_only):
     """Create (with a database id) or open; `directory` is a path or a DiskHandle."""
     cdef DocumentStore store = DocumentStore.__new__(DocumentStore)
     cdef DiskHandle disk = directory if isinstance(directory, DiskHandle) else None
@@ -219,6 +219,7 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
     error_clear(&error)
     memset(&options, 0, sizeof(EnvOptions))
     options.in_memory = in_memory
+    options.read_only = read_only
     if disk is not None:
         options.disk = disk.disk
         store.disk = disk

@@ -319,6 +319,12 @@ cdef str name_of(uint8_t kind):
     return kind_traits(kind).name.decode()
 
 
+def tables_format(Transaction owner not None):
+    """The format of the database in the transaction's environment; 0 when it holds none."""
+    cdef DocumentTables tables
+    return tables.format if tables_open(owner.txn, 0, &tables) == OK else 0
+
+
 def check_documents(Transaction owner not None):
     """Findings about the database in the transaction's environment; none when it holds no database."""
     cdef DocumentChecker checker = DocumentChecker.__new__(DocumentChecker)

@@ -14,17 +14,18 @@ from pynori_core.base cimport (
     E_NOT_FOUND, OK, ErrorDetail, Output, error_clear, error_set, hash64, output_init, output_release, raise_error,
 )
 from pynori_core.documents cimport (
-    CONFLICT_VERSIONS_MAX, ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_CONFLICT, TIMESTAMP_TEXT_SIZE,
-    VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DocumentTables, Item, VectorEntry, conflict_read, flags_words,
-    item_decode, item_vector, kind_traits, tables_key, tables_open, timestamp_format, vector_format,
+    CONFLICT_VERSIONS_MAX, ID_KEY_SIZE_MAX, ID_SIZE_MAX, INDEX_ID, ITEM_CONFLICT, ITEM_KINDS, ITEM_REVISION, KINDS,
+    TIMESTAMP_TEXT_SIZE, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DocumentTables, ExtensionWalk, Item, VectorEntry,
+    conflict_read, extension_next, extension_walk, flags_words, item_decode, item_vector, kind_traits, tables_key,
+    tables_open, timestamp_format, vector_format,
 )
 from pynori_core.encoding cimport MetadataOverlay, blittable_validate, json_write_document
 from pynori_core.storage cimport (
     JOURNAL_FLAG_LZ4, JOURNAL_FLAG_NEXT, LEAF_RUN, MAGIC_FILE, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT, PAGE_SIZE,
     PAGE_TRAITS, PAGE_TYPES, PAGE_TYPE_BITMAP, PAGE_TYPE_CATALOG, PAGE_TYPE_LEAF, PAGE_TYPE_RUN, SECTOR_SIZE,
     BranchEntry, DiskHandle, Environment, FileHeader, LeafEntry, PageHeader, RecordHeader, RunReference, Transaction,
-    TreeHeader, bitmap_count_used, catalog_tree, journal_number, page_traits, record_header_valid, record_payload_valid,
-    record_size, record_sizes_valid,
+    TreeHeader, bitmap_count_used, catalog_tree, journal_number, page_traits, record_header_valid,
+    record_payload_valid, record_size, record_sizes_valid,
 )
 from pynori_core.trees cimport (
     IndexEntry, Value, branch_entry, branch_key, leaf_entry, leaf_key, leaf_value, page_sound, table_find, tree_get64,
@@ -237,7 +238,7 @@ def dump_document(directory, str id not None):
 
 
 def document_lines(Transaction owner not None, bytes id not None):
-    """Of each version, when it is in conflict."""
+    """Of each version, when it is in conflict; then one for each of its extensions."""
     cdef DocumentTables tables
     cdef IndexEntry entry
     cdef uint64_t etags[CONFLICT_VERSIONS_MAX]
@@ -257,7 +258,22 @@ def document_lines(Transaction owner not None, bytes id not None):
         raise NotFound(f"there is no document '{id.decode('utf-8', 'replace')}'")
     if code != OK:
         raise_error(&owner.txn.error)
-    return [line for index in range(count) for line in row_lines(owner, &tables, etags[index])]
+    lines = [line for index in range(count) for line in row_lines(owner, &tables, etags[index])]
+    return lines + extension_lines(&tables, key, key_size)
+
+
+cdef list extension_lines(DocumentTables* tables, const uint8_t* key, size_t key_size):
+    cdef ExtensionWalk walk
+    cdef uint8_t kind
+    cdef list lines = []
+    for kind in range(ITEM_REVISION, ITEM_KINDS):
+        extension_walk(&walk, tables, kind, key, key_size, NULL, 0)
+        while KINDS[kind].owned and extension_next(&walk) == OK:
+            name = walk.item.name[:walk.item.name_size]
+            lines.append(f"{name_of(kind):15}row {walk.item.etag}, {walk.item.body_size} bytes, name {name!r}")
+    if tables.items.txn.error.code != OK:
+        raise_error(&tables.items.txn.error)
+    return lines
 
 
 cdef list row_lines(Transaction owner, DocumentTables* tables, uint64_t etag):

@@ -20,8 +20,9 @@ from pynori_core.base cimport (
     OK, ErrorDetail, Output, error_clear, error_set, load64_be, output_init, output_release, raise_error,
 )
 from pynori_core.documents cimport (
-    ID_SIZE_MAX, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_KEY_SIZE_MAX, TIMESTAMP_TEXT_SIZE, Cover, Item, item_body_valid,
-    item_decode, item_key, timestamp_format,
+    ID_SIZE_MAX, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_KEY_SIZE_MAX, ITEM_NOTE, ITEM_REVISION, KEY_OF_EXTENSION,
+    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, Cover, Item, flags_words, item_body_valid, item_decode, item_key,
+    timestamp_format, vector_format,
 )
 from pynori_core.encoding cimport MetadataOverlay, json_write_document
 from pynori_core.storage cimport (
@@ -316,6 +317,29 @@ cdef class Salvage:
             yield etag, item.id[:item.header.id_size].decode("utf-8", "replace"), document_json(&item), judgement
             del kept
 
+    def extensions(self, uint8_t kind):
+        """(id, name, body) of the extensions of a kind that are not known to be gone, by key; a revision as JSON."""
+        start = bytes([KEY_OF_EXTENSION, kind])
+        for key in sorted([key for key in self.rows if key.startswith(start)]):
+            if (found := self.extension_at(key)) is not None:
+                yield found
+
+    def extension(self, uint8_t kind, str id not None, bytes name not None):
+        """The body of one extension, whose id is in lower case; b"" when it is lost."""
+        found = self.extension_at(bytes([KEY_OF_EXTENSION, kind]) + id.encode() + b"\0" + name)
+        return b"" if found is None else found[2]
+
+    cdef tuple extension_at(self, bytes key):
+        cdef Item item
+        if key not in self.rows:
+            return None
+        etag, page, position, kind = self.rows[key]
+        kept = self.row_item(self.wreck.page(page)[1], position, &item)
+        if kept is None or item.body_size == 0 or self.judge(key, etag) == "outdated":
+            return None
+        body = document_json(&item) if kind == ITEM_REVISION else item.body[:item.body_size]
+        return item.id[:item.header.id_size].decode("utf-8", "replace"), item.name[:item.name_size], body
+
     cdef list in_conflict(self, bytes key, bint others):
         """The newest version with a body of an id in conflict, or the others that were not overwritten."""
         left = sorted(self.versions.get(key, ()), reverse=True)
@@ -351,15 +375,20 @@ cdef class Salvage:
             yield f"the row of etag {etag} {why}"
         lost = sorted(
             (key, etag) for key, (etag, kind) in self.index.items()
-            if kind == ITEM_DOCUMENT and (key not in self.rows or self.rows[key][0] < etag))
+            if (kind == ITEM_DOCUMENT or (key[0] == KEY_OF_EXTENSION and kind != ITEM_NOTE))
+            and (key not in self.rows or self.rows[key][0] < etag))
         for key, etag in lost[:LOST_LINES_MAX]:
-            yield f"document {key.decode('utf-8', 'replace')}, etag {etag}, is lost"
+            what = "document"
+            if key[0] == KEY_OF_EXTENSION:
+                what, key = f"{name_of(self.index[key][1])} of", key[2:].partition(b"\0")[0]
+            yield f"{what} {key.decode('utf-8', 'replace')}, etag {etag}, is lost"
         if len(lost) > LOST_LINES_MAX:
-            yield f"and {len(lost) - LOST_LINES_MAX} more documents"
+            yield f"and {len(lost) - LOST_LINES_MAX} more"
 
 
 cdef bytes document_json(const Item* item):
-    """JSON with @id and @last-modified in its @metadata."""
+    """JSON with @id and @last-modified in its @metadata; of a revision also with change vector and flags."""
+    cdef char vector_text[VECTOR_TEXT_MAX]
     cdef Output output
     cdef MetadataOverlay overlay
     cdef ErrorDetail error
@@ -371,6 +400,10 @@ cdef bytes document_json(const Item* item):
     overlay.id_size = item.header.id_size
     overlay.last_modified = <const uint8_t*>time_text
     overlay.last_modified_size = TIMESTAMP_TEXT_SIZE
+    if item.header.kind == ITEM_REVISION:
+        overlay.change_vector = <const uint8_t*>vector_text
+        overlay.change_vector_size = vector_format(item.vector, item.header.vector_count, vector_text)
+        overlay.flags = <const uint8_t*>flags_words(item.header.flags, &overlay.flags_size)
     output_init(&output, 0)
     try:
         code = json_write_document(&output, item.body, item.body_size, &overlay)

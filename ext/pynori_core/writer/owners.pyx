@@ -125,6 +125,8 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     cdef bint limits = rule.enabled or writer.former.size or subject.body_size == 0
     cdef int code
     memcpy(vector, writer.vector, <size_t>count * sizeof(VectorEntry))
+    if origin == ARRIVED:
+        version.flags |= ITEM_FROM_OLD     # who has the version may lack this revision, and has to get it
     code = formers_write(writer, owner)
     if code == OK and revises:
         code = revision_make(writer, owner, &version)

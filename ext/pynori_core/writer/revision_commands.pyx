@@ -1,4 +1,4 @@
-"""The commands about revisions, as pynori/revisions/commands.py makes them: one byte, and what that takes.
+"""The commands about revisions, as pynori/documents/revisions.py makes them: one byte, and what that takes.
 
 The answer is a number (u64): how many revisions were made or removed.
 """
@@ -15,7 +15,7 @@ from pynori_core.documents cimport (
 
 cdef enum RevisionCommand:
     REVISIONS_CONFIGURE = 1            # the rules
-    REVISIONS_FORCE = 2
+    REVISIONS_FORCE = 2                # one byte, whether the document has to keep its change vector
     REVISIONS_DELETE = 3               # names of revisions
     REVISIONS_ENFORCE = 4              # one byte, whether forced ones may go; how many may go (u64)
 
@@ -27,10 +27,10 @@ cdef int revisions_execute(Writer* writer, Owner* owner, const uint8_t* payload,
     cdef int code = E_INVALID
     if command == REVISIONS_CONFIGURE and size > 2 * sizeof(RevisionRule):
         code = rules_write(writer, payload + 1, size - 1)
-    elif command == REVISIONS_FORCE:
+    elif command == REVISIONS_FORCE and size == 2:
         code = owner_require(writer, owner, failure)
         if code == OK:
-            code = revisions_force(writer, owner, &count)
+            code = revisions_force(writer, owner, payload[1], &count)
     elif command == REVISIONS_DELETE and size % REVISION_NAME_SIZE == 1:
         code = revisions_delete(writer, owner, payload + 1, size // REVISION_NAME_SIZE, &count)
     elif command == REVISIONS_ENFORCE and size == 10:
@@ -47,7 +47,7 @@ cdef int owner_row(Writer* writer, Owner* owner, Item* item) noexcept nogil:
     return code if code != OK else subject_row(writer, &subject, item)
 
 
-cdef int revisions_force(Writer* writer, Owner* owner, uint64_t* made) noexcept nogil:
+cdef int revisions_force(Writer* writer, Owner* owner, bint keeps_vector, uint64_t* made) noexcept nogil:
     """The document gets a new version first if it lacks the flag, or if the revision of this version was deleted."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef uint8_t name[REVISION_NAME_SIZE]
@@ -59,7 +59,7 @@ cdef int revisions_force(Writer* writer, Owner* owner, uint64_t* made) noexcept 
     code = extension_find(&writer.tables, ITEM_REVISION, owner.key, owner.key_size, name, REVISION_NAME_SIZE, &revision)
     if code != E_NOT_FOUND and (code != OK or revision.body_size):
         return code
-    if code == OK or not item.header.flags & ITEM_HAS_REVISIONS:
+    if not keeps_vector and (code == OK or not item.header.flags & ITEM_HAS_REVISIONS):
         code = owner_relist(writer, owner, MADE_HERE, True)
         if code == OK:
             code = owner_row(writer, owner, &item)

@@ -341,10 +341,15 @@ cdef int revisions_limit(Writer* writer, Owner* owner, const RevisionRule* rule,
 
 # ---- from other instances
 
-cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
+cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* given) noexcept nogil:
     """A revision never changes: the first one under a name stays until its deletion comes."""
     cdef RevisionRule rule
     cdef Item here
+    cdef uint8_t name[REVISION_NAME_SIZE]
+    cdef Arrival arrival = given[0]
+    if arrival.body_size:
+        revision_name(arrival.last_modified, arrival.vector, arrival.vector_count, name)
+        arrival.name = name
     cdef int code = extension_find(&writer.tables, ITEM_REVISION, owner.key, owner.key_size, arrival.name,
                                    arrival.name_size, &here)
     if code == OK:
@@ -357,7 +362,7 @@ cdef int revisions_receive(Writer* writer, Owner* owner, const Arrival* arrival)
         code = OK
     owner.relist = arrival.body_size == 0 or arrival.flags & ITEM_FLAGS_LATE != 0
     if code == OK:
-        code = extension_store(writer, owner, arrival)
+        code = extension_store(writer, owner, &arrival)
     if code != OK or arrival.body_size == 0:
         return code
     code = revision_retain(writer, arrival.flags, arrival.body, arrival.body_size, 1)

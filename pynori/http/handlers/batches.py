@@ -247,7 +247,7 @@ def execute(database: Database, commands: Sequence[AnyCommand]) -> Deferred:
 
 def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Deferred]:
     """The part of `execute` that any thread may run. Returns the rest, which belongs on the event loop."""
-    if all(isinstance(command, Put) or not needs_preparing(command) for command in commands):
+    if not any(map(needs_preparing, commands)):
         batch = database.batch()
         for command in commands:
             command.add(batch)
@@ -269,6 +269,8 @@ def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Def
                 shapes.append(command.answer_prefix(found))
             elif isinstance(command, CheckReads | MoveAttachment):
                 shapes.append(command.answer(found))
+            elif isinstance(command, Put):
+                shapes.append(command.answer(found[-1]))
             else:
                 shapes += map(command.answer, found)
         return batch_answer(shapes)
@@ -278,7 +280,7 @@ def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Def
 
 def needs_preparing(command: AnyCommand) -> bool:
     """Whether what a command writes depends on what is stored."""
-    return command.is_prepared or deletes_prefix(command)
+    return command.forces_revision if isinstance(command, Put) else command.is_prepared or deletes_prefix(command)
 
 
 def deletes_prefix(command: AnyCommand) -> bool:

@@ -49,7 +49,7 @@ def summary_shape(request: Request) -> dict[str, Any]:
         "LastDatabaseEtag": statistics.last_etag,
         "CountOfIndexes": len(indexes),
         "CountOfDocuments": statistics.documents,
-        "CountOfRevisionDocuments": 0,
+        "CountOfRevisionDocuments": database.extension_count(Kind.REVISION),
         "CountOfDocumentsConflicts": statistics.conflicts,
         "CountOfTombstones": statistics.tombstones,
         "CountOfConflicts": statistics.versions,

@@ -42,7 +42,7 @@ from pynori.rql.ast import (
     declared_functions,
     is_id,
 )
-from pynori.rql.functions import FUNCTIONS, misused
+from pynori.rql.functions import misused
 
 NULL = b"null"
 OPEN_BRACKET, OPEN_BRACE = b"[{"
@@ -294,8 +294,6 @@ class Fields:
     def _call_getter(self, call: Call) -> Getter:
         if call.name in self._declared:
             return ScriptGetter(self._sources.script(script_text(call, self._query)))
-        if not FUNCTIONS[call.name].kept:
-            return lambda row: NULL
         return GETTERS[call.name](self, call)
 
     def _constant_getter(self, call: Call) -> Getter:

@@ -1,0 +1,152 @@
+"""Stores the lines in a database that has their documents. A line that is stored twice changes nothing more."""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import AsyncIterable, AsyncIterator
+from contextlib import closing
+
+import msgspec
+from pynori_core.documents import Batch
+from pynori_core.encoding import JsonCodec
+
+from pynori import limits
+from pynori.documents.attachments import listed_attachments, put_attachment
+from pynori.documents.contents import Content
+from pynori.documents.counters import CounterAction, counter_command
+from pynori.documents.database import Database
+from pynori.documents.export.frames import add_row
+from pynori.documents.export.lines import AnyLine, AttachmentLine, ContentLine, CounterLine, RevisionLine, SeriesLine
+from pynori.documents.kinds import Flag, Kind
+from pynori.documents.revisions import NAME_SIZE, members_of, moment_ticks
+from pynori.documents.series.commands import Entry, SeriesChange, is_incremental
+from pynori.documents.series.times import time_of
+from pynori.documents.uploads import Upload, Uploads
+from pynori.errors import BadRequest, Conflict, InvalidArgument, LimitExceeded, OperationFailed, with_our_errors
+
+_REFUSING = (BadRequest, Conflict, OperationFailed, msgspec.DecodeError, UnicodeDecodeError, RecursionError)
+_decode = msgspec.json.Decoder(AnyLine).decode
+# The words of `@flags` that an imported revision keeps.
+_FLAGS = {
+    "DeleteRevision": Flag.DELETE_REVISION, "Revision": Flag.REVISION, "HasCounters": Flag.HAS_COUNTERS,
+    "HasTimeSeries": Flag.HAS_SERIES, "Conflicted": Flag.CONFLICTED, "Resolved": Flag.RESOLVED,
+    "Reverted": Flag.REVERTED, "ForceCreated": Flag.FORCED,
+}  # fmt: skip
+
+
+class _Metadata(msgspec.Struct):
+    id: str = msgspec.field(name="@id")
+    change_vector: str = msgspec.field(name="@change-vector")
+    last_modified: str = msgspec.field(name="@last-modified")
+    flags: str = msgspec.field(name="@flags")
+    collection: object = msgspec.field(name="@collection", default=None)
+
+
+async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[int, str]:
+    """Each line is a transaction. Returns why lines were refused, by their position. Raises: PynoriError."""
+    refused: dict[int, str] = {}
+    lines = _numbered_lines(pieces)
+
+    def refuse(position: int, error: Exception) -> None:
+        if len(refused) >= limits.IMPORT_SEGMENT_ROWS:
+            raise LimitExceeded(f"more lines are refused than IMPORT_SEGMENT_ROWS, the last one because: {error}")
+        refused[position] = str(error)
+
+    async def write(position: int, batch: Batch, contents: list[Content]) -> None:
+        try:
+            with database.contents.held(contents):
+                if contents and (missing := await database.contents.missing(contents)):
+                    raise InvalidArgument(f"the content {missing[0].hash} is not in the lines before it, or not whole")
+                await database.submit(batch)
+        except _REFUSING as error:
+            refuse(position, error)
+
+    has_more = True
+    while has_more:
+        has_more, size_bytes, waiting = False, 0, []
+        with closing(Uploads(database.contents, inline_bytes_max=0)) as uploads:
+            async for position, text in lines:
+                size_bytes += len(text)
+                try:
+                    line = _decode(text)
+                    if isinstance(line, ContentLine):
+                        await uploads.write(line.data)
+                        if line.last:
+                            await uploads.finish()
+                        continue
+                    waiting.append((position, *_batch_of(line)))
+                except _REFUSING as error:
+                    refuse(position, error)
+                if uploads.size_bytes:  # its last line is missing, which must not spoil the next content
+                    await uploads.finish()
+                if has_more := len(waiting) >= limits.IMPORT_STEP_LINES or size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
+                    break
+            await uploads.store()
+            await asyncio.gather(*(write(*each) for each in waiting))
+    return refused
+
+
+async def _numbered_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[tuple[int, bytes]]:
+    begun, position = bytearray(), 0
+    async for piece in pieces:
+        *ended, rest = piece.split(b"\n")
+        for end in ended:
+            yield position, bytes(begun + end)
+            begun.clear()
+            position += 1
+        begun += rest
+        if len(begun) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+            raise LimitExceeded(f"line {position + 1} is longer than IMPORT_ROW_SIZE_BYTES_MAX")
+    if begun:
+        yield position, bytes(begun)
+
+
+@with_our_errors
+def _batch_of(line: AttachmentLine | CounterLine | SeriesLine | RevisionLine) -> tuple[Batch, list[Content]]:
+    """The transaction of a line, and the contents that it names."""
+    batch, contents = Batch(), []
+    try:
+        if isinstance(line, AttachmentLine):
+            contents = [Content(line.hash, line.size)]
+            put_attachment(line.id, line.name, line.content_type, Upload(contents[0], b"")).add(batch)
+        elif isinstance(line, CounterLine):
+            counter_command(line.id, [(CounterAction.PUT, line.name, line.value)]).add(batch)
+        elif isinstance(line, SeriesLine):
+            _add_series(batch, line)
+        else:
+            contents = _add_revision(batch, bytes(line.document))
+    except struct.error:
+        raise InvalidArgument("a number or a text of the line is out of range") from None
+    return batch, contents
+
+
+def _add_series(batch: Batch, line: SeriesLine) -> None:
+    change, entries = SeriesChange(line.id, line.name, by_policy=True), [Entry(*each) for each in line.entries]
+    if is_incremental(line.name):
+        for time in (time_of(each.time) for each in entries):
+            change.delete(time, time)
+        change.increment(entries)
+    else:
+        change.append(entries)
+    change.command().add(batch)
+
+
+def _add_revision(batch: Batch, json: bytes) -> list[Content]:
+    """It keeps its time and change vector. As one of an old version it goes to all instances, and replaces nothing."""
+    members = members_of(json)
+    told = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
+    metadata = members_of(members["@metadata"])
+    for name in ("@id", "@change-vector", "@last-modified", "@flags"):
+        del metadata[name]
+    contents = [each.content for each in listed_attachments(json, "")]
+    flags = Flag.HAS_REVISIONS | Flag.FROM_OLD | sum({_FLAGS.get(word, 0) for word in told.flags.split(", ")})
+    codec = JsonCodec()
+    codec.parse(msgspec.json.encode({**members, "@metadata": metadata}))
+    add_row(
+        batch, Kind.REVISION, told.id, bytes(NAME_SIZE), codec.document(), told.change_vector,
+        collection=told.collection if told.collection and isinstance(told.collection, str) else "@empty",
+        ticks=moment_ticks(told.last_modified, "'@last-modified'"),
+        flags=flags | Flag.HAS_ATTACHMENTS if contents else flags,
+    )  # fmt: skip
+    return contents

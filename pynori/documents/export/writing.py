@@ -1,0 +1,110 @@
+"""Makes the lines: of a snapshot for an export, and of what a salvage has found."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import closing
+from functools import partial
+from itertools import groupby
+
+import msgspec
+from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, key_of
+from pynori_core.tools import Salvage
+from pynori_core.writer import DocumentWriter
+
+from pynori.documents.attachments import Attachment, listed_attachments
+from pynori.documents.contents import CHUNK_NUMBER, Content, read_chunk
+from pynori.documents.counters import Counter
+from pynori.documents.export.frames import add_row
+from pynori.documents.export.lines import AttachmentLine, ContentLine, CounterLine, Line, RevisionLine, SeriesLine
+from pynori.documents.kinds import Flag, Kind, owners_of
+from pynori.documents.revisions import history, json_of
+from pynori.documents.series.reads import Series, series_of
+from pynori.documents.series.rows import Header
+
+_UNASKED = Flag.CONFLICTED | Flag.RESOLVED | Flag.DELETE_REVISION  # of revisions that need no configuration
+_ANY_VECTOR = "A:1-" + "Q" * 22
+
+
+class _RowLines:
+    """The lines of attachments, counters and revisions. Each content is written once."""
+
+    def __init__(self, chunk_of: Callable[[Content, int], bytes]) -> None:
+        self._chunk_of = chunk_of
+        self._written: set[Content] = set()
+
+    def of(self, kind: Kind, id: str, body: bytes) -> Iterator[Line]:
+        """body: of a revision, its JSON."""
+        if kind is Kind.COUNTER:
+            counter = Counter(body)
+            yield CounterLine(id, counter.name, counter.value)
+        elif kind is Kind.ATTACHMENT:
+            attachment = Attachment.of(body, "")
+            yield from self._contents([attachment])
+            yield AttachmentLine(id, attachment.name, attachment.content_type, *attachment.content)
+        else:
+            yield from self._contents(listed_attachments(body, ""))
+            yield RevisionLine(msgspec.Raw(body))
+
+    def _contents(self, attachments: Iterable[Attachment]) -> Iterator[Line]:
+        for content in (each.content for each in attachments if each.content not in self._written):
+            self._written.add(content)
+            for number in range(content.chunk_count):
+                yield ContentLine(self._chunk_of(content, number), number == content.chunk_count - 1)
+
+
+def _series_lines(series: Series) -> Iterator[Line]:
+    for chunk in series.chunks():
+        entries = [(each.timestamp, tuple(each.values), each.tag) for each in chunk.shown()]
+        yield SeriesLine(series.id, series.name, entries)
+
+
+def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: bool) -> Iterator[Line]:
+    """Of one collection, or of all for "". all_revisions: also a history that only conflicts have made."""
+    rows = _RowLines(partial(read_chunk, snapshot))
+
+    def is_wanted(name: str) -> bool:
+        return not collection or key_of(name) == key_of(collection)
+
+    for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.SEGMENT):
+        for head in map(snapshot.head, owners_of(snapshot, kind)):
+            if head is None or not is_wanted(head.collection):
+                continue
+            if kind is Kind.SEGMENT:
+                for series in series_of(snapshot, head.id):
+                    yield from _series_lines(series)
+            else:
+                for row in snapshot.extensions(kind, head.id):
+                    yield from rows.of(kind, head.id, row.body)
+    for id in owners_of(snapshot, Kind.REVISION):
+        if all_revisions or not all(each.item_flags & _UNASKED for each in history(snapshot, id)):
+            for revision in history(snapshot, id):
+                if is_wanted(revision.collection):
+                    yield from rows.of(Kind.REVISION, id, json_of(snapshot, revision))
+
+
+def salvaged_lines(wreck: Salvage) -> Iterator[Line]:
+    """A content that has lost a chunk gets another hash, so an import rejects the lines that name it."""
+    rows = _RowLines(
+        lambda content, number: wreck.extension(Kind.CONTENT, content.digest.hex(), CHUNK_NUMBER.pack(number))
+    )
+    for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.REVISION):
+        for id, _, body in wreck.extensions(kind):
+            yield from rows.of(kind, id, body)
+    for _, segments in groupby(wreck.extensions(Kind.SEGMENT), lambda row: key_of(row[0])):
+        yield from _salvaged_series(segments)
+
+
+def _salvaged_series(segments: Iterable[tuple[str, bytes, bytes]]) -> Iterator[Line]:
+    """The segments of one document are read together, in a database of their own in memory."""
+    found: dict[bytes, tuple[str, str]] = {}
+    with closing(DocumentStore.create(None, bytes(16), "A", in_memory=True)) as store:
+        with closing(DocumentWriter(store)) as writer:
+            for id, name, body in segments:
+                batch, series = Batch(), Header.of(body).series
+                add_row(batch, Kind.SEGMENT, id, name, body, _ANY_VECTOR)
+                writer.execute(batch)
+                found[key_of(series)] = id, series
+        with closing(DocumentSnapshot(store)) as snapshot:
+            for id, series in found.values():
+                yield from _series_lines(Series(snapshot, id, series))

@@ -1,0 +1,235 @@
+"""Work over many revisions: revert documents, enforce the rules, delete revisions, empty the bin.
+
+Each goes in steps of one transaction, between which other writes pass. A step is planned in a thread, on one snapshot.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Collection, Mapping
+from contextlib import closing
+from dataclasses import dataclass, field
+from functools import partial
+from typing import TypeVar
+
+import msgspec
+from pynori_core.documents import Batch, DocumentSnapshot, StreamItem, key_of
+
+from pynori import limits
+from pynori.documents.attachments import delete_attachment, listed_attachments, put_attachment
+from pynori.documents.counters import CounterAction, counter_command, counters_of
+from pynori.documents.database import Database
+from pynori.documents.kinds import ExtensionCommand, Flag, Kind
+from pynori.documents.revisions import (
+    RevisionRules,
+    changed_count,
+    delete_revisions,
+    enforce_rules,
+    history,
+    is_deletion,
+    is_in_bin,
+    json_of,
+    members_of,
+    revised_ids,
+    ticks_of,
+)
+from pynori.documents.uploads import Upload
+from pynori.errors import Conflict, OperationFailed, with_our_errors
+
+Found = TypeVar("Found")
+
+
+@dataclass(slots=True)
+class Tally:
+    """What an operation has done so far."""
+
+    documents: int = 0
+    revisions: int = 0
+    changed: int = 0  # documents that were reverted, or revisions that were removed
+    warnings: dict[str, str] = field(default_factory=dict)  # by id
+
+    def warn(self, id: str, text: str) -> None:
+        if len(self.warnings) < limits.REVERT_WARNINGS_MAX:
+            self.warnings[id] = text
+        else:
+            self.warnings[""] = "More documents were left as they are than this list holds (REVERT_WARNINGS_MAX)."
+
+
+async def _read(database: Database, read: Callable[[DocumentSnapshot], Found]) -> Found:
+    with closing(database.snapshot()) as snapshot:
+        return await asyncio.to_thread(with_our_errors(read), snapshot)
+
+
+async def _newest_heads(
+    database: Database, collections: Collection[str], tally: Tally
+) -> AsyncIterator[list[StreamItem]]:
+    """The newest revision of each document in some collections, or in all; some documents at a time."""
+    keys = set(map(key_of, collections))
+    after = ""
+
+    def step(snapshot: DocumentSnapshot) -> list[StreamItem] | None:
+        nonlocal after
+        if not (ids := revised_ids(snapshot, after)):
+            return None
+        after = ids[-1]
+        heads = [next(history(snapshot, id)) for id in ids]
+        heads = [head for head in heads if not keys or key_of(head.collection) in keys]
+        tally.documents += len(heads)
+        tally.revisions += sum(snapshot.extension_count(Kind.REVISION, head.id) for head in heads)
+        return heads
+
+    while (heads := await _read(database, step)) is not None:
+        yield heads
+
+
+async def _removed(database: Database, command: ExtensionCommand) -> int:
+    return changed_count((await database.extend(command))[0])
+
+
+# ---------------------------------------------------------------- removing
+
+
+async def enforce(
+    database: Database, collections: Collection[str], forced_too: bool, tally: Tally
+) -> AsyncIterator[None]:
+    """Remove all revisions that the rules do not keep. Yields after each step."""
+    async for heads in _newest_heads(database, collections, tally):
+        while heads:
+            counts = await asyncio.gather(*(_removed(database, enforce_rules(head.id, forced_too)) for head in heads))
+            tally.changed += sum(counts)
+            heads = [head for head, count in zip(heads, counts, strict=True) if count == limits.REVISIONS_STEP]
+            yield
+
+
+async def delete_chosen(database: Database, id: str, is_chosen: Callable[[StreamItem], bool], spared: int = 0) -> int:
+    """Delete some revisions of a document, oldest first; returns their number.
+
+    spared: flags of revisions that stay. Deletions behind such a one stay too, so that the bin still shows it.
+    """
+    total, first = 0, b""
+
+    def step(snapshot: DocumentSnapshot) -> list[StreamItem]:
+        return snapshot.extensions(Kind.REVISION, id, first=first, count=limits.REVISIONS_STEP, bodies=False)
+
+    while heads := await _read(database, step):
+        chosen = []
+        for head in filter(is_chosen, heads):
+            if head.item_flags & spared:
+                spared |= Flag.DELETE_REVISION
+            else:
+                chosen.append(head)
+        if chosen:
+            total += await _removed(database, delete_revisions(id, chosen))
+        first = heads[-1].name + b"\0"
+    return total
+
+
+async def empty_bin(database: Database, before: int) -> None:
+    """Delete the history of each document that was deleted before a moment, in ticks."""
+
+    def in_bin(heads: list[StreamItem], snapshot: DocumentSnapshot) -> list[StreamItem]:
+        return [head for head in heads if ticks_of(head) < before and is_in_bin(snapshot, head)]
+
+    async for heads in _newest_heads(database, (), Tally()):
+        gone = await _read(database, partial(in_bin, heads))
+        await asyncio.gather(*(delete_chosen(database, head.id, lambda each: ticks_of(each) < before) for head in gone))
+
+
+# ---------------------------------------------------------------- reverting
+
+
+async def revert_documents(database: Database, change_vectors: Mapping[str, str]) -> None:
+    """Give each id the content of one of its revisions, in one transaction. Raises: OperationFailed, Conflict."""
+
+    def plan(snapshot: DocumentSnapshot) -> Batch:
+        batch = Batch()
+        for id, change_vector in change_vectors.items():
+            revision = snapshot.revision(change_vector, True)
+            if revision is None or not snapshot.extension_count(Kind.REVISION, id, revision.name):
+                raise OperationFailed(f"Revision with the cv {change_vector[:200]} doesn't exist (id: '{id[:200]}')")
+            _add_revert(batch, snapshot, id, revision)
+        return batch
+
+    await database.submit(await _read(database, plan))
+
+
+async def revert_all(
+    database: Database, rules: RevisionRules, moment: int, collections: Collection[str], tally: Tally
+) -> AsyncIterator[None]:
+    """Make documents what they were at a moment, in ticks; those that change meanwhile stay. Yields after each step."""
+    last_etag = database.last_etag
+
+    def plan(waiting: list[StreamItem], snapshot: DocumentSnapshot) -> dict[str, Batch]:
+        batches, size_bytes = {}, 0
+        while waiting and size_bytes < limits.REVERT_STEP_SIZE_BYTES:
+            newest, batch = waiting.pop(), Batch()
+            earlier = history(snapshot, newest.id, before=moment)
+            target = next((each for each in earlier if not each.item_flags & Flag.CONFLICTED), None)
+            if reason := _why_left(snapshot, rules, newest, target, last_etag):
+                tally.warn(newest.id, f"The document was left as it is: {reason}.")
+                continue
+            _add_revert(batch, snapshot, newest.id, target)
+            batches[newest.id] = batch
+            size_bytes += batch.size_bytes
+        return batches
+
+    async def write(id: str, batch: Batch) -> None:
+        try:
+            if await database.submit(batch):
+                tally.changed += 1
+        except Conflict as error:
+            tally.warn(id, f"The document was left as it is: {error.message}")
+
+    async for heads in _newest_heads(database, collections, tally):
+        waiting = [head for head in heads if ticks_of(head) > moment]
+        while waiting:
+            batches = await _read(database, partial(plan, waiting))
+            await asyncio.gather(*map(write, batches, batches.values()))
+        yield
+
+
+def _why_left(
+    snapshot: DocumentSnapshot, rules: RevisionRules, newest: StreamItem, target: StreamItem | None, last_etag: int
+) -> str:
+    """Why a document is not reverted; "": it is. Without a target it is deleted, so its history has to be whole."""
+    rule = rules.of(newest.collection)
+    if rule is None or not rule.enabled:
+        return "its collection keeps no revisions"
+    present = snapshot.head(newest.id) or next(history(snapshot, newest.id), newest)
+    if present.etag > last_etag:
+        return "it has changed since the revert began"
+    if target is None:
+        oldest = snapshot.extensions(Kind.REVISION, newest.id, count=1, bodies=False)
+        began_late = not oldest or oldest[0].item_flags & (Flag.FROM_OLD | Flag.FORCED | Flag.CONFLICTED)
+        if began_late or snapshot.extension_count(Kind.REVISION, newest.id) >= rule.keep_count:
+            return "it has no revision of that time, and may be older than its revisions"
+    return ""
+
+
+def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: StreamItem | None) -> None:
+    """The commands that bring back content, attachments and counters; for None or a deletion, that delete."""
+    batch.flags = Flag.REVERTED
+    present = snapshot.get(id)
+    if target is None or is_deletion(target):
+        if present is not None:
+            batch.delete(id, present.change_vector)
+        return
+    batch.check(id, "" if present is None else present.change_vector)
+    if present is not None and present.collection != target.collection:
+        batch.delete(id)
+        present = None
+    json = json_of(snapshot, target)
+    members = members_of(json)
+    metadata = members_of(members["@metadata"])
+    metadata.pop("@timeseries-snapshot", None)
+    counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
+    batch.put(target.id, msgspec.json.encode({**members, "@metadata": metadata}))
+    wanted, there = listed_attachments(json, ""), listed_attachments(b"{}" if present is None else present.json, "")
+    for gone in sorted(set(there) - set(wanted)):
+        delete_attachment(id, gone.name).add(batch)
+    for each in sorted(set(wanted) - set(there)):
+        put_attachment(id, each.name, each.content_type, Upload(each.content, b"")).add(batch)
+    changes = [(CounterAction.DELETE, each.name, 0) for each in counters_of(snapshot, id) if each.name not in counters]
+    changes += [(CounterAction.PUT, name, value) for name, value in counters.items()]
+    if changes:
+        counter_command(id, changes).add(batch)

@@ -1,0 +1,177 @@
+"""Revisions: the kept versions of documents. This module reads them, and makes their rules and commands.
+
+The engine's writer makes and limits revisions (`writer/revisions.pyx`). EXTENSIONS.md has the formats. A *head* is a
+revision that was read without its JSON.
+"""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import Any
+
+import msgspec
+from pynori_core.documents import CommandResult, DocumentSnapshot, StreamItem, format_ticks, key_of
+
+from pynori import limits
+from pynori.documents.kinds import ExtensionCommand, Flag, Kind
+from pynori.documents.series.times import Range
+from pynori.errors import InvalidArgument, LimitExceeded
+
+NO_LIMIT = 2**64 - 1
+NAME_SIZE = 24
+members_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_RULE = struct.Struct("<QQQ???H")  # RevisionRule of writer/row_writes.pxd
+
+
+class _Action(IntEnum):
+    """The numbers are those of `writer/revision_commands.pyx`."""
+
+    CONFIGURE = 1
+    FORCE = 2
+    DELETE = 3
+    ENFORCE = 4
+
+
+@dataclass(frozen=True, slots=True)
+class RevisionRule:
+    """Which revisions of a document stay: the newest `keep_count`, and all that are younger than `keep_ticks`."""
+
+    keep_count: int = NO_LIMIT
+    keep_ticks: int = 0
+    removals_max: int = NO_LIMIT  # with one write of the document
+    enabled: bool = True
+    purge_on_delete: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RevisionRules:
+    """The rules of a database. Without arguments, those of one that was never configured."""
+
+    default: RevisionRule | None = None
+    collections: Mapping[bytes, RevisionRule] = field(default_factory=dict)  # by the key of the name
+    conflicts: RevisionRule = RevisionRule(limits.CONFLICT_REVISIONS_KEPT)
+
+    def of(self, collection: str) -> RevisionRule | None:
+        return self.collections.get(key_of(collection), self.default)
+
+    def command(self) -> ExtensionCommand:
+        """The command after which the writer follows these rules."""
+        packed = []
+        for key, given in ((b"", self.conflicts), (b"", self.default), *sorted(self.collections.items())):
+            rule = given or RevisionRule(enabled=False)
+            numbers = (rule.keep_count, rule.keep_ticks, rule.removals_max)
+            packed.append(_RULE.pack(*numbers, given is not None, rule.enabled, rule.purge_on_delete, len(key)) + key)
+        return _command(_Action.CONFIGURE, "rules", b"".join(packed))
+
+
+def force_revision(id: str, keeps_vector: bool = False) -> ExtensionCommand:
+    """Keep the present version, whatever the rules say. keeps_vector: a put follows, which may expect that vector."""
+    return _command(_Action.FORCE, id, bytes([keeps_vector]))
+
+
+def delete_revisions(id: str, revisions: Iterable[StreamItem]) -> ExtensionCommand:
+    return _command(_Action.DELETE, id, b"".join(each.name for each in revisions))
+
+
+def enforce_rules(id: str, forced_too: bool) -> ExtensionCommand:
+    """Remove up to REVISIONS_STEP revisions of a document that the rules do not keep."""
+    return _command(_Action.ENFORCE, id, struct.pack("<?Q", forced_too, limits.REVISIONS_STEP))
+
+
+def _command(action: _Action, id: str, rest: bytes) -> ExtensionCommand:
+    return ExtensionCommand(Kind.REVISION, id, bytes([action]) + rest, grows=action is _Action.FORCE)
+
+
+def changed_count(result: CommandResult) -> int:
+    """How many revisions a command has made or removed."""
+    return int.from_bytes(result.payload, "little")
+
+
+# ---------------------------------------------------------------- reads
+
+
+def moment_ticks(text: str, what: str) -> int:
+    """The ticks of a moment in ISO 8601; without an offset it is in UTC. Raises: InvalidArgument."""
+    if not text:
+        raise InvalidArgument(f"{what} is missing")
+    try:
+        return Range.parse(text, None).low_ticks
+    except InvalidArgument as error:
+        raise InvalidArgument(f"{what}: {error.message}") from None
+
+
+def ticks_of(revision: StreamItem) -> int:
+    return int.from_bytes(revision.name[:8], "big")
+
+
+def is_deletion(revision: StreamItem) -> bool:
+    return bool(revision.item_flags & Flag.DELETE_REVISION)
+
+
+def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = NO_LIMIT) -> Iterator[StreamItem]:
+    """The heads of a document's revisions, newest first. before: ticks; later ones are left out."""
+    first, count = before.to_bytes(8, "big").ljust(NAME_SIZE, b"\xff"), 1
+    while heads := snapshot.extensions(
+        Kind.REVISION, id, first=first, descending=True, start=start, count=count, bodies=False
+    ):
+        yield from heads
+        first, start, count = heads[-1].name, 1, min(4 * count, limits.REVISIONS_STEP)
+
+
+def json_of(snapshot: DocumentSnapshot, head: StreamItem, metadata_only: bool = False) -> bytes:
+    return snapshot.extensions(Kind.REVISION, head.id, head.name, metadata_only=metadata_only)[0].json
+
+
+def revised_ids(snapshot: DocumentSnapshot, after: str) -> list[str]:
+    """The next ids that have revisions, in the order of their keys."""
+    return snapshot.extension_owners(Kind.REVISION, after, limits.REVISIONS_STEP)
+
+
+def newest_first(snapshot: DocumentSnapshot, flag: Flag) -> Iterator[StreamItem]:
+    """The heads of all revisions with a flag, from the one that came here last. It looks at every revision."""
+    etag = snapshot.counts()[2] + 1
+    while heads := snapshot.extensions_since(Kind.REVISION, etag, limits.REVISIONS_STEP, False, True):
+        yield from (head for head in heads if head.item_flags & flag.value)
+        etag = heads[-1].etag
+
+
+def is_in_bin(snapshot: DocumentSnapshot, head: StreamItem) -> bool:
+    """Whether a revision is the deletion with which its document's history ends."""
+    return is_deletion(head) and next(history(snapshot, head.id)).name == head.name and snapshot.head(head.id) is None
+
+
+def pairs_since(snapshot: DocumentSnapshot, etag: int, count: int) -> list[tuple[StreamItem | None, StreamItem]]:
+    """Up to `count` revisions with a higher etag, in etag order, each behind the one that it follows, if any."""
+    pairs: list[tuple[StreamItem | None, StreamItem]] = []
+    while rows := snapshot.extensions_since(Kind.REVISION, etag, count - len(pairs)):
+        for new in (row for row in rows if not row.deleted):
+            old = snapshot.extensions(Kind.REVISION, new.id, first=new.name, descending=True, start=1, count=1)
+            pairs.append((old[0] if old else None, new))
+        etag = rows[-1].etag
+    return pairs
+
+
+def included_revisions(
+    snapshot: DocumentSnapshot, change_vectors: Iterable[str], ids: Iterable[str], before: int | None
+) -> dict[str, Any]:
+    """The member of an answer with revisions by change vector, and those that `ids` had at the moment `before`."""
+    included: list[dict[str, Any]] = []
+    size_bytes = 0
+
+    def add(revision: StreamItem, json: bytes, **more: str) -> None:
+        nonlocal size_bytes
+        size_bytes += len(json)
+        if size_bytes > limits.INCLUDED_REVISIONS_SIZE_BYTES_MAX:
+            raise LimitExceeded("the included revisions have more bytes than INCLUDED_REVISIONS_SIZE_BYTES_MAX")
+        names = {"Id": revision.id, "ChangeVector": revision.change_vector}
+        included.append({**names, **more, "Revision": msgspec.Raw(json)})
+
+    if before is not None:
+        for head in filter(None, (next(history(snapshot, id, before=before), None) for id in ids)):
+            add(head, json_of(snapshot, head), Before=format_ticks(before))
+    for revision in filter(None, map(snapshot.revision, dict.fromkeys(change_vectors))):
+        add(revision, revision.json)
+    return {"RevisionIncludes": included}

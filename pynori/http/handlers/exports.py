@@ -1,0 +1,54 @@
+"""A database as the lines of `pynori export`, and the way back for those lines that are no documents."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Iterator
+from contextlib import closing
+
+from pynori_core.base import EngineError
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.export.storing import store_lines
+from pynori.documents.export.writing import exported_lines
+from pynori.errors import InvalidArgument, from_engine
+from pynori.http.request import Request
+from pynori.http.response import JSON_LINES, Response, StreamResponse, encode_json, json_response
+from pynori.limits import ID_SIZE_BYTES_MAX
+from pynori.queries.threads import threaded
+from pynori.text.filters import lower
+
+
+def get(request: Request) -> StreamResponse:
+    """Return the documents of one moment as JSON lines, then what they carry."""
+    opened, collection = request.open_database(), lower(request.text("collection"))
+    if len(collection.encode()) > ID_SIZE_BYTES_MAX:
+        raise InvalidArgument(f"the name of a collection has at most {ID_SIZE_BYTES_MAX} bytes")
+    is_configured = any(map(opened.record.get, ("Revisions", "RevisionsForConflicts")))
+
+    def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+        try:
+            for document in snapshot.by_prefix(""):
+                if not collection or lower(document.collection) == collection:
+                    yield document.json + b"\n"
+            for line in exported_lines(snapshot, collection, is_configured):
+                yield encode_json(line) + b"\n"
+        except EngineError as error:
+            raise from_engine(error) from error
+
+    async def pieces() -> AsyncIterator[bytes]:
+        with closing(opened.database.snapshot()) as snapshot:
+            async for piece in threaded(request.server.query_threads, lines(snapshot), snapshot.close):
+                yield piece
+
+    return StreamResponse(pieces(), JSON_LINES)
+
+
+async def post_extensions(request: Request) -> Response:
+    """Store the lines of an export that hold attachments, counters, time series and revisions."""
+
+    async def pieces() -> AsyncIterator[bytes]:
+        assert request.stream is not None
+        while piece := await request.stream.read():
+            yield piece
+
+    return json_response({"Refused": await store_lines(request.open_database().database, pieces())})

@@ -1,0 +1,129 @@
+"""Configuring revisions, deleting them, and reverting documents to them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Mapping
+from contextlib import suppress
+from typing import Any
+
+from pynori_core.documents import StreamItem
+
+from pynori.documents import revision_upkeep
+from pynori.documents.kinds import Flag
+from pynori.documents.revision_upkeep import Tally
+from pynori.documents.revisions import NO_LIMIT, moment_ticks, ticks_of
+from pynori.errors import InvalidArgument
+from pynori.http.request import Request
+from pynori.http.response import Response, json_response
+from pynori.http.shapes import as_pynori_error
+from pynori.server.bodies import NUMBER, SWITCH, TEXT, TEXTS, FieldType, typed
+from pynori.server.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, checked_rule
+
+# The field of the record, by the word before `/config` in the path.
+RECORD_FIELDS = {"revisions": "Revisions", "conflicts": "RevisionsForConflicts", "bin-cleaner": "RevisionsBin"}
+
+
+def get_configuration(request: Request) -> Response:
+    """Return this configuration of revisions."""
+    field = record_field(request)
+    found = request.open_database().record.get(field)
+    if found is None and field == "RevisionsForConflicts":
+        found = checked_rule(CONFLICTS_DEFAULT)
+    return Response(404) if found is None else json_response(found)
+
+
+async def configure(request: Request) -> Response:
+    """Replace this configuration of revisions."""
+    field = record_field(request)
+    change = {field: REVISION_FIELDS[field](request.json_object())}
+    index = await request.server.state.records.update(request.database_name, lambda record: record.update(change))
+    return json_response({"RaftCommandIndex": index})
+
+
+def record_field(request: Request) -> str:
+    return RECORD_FIELDS[request.route.path.split("/")[-2]]
+
+
+async def delete(request: Request) -> Response:
+    """Delete revisions of some documents: all, those of a period, or those with given change vectors."""
+    given = typed(
+        request.json_object(), DocumentIds=TEXTS, RevisionsChangeVectors=TEXTS, From=TEXT, To=TEXT,
+        RemoveForceCreatedRevisions=SWITCH,
+    )  # fmt: skip
+    if not given.get("DocumentIds"):
+        raise InvalidArgument("request 'DocumentIds' cannot be null or empty.")
+    first = 0 if given.get("From") is None else moment_ticks(given["From"], "'From'")
+    last = NO_LIMIT if given.get("To") is None else moment_ticks(given["To"], "'To'")
+    if last <= first:
+        raise InvalidArgument("'To' must be later than 'From'")
+    vectors = set(given.get("RevisionsChangeVectors") or ())
+    spared = 0 if given.get("RemoveForceCreatedRevisions") else Flag.FORCED
+    database, total = request.open_database().database, 0
+
+    def is_chosen(head: StreamItem) -> bool:
+        return first <= ticks_of(head) <= last and (not vectors or head.change_vector in vectors)
+
+    for id in given["DocumentIds"]:
+        total += await revision_upkeep.delete_chosen(database, id, is_chosen, spared)
+    return json_response({"TotalDeletes": total})
+
+
+async def revert_documents(request: Request) -> Response:
+    """Give documents the content of one of their revisions, in one transaction."""
+    given = typed(request.json_object(), IdToChangeVector=FieldType(dict[str, str], "an object of texts"))
+    if not given.get("IdToChangeVector"):
+        raise InvalidArgument("'IdToChangeVector' must name a revision for at least one id")
+    await revision_upkeep.revert_documents(request.open_database().database, given["IdToChangeVector"])
+    return Response(200)
+
+
+def revert(request: Request) -> Response:
+    """Start an operation that makes the documents what they were at a moment."""
+    given, opened, tally = options_of(request), request.open_database(), Tally()
+    moment = moment_ticks(given.get("Time") or "", "'Time'")
+    collections = given.get("Collections") or ()
+    steps = revision_upkeep.revert_all(opened.database, opened.revisions.rules, moment, collections, tally)
+    return start(request, "DatabaseRevert", "RevertedDocuments", given, steps, tally)
+
+
+def enforce(request: Request) -> Response:
+    """Start an operation that removes all revisions that the configuration does not keep."""
+    given, database, tally = options_of(request), request.open_database().database, Tally()
+    forced_too = bool(given.get("IncludeForceCreated"))
+    steps = revision_upkeep.enforce(database, given.get("Collections") or (), forced_too, tally)
+    return start(request, "EnforceRevisionConfiguration", "RemovedRevisions", given, steps, tally)
+
+
+def options_of(request: Request) -> dict[str, Any]:
+    given = request.json_object() if request.body else {}
+    return typed(given, Time=TEXT, Collections=TEXTS, IncludeForceCreated=SWITCH, MaxOpsPerSecond=NUMBER)
+
+
+def start(
+    request: Request, kind: str, counted: str, options: Mapping[str, Any], steps: AsyncIterator[None], tally: Tally
+) -> Response:
+    """Run the steps as an operation. counted: the name of `tally.changed` in its result."""
+    opened, server = request.open_database(), request.server
+    operation = opened.operations.start(request.number("operationid", 0) or opened.operations.next_id(), kind, kind)
+    rate, began_ms = options.get("MaxOpsPerSecond"), server.clock.monotonic_ms()
+
+    def shape() -> dict[str, Any]:
+        scanned = {"ScannedRevisions": tally.revisions, "ScannedDocuments": tally.documents}
+        return {"Message": None, **scanned, "Warnings": dict(tally.warnings), counted: tally.changed}
+
+    async def run() -> None:
+        try:
+            async for _ in steps:
+                operation.progress = shape()
+                if rate:
+                    pause_s = tally.documents / rate - (server.clock.monotonic_ms() - began_ms) / 1_000
+                    with suppress(TimeoutError):
+                        await asyncio.wait_for(operation.killed.wait(), pause_s)
+                operation.check_killed()
+            operation.complete(shape())
+        except Exception as error:
+            operation.fail(as_pynori_error(error, request.url))
+
+    server.tasks.start(f"{kind} of {opened.name}", run())
+    return json_response({"OperationId": operation.id, "OperationNodeTag": server.node_tag})

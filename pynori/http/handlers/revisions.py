@@ -1,0 +1,115 @@
+"""Reading revisions: of a document, by change vector, in the bin, and along with a load."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+from contextlib import closing
+from itertools import islice
+from typing import Any
+
+from pynori_core.base import EngineError
+from pynori_core.documents import DocumentSnapshot, StreamItem
+
+from pynori.documents.kinds import Flag, Kind
+from pynori.documents.revisions import (
+    history,
+    included_revisions,
+    is_in_bin,
+    json_of,
+    moment_ticks,
+    newest_first,
+    ticks_of,
+)
+from pynori.errors import from_engine, with_our_errors
+from pynori.http.request import Request
+from pynori.http.response import Answer, Response, StreamResponse, json_response
+from pynori.http.stream import PAGE_SIZE_MAX, read_ahead
+from pynori.limits import STREAM_CHUNK_SIZE_BYTES
+from pynori.queries.json_text import fields_of
+from pynori.queries.results.includes import ids_at
+from pynori.rql.ast import split_path
+from pynori.runtime import gil
+
+# Finds heads of revisions, None for a missing one, and their total if the answer has one.
+Finder = Callable[[DocumentSnapshot], tuple[Iterable[StreamItem | None], int | None]]
+
+
+async def get(request: Request) -> Answer:
+    """Return the revisions of a document, newest first; or the one of a moment; or some by their change vectors."""
+    if vectors := request.texts("changevector"):
+        with closing(request.open_database().database.snapshot()) as snapshot:
+            if len(vectors) == 1 and with_our_errors(snapshot.revision)(vectors[0], True) is None:
+                return Response(404)
+        return await answer(request, lambda snapshot: ((snapshot.revision(each, True) for each in vectors), None))
+    id, (start, page_size) = request.required("id"), page_of(request)
+    # The Python client sends the moment as a part of the key.
+    glued = (key.removeprefix("before").upper() for key in request.query if key.startswith("before"))
+    before = request.text("before") or next(glued, "")
+
+    def find(snapshot: DocumentSnapshot) -> tuple[Iterable[StreamItem], int]:
+        if before:
+            heads = list(islice(history(snapshot, id, before=moment_ticks(before, "'before'")), 1))
+            return heads, len(heads)
+        return islice(history(snapshot, id, start), page_size), snapshot.extension_count(Kind.REVISION, id)
+
+    return await answer(request, find)
+
+
+@with_our_errors
+def count(request: Request) -> Response:
+    """Return how many revisions a document has."""
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        return json_response({"RevisionsCount": snapshot.extension_count(Kind.REVISION, request.required("id"))})
+
+
+async def deleted(request: Request) -> Answer:
+    """Return the bin: the last revision of each deleted document, newest first."""
+    return await flagged(request, Flag.DELETE_REVISION, is_in_bin)
+
+
+async def resolved(request: Request) -> Answer:
+    """Return the revisions that resolutions of conflicts have made, newest first."""
+    since = moment_ticks(request.text("since"), "'since'") if request.text("since") else 0
+    return await flagged(request, Flag.RESOLVED, lambda _, head: ticks_of(head) >= since)
+
+
+async def flagged(request: Request, flag: Flag, is_wanted: Callable[[DocumentSnapshot, StreamItem], bool]) -> Answer:
+    start, page_size = page_of(request)
+
+    def find(snapshot: DocumentSnapshot) -> tuple[list[StreamItem], None]:
+        heads = (head for head in newest_first(snapshot, flag) if is_wanted(snapshot, head))
+        return list(islice(islice(heads, start, None), page_size)), None
+
+    return await answer(request, find, takes_long=True)
+
+
+def page_of(request: Request) -> tuple[int, int]:
+    return request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
+
+
+async def answer(request: Request, find: Finder, takes_long: bool = False) -> Answer:
+    """The revisions are read from one snapshot while they are sent."""
+    database, metadata_only = request.open_database().database, request.flag("metadataonly")
+
+    async def pieces() -> AsyncIterator[bytes]:
+        with closing(database.snapshot()) as snapshot:
+            try:
+                heads, total = await gil.run(takes_long, lambda: find(snapshot))
+                yield b'{"Results":['
+                for place, head in enumerate(heads):
+                    json = b"null" if head is None else json_of(snapshot, head, metadata_only)
+                    yield b"," + json if place else json
+            except EngineError as error:
+                raise from_engine(error) from error
+            yield b"]}" if total is None else b'],"TotalResults":%d}' % total
+
+    return await read_ahead(StreamResponse(pieces()), STREAM_CHUNK_SIZE_BYTES)
+
+
+def load_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> dict[str, Any]:
+    """The revisions whose change vectors stand at the paths `revisions`, and those of the moment `revisionsBefore`."""
+    paths = [split_path(path) for path in request.texts("revisions") if path]
+    documents = (fields_of(found.json) for found in map(snapshot.get, ids if paths else ()) if found is not None)
+    vectors = (vector for fields in documents for path in paths for vector in ids_at(fields, path))
+    before = request.text("revisionsbefore")
+    return included_revisions(snapshot, vectors, ids, moment_ticks(before, "'revisionsBefore'") if before else None)

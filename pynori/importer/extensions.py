@@ -1,0 +1,57 @@
+"""The rows of an export that are no documents: attachments with their contents, counters, time series, revisions.
+
+The target reads them. A content has to reach it together with the row that names it, so rows wait in a temporary file.
+A run that continues another sends them again, which changes nothing.
+"""
+
+from __future__ import annotations
+
+import re
+import tempfile
+from collections.abc import Sequence
+
+import msgspec
+
+from pynori import limits
+from pynori.importer.target import Target
+
+_OPENING = re.compile(rb'\s*\{\s*"@extension"\s*:\s*"(Content|Attachment|Counter|TimeSeries|Revision)"')
+
+
+def extension_kind(text: bytes) -> bytes:
+    """What a row of an export holds; b"": it is a document."""
+    opening = _OPENING.match(text)
+    if opening is None:
+        return b""
+    try:
+        return b"" if "@metadata" in msgspec.json.decode(text, type=dict[str, msgspec.Raw]) else opening[1]
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return b""  # it is rejected like any broken row
+
+
+class ExtensionRows:
+    """Sends such rows to the target."""
+
+    def __init__(self, target: Target) -> None:
+        self._target = target
+        self._file = tempfile.SpooledTemporaryFile(limits.IMPORT_SEGMENT_SIZE_BYTES)  # noqa: SIM115  (see close)
+        self._indexes: list[int] = []  # of the rows in the file
+
+    def close(self) -> None:
+        self._file.close()
+
+    def send(self, rows: Sequence[tuple[int, bytes, bytes]]) -> dict[int, str]:
+        """rows: (index, kind, text) of a segment. Returns why some of them were refused, by their index."""
+        last = max((index for index, kind, _ in rows if kind != b"Content"), default=-1)
+        refused: dict[int, str] = {}
+        for index, _, text in rows:
+            self._file.write(text.replace(b"\n", b" ") + b"\n")
+            self._indexes.append(index)
+            if index == last:
+                self._file.seek(0)
+                found = self._target.store_extensions(iter(lambda: self._file.read(limits.CHUNK_SIZE_BYTES), b""))
+                refused = {self._indexes[position]: reason for position, reason in found.items()}
+                self._file.seek(0)
+                self._file.truncate()
+                self._indexes.clear()
+        return {index: refused[index] for index, _, _ in rows if index in refused}
