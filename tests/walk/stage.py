@@ -164,6 +164,13 @@ class Stage:
     def delete(self, node: int, db: str, id: str) -> Any:
         return self.ask(node, "DELETE", f"/databases/{db}/docs?id={quote(id)}")
 
+    def attach(self, node: int, db: str, id: str, text: str) -> None:
+        """Store the JSON of a text as the document's attachment `note`."""
+        self.ask(node, "PUT", f"/databases/{db}/attachments?id={quote(id)}&name=note", text)
+
+    def attached(self, node: int, db: str, id: str) -> Any:
+        return self.ask(node, "GET", f"/databases/{db}/attachments?id={quote(id)}&name=note")
+
     def create(self, node: int, db: str, factor: int = 1, members: list[str] | None = None) -> Any:
         """Create a database with a replication factor, or on named nodes."""
         record: dict[str, Any] = {"DatabaseName": db}

@@ -12,6 +12,7 @@ from pynori_core.documents import compare_vectors
 from tests.walk.stage import Refused, Stage
 
 TRIAL = "ChangeVectorTrailRun"
+KEPT = "WithRevisions"
 IDS = {tag: tag * 21 + "A" for tag in "ABC"}  # database ids of invented vectors
 
 CART_SCRIPT = """var final = docs[0];
@@ -71,16 +72,15 @@ def walk_skipped(stage: Stage) -> None:
     for number in range(1, 101):
         stage.put(1, TRIAL, "users/1", {"n": number})
     stage.delete(1, TRIAL, "users/2")
-    attachment = f"/databases/{TRIAL}/attachments?id=users/1&name=note"
-    stage.ask(1, "PUT", attachment, "attached")
+    stage.attach(1, TRIAL, "users/1", "Hello")
     stage.start(2)
     stage.wait("B has the last change", lambda: stage.field(2, TRIAL, "users/1", "n") == 100)
     stage.wait("and the deletion", lambda: stage.get(2, TRIAL, "users/2") is None)
-    stage.see("and the attachment", "attached", stage.ask(2, "GET", attachment))
+    stage.see("and the attachment", "Hello", stage.attached(2, TRIAL, "users/1"))
     stage.see("it received three items, not 103", 3, incoming(stage, 2))
     stage.see("vectors are equal", vector(stage, 1, "users/1"), vector(stage, 2, "users/1"))
     stage.see("it had received two before", 2, before)
-    walk_skipped_revisions(stage)
+    walk_kept(stage)
     stage.step("4. ten thousand writes while B is away")
     stage.kill(2)
     begun = time.monotonic()
@@ -89,28 +89,32 @@ def walk_skipped(stage: Stage) -> None:
         stage.ask(1, "POST", f"/databases/{TRIAL}/bulk_docs", {"Commands": commands})
     stage.see(f"A took them in {time.monotonic() - begun:.1f} s", True, time.monotonic() - begun < 20)
     stage.start(2)
-    stage.wait("B has all", lambda: stage.ask(2, "GET", f"/databases/{TRIAL}/stats")["CountOfDocuments"] == 10_002)
+    stage.wait("B has all", lambda: stage.ask(2, "GET", f"/databases/{TRIAL}/stats")["CountOfDocuments"] == 10_001)
 
 
-def walk_skipped_revisions(stage: Stage) -> None:
+def walk_kept(stage: Stage) -> None:
     stage.step("2. the same with revisions")
-    keep_revisions(stage, TRIAL)
+    stage.create(1, KEPT, 2)
+    keep_revisions(stage, KEPT)
+    stage.wait("B knows of them", lambda: stage.ask(2, "GET", f"/databases/{KEPT}/admin/record")["Revisions"])
     stage.kill(2)
     for number in range(100):
-        stage.put(1, TRIAL, "users/3", {"n": number})
+        stage.put(1, KEPT, "users/1", {"n": number})
     stage.start(2)
-    stage.wait("B has a hundred revisions", lambda: len(revisions(stage, 2, TRIAL, "users/3")) == 100)
-    stage.step("3. writes at A and B in turns, while the other one stands still at random")
-    dice = random.Random(7)
-    for number in range(100, 140):
-        node, other = (1, 2) if number % 2 else (2, 1)
-        if dice.random() < 0.5:
-            stage.freeze(other)
-        stage.put(node, TRIAL, "users/3", {"n": number})
-        stage.thaw(other)
-    stage.wait("both have all", lambda: all(len(revisions(stage, node, TRIAL, "users/3")) == 140 for node in (1, 2)))
-    stage.see("in one order", revisions(stage, 1, TRIAL, "users/3"), revisions(stage, 2, TRIAL, "users/3"))
-    stage.put(1, TRIAL, "users/3", {"n": "no conflict is left"})
+    stage.wait("B holds a hundred revisions", lambda: len(revisions(stage, 2, KEPT, "users/1")) == 100)
+    stage.step("3. writes at A and B in turn, held and released at random")
+    chance, written = random.Random(7), set()
+    for number in range(20):
+        node, is_held = 1 + number % 2, chance.random() < 0.5
+        if is_held:
+            stage.freeze(3 - node)
+        written.add(stage.put(node, KEPT, "users/2", {"n": number})["ChangeVector"])
+        if is_held:
+            stage.thaw(3 - node)
+    stage.wait(
+        "both hold the revision of each write, and no other",
+        lambda: revisions(stage, 1, KEPT, "users/2") == revisions(stage, 2, KEPT, "users/2") == written,
+    )
 
 
 def keep_revisions(stage: Stage, db: str) -> None:
@@ -118,8 +122,10 @@ def keep_revisions(stage: Stage, db: str) -> None:
     stage.wait("revisions are on", lambda: stage.ask(1, "POST", path, {"Default": {}}))
 
 
-def revisions(stage: Stage, node: int, db: str, id: str) -> list[Any]:
-    return [each["n"] for each in stage.ask(node, "GET", f"/databases/{db}/revisions?id={id}")["Results"]]
+def revisions(stage: Stage, node: int, db: str, id: str) -> set[str]:
+    """Their change vectors."""
+    found = stage.ask(node, "GET", f"/databases/{db}/revisions?id={id}&pageSize=1000")["Results"]
+    return {each["@metadata"]["@change-vector"] for each in found}
 
 
 def incoming(stage: Stage, node: int) -> int:

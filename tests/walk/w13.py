@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import partial
 from typing import Any
 from urllib.parse import quote
 
@@ -12,74 +13,96 @@ SPADE, COPY = "Spade", "SpadeCopy"
 
 
 def walk(stage: Stage) -> None:
-    stage.step("1. a copy on node E")
     stage.start(1, 2, 3, 4, 5)
     stage.create(1, "First")
     stage.join(1, 2, 3, 4, 5)
-    stage.create(1, SPADE, 3, ["A", "B", "C"])
     stage.create(1, COPY, 1, ["E"])
-    keep_revisions(stage, SPADE)
+    walk_copy(stage, SPADE, [5], [5, 4])
+    stage.step("7. the same with a target in a second cluster")
+    stage.start(6, 7, 8)
+    stage.create(6, "First")
+    stage.join(6, 7, 8)
+    stage.create(6, COPY, 3)
+    walk_copy(stage, "Shovel", [6, 7, 8], [6, 7, 8])
+    for lost, left in ((6, 7), (7, 8), (8, 6)):
+        stage.kill(lost)
+        stage.put(1, "Shovel", f"without/{lost}", {})
+        stage.wait(f"a write arrives without node {lost}", partial(stage.get, left, COPY, f"without/{lost}"))
+        stage.start(lost)
+
+
+def walk_copy(stage: Stage, db: str, targets: list[int], listed: list[int]) -> None:
+    """targets: the nodes that hold the copy. listed: those that the connection string names."""
+    stage.step("1. a task")
+    target = targets[0]
+    stage.create(1, db, 3, ["A", "B", "C"])
+    keep_revisions(stage, db)
     for number in range(20):
-        stage.put(1, SPADE, f"users/{number}", {"n": number})
-    string = {"Type": "Raven", "Name": "copy", "Database": COPY, "TopologyDiscoveryUrls": [stage.url(5), stage.url(4)]}
-    stage.ask(1, "PUT", f"/databases/{SPADE}/admin/connection-strings", string)
+        stage.put(1, db, f"users/{number}", {"n": number})
+    stage.attach(1, db, "users/3", "Hello")
+    string = {"Type": "Raven", "Name": "copy", "Database": COPY, "TopologyDiscoveryUrls": list(map(stage.url, listed))}
+    stage.ask(1, "PUT", f"/databases/{db}/admin/connection-strings", string)
     watcher = {"Watcher": {"ConnectionStringName": "copy", "Name": "to the copy", "Database": COPY}}
-    task = stage.ask(1, "POST", f"/databases/{SPADE}/admin/tasks/external-replication", watcher)
+    task_id = stage.ask(1, "POST", f"/databases/{db}/admin/tasks/external-replication", watcher)["TaskId"]
     stage.step("2. everything arrives, by one member")
-    stage.wait("twenty documents", lambda: documents(stage) == 20)
-    stage.put(1, SPADE, "users/1", {"n": "changed"})
-    stage.delete(1, SPADE, "users/2")
-    stage.wait("a change", lambda: stage.field(5, COPY, "users/1", "n") == "changed")
-    stage.wait("a deletion", lambda: stage.get(5, COPY, "users/2") is None)
-    stage.see("revisions", ["changed", 1], revisions(stage, 5, COPY, "users/1"))
-    attachment = "attachments?id=users/3&name=note"
-    stage.ask(1, "PUT", f"/databases/{SPADE}/{attachment}", "attached")
-    stage.wait("an attachment", lambda: stage.ask(5, "GET", f"/databases/{COPY}/{attachment}") == "attached")
-    responsible = shown(stage, 1, task["TaskId"])["ResponsibleNode"]["NodeTag"]
-    links = [tag for node, tag in ((1, "A"), (2, "B"), (3, "C")) if external_links(stage, node)]
-    stage.see("only the responsible node has a link", [responsible], links)
+    stage.wait("twenty documents", lambda: documents(stage, target) == 20)
+    stage.wait("an attachment", lambda: stage.attached(target, COPY, "users/3") == "Hello")
+    stage.put(1, db, "users/1", {"n": "changed"})
+    stage.delete(1, db, "users/2")
+    stage.wait("a change", lambda: stage.field(target, COPY, "users/1", "n") == "changed")
+    stage.wait("its two revisions", lambda: len(revisions(stage, target, COPY, "users/1")) == 2)
+    stage.wait("a deletion", lambda: stage.get(target, COPY, "users/2") is None)
+    first = responsible(stage, 1, db, task_id)
+    links = [tag for node, tag in ((1, "A"), (2, "B"), (3, "C")) if external_links(stage, node, db)]
+    stage.see("only the responsible node has a link", [first], links)
     stage.step("3. the responsible node is killed")
-    lost = "ABC".index(responsible) + 1
+    lost = "ABC".index(first) + 1
     stage.kill(lost)
     left = next(node for node in (1, 2, 3) if node != lost)
     for number in range(100):
-        stage.put(left, SPADE, f"more/{number}", {"n": number})
-    stage.wait("all hundred arrive", lambda: documents(stage) == 119)
-    stage.wait("another is responsible", lambda: shown(stage, left, task["TaskId"])["ResponsibleNode"]["NodeTag"]
-               not in (None, responsible))  # fmt: skip
+        stage.put(left, db, f"more/{number}", {"n": number})
+    stage.wait("all hundred arrive", lambda: documents(stage, target) == 119)
+    stage.wait("another is responsible", lambda: responsible(stage, left, db, task_id) not in (None, first))
     stage.start(lost)
-    stage.step("4. definitions stay where they are")
-    index = {"Indexes": [{"Name": "Own", "Maps": ["from u in docs select new { u.n }"]}]}
-    stage.ask(5, "PUT", f"/databases/{COPY}/admin/indexes", index)
-    stage.see("an index of the copy is there alone", ([], ["Own"]), (
-        list(stage.ask(left, "GET", f"/admin/databases?name={SPADE}")["Indexes"]),
-        list(stage.ask(left, "GET", f"/admin/databases?name={COPY}")["Indexes"]),
-    ))  # fmt: skip
-    stage.step("5. a clash is the copy's own matter")
-    stage.ask(5, "POST", f"/admin/replication/conflicts/solver?name={COPY}", {"ResolveToLatest": True})
-    stage.put(5, COPY, "users/4", {"n": "of the copy"})
-    stage.put(left, SPADE, "users/4", {"n": "later"})
-    stage.wait("its rule takes the later version", lambda: stage.field(5, COPY, "users/4", "n") == "later")
-    stage.see("and keeps the loser", True, "of the copy" in revisions(stage, 5, COPY, "users/4"))
+    walk_own_rules(stage, db, left, target)
     stage.step("6. the target is away for a while")
-    stage.kill(5)
+    stage.kill(*targets)
     for number in range(50):
-        stage.put(left, SPADE, f"late/{number}", {"n": number})
-    stage.start(5)
-    stage.wait("it catches up", lambda: documents(stage) == 169)
+        stage.put(left, db, f"late/{number}", {"n": number})
+    stage.start(*targets)
+    stage.wait("it catches up", lambda: documents(stage, target) == 170)
 
 
-def documents(stage: Stage) -> int:
-    return int(stage.ask(5, "GET", f"/databases/{COPY}/stats")["CountOfDocuments"])
+def walk_own_rules(stage: Stage, db: str, source: int, target: int) -> None:
+    stage.step("4. definitions stay where they are")
+    sides = ((source, db), (target, COPY))
+    for node, name in sides:
+        index = {"Name": name, "Maps": ["from u in docs select new { u.n }"]}
+        stage.ask(node, "PUT", f"/databases/{name}/admin/indexes", {"Indexes": [index]})
+        rules = {"ResolveByCollection": {"Notes": {"Script": f"docs[0].by = '{name}'; return docs[0];"}}}
+        stage.ask(node, "POST", f"/admin/replication/conflicts/solver?name={name}", rules)
+    for node, name in sides:
+        record = stage.ask(node, "GET", f"/admin/databases?name={name}")
+        stage.see(f"the indexes of {name}", [name], list(record["Indexes"]))
+    known = [each["Url"] for each in stage.ask(source, "GET", f"/topology?name={db}")["Nodes"]]
+    stage.see("clients of the source do not hear of the target", False, stage.url(target) in known)
+    stage.step("5. a clash in the copy")
+    for node, name in reversed(sides):
+        stage.put(node, name, "notes/1", {"n": name, "@metadata": {"@collection": "Notes"}})
+    stage.wait("the copy's own script resolves it", lambda: stage.field(target, COPY, "notes/1", "by") == COPY)
+    stage.see("the source keeps its version", None, stage.field(source, db, "notes/1", "by"))
 
 
-def shown(stage: Stage, node: int, task_id: int) -> dict[str, Any]:
-    found: dict[str, Any] = stage.ask(node, "GET", f"/databases/{SPADE}/task?key={task_id}&type=Replication")
-    return found
+def documents(stage: Stage, node: int) -> int:
+    return int(stage.ask(node, "GET", f"/databases/{COPY}/stats")["CountOfDocuments"])
 
 
-def external_links(stage: Stage, node: int) -> int:
-    found = stage.ask(node, "GET", f"/databases/{SPADE}/replication/active-connections")["OutgoingConnections"]
+def responsible(stage: Stage, node: int, db: str, task_id: int) -> Any:
+    return stage.ask(node, "GET", f"/databases/{db}/task?key={task_id}&type=Replication")["ResponsibleNode"]["NodeTag"]
+
+
+def external_links(stage: Stage, node: int, db: str) -> int:
+    found = stage.ask(node, "GET", f"/databases/{db}/replication/active-connections")["OutgoingConnections"]
     return sum(link["Type"] == "External" and link["State"] == "Connected" for link in found)
 
 
