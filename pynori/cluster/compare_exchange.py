@@ -13,6 +13,7 @@ applied it, in the order of the indexes. The documents get the change vector "RA
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from typing import Any
 
@@ -22,6 +23,7 @@ from pynori import limits
 from pynori.cluster.records import group_id
 from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
 
+GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
 GUARD_PREFIX = "rvn-atomic/"
 # Large tables of the state, see TABLES.md.
 VALUES = "compare_exchange"
@@ -84,6 +86,11 @@ def read_stored(data: bytes) -> StoredValue:
 
 def stored_bytes(value: StoredValue) -> bytes:
     return msgspec.json.encode(_Cell(value.index, value.key, msgspec.Raw(value.value), value.expires))
+
+
+def guard_index(change_vector: str, transactions_id: str) -> int:
+    """The index that a document's guard had when the document got this change vector; 0: it had none."""
+    return next((int(index) for index, id in GUARD_INDEX.findall(change_vector) if id == transactions_id), 0)
 
 
 def check_key(key: str) -> str:

@@ -1,4 +1,4 @@
-"""Verifies what holds across the rows of attachments and contents: A1 to A3 of EXTENSIONS.md. It reads every byte."""
+"""Verifies what holds across the rows of attachments, contents and counters: A1 to A3 and C1 of EXTENSIONS.md."""
 
 from __future__ import annotations
 
@@ -8,30 +8,40 @@ from collections.abc import Iterator
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
 from pynori.documents.attachments import Attachment, listed_attachments
-from pynori.documents.contents import TOTAL, UNUSED, USED, Content, new_hasher, noted_count, read_chunk
-from pynori.documents.kinds import Kind
+from pynori.documents.contents import TOTAL, UNUSED, USED, Content, new_hasher, read_chunk
+from pynori.documents.counters import COUNTED_DOCUMENTS
+from pynori.documents.kinds import Kind, noted_count, owners_of
 from pynori.errors import Corrupt
 from pynori.limits import CHECKED_ROWS_STEP
 
+INVARIANTS = {USED: "A2", TOTAL: "A2", UNUSED: "A3", COUNTED_DOCUMENTS: "C1"}  # by the id of a note
+
 
 def check(snapshot: DocumentSnapshot) -> Iterator[str]:
-    """A sentence for each broken invariant."""
-    references = Counter[bytes]()
+    """A sentence for each broken invariant. It reads every byte of every content."""
+    seen = set[Content]()
     for id, attachment in all_attachments(snapshot):
-        references[attachment.content.digest] += 1
-        if references[attachment.content.digest] == 1 and (problem := _problem(snapshot, attachment.content)):
+        if attachment.content not in seen and (problem := _problem(snapshot, attachment.content)):
             yield f"A1: attachment {attachment.name!r} of {id!r}: {problem}"
-    for digest in sorted(references.keys() | {note.name for note in snapshot.extensions(Kind.NOTE, USED)}):
-        if (counted := noted_count(snapshot, USED, digest)) != references[digest]:
-            yield f"A2: the content {digest.hex()} has {references[digest]} references, and {counted} are counted"
-    if (counted := noted_count(snapshot, TOTAL)) != len(references):
-        yield f"A2: {len(references)} contents are used, and {counted} are counted"
-    unused = {note.name.hex() for note in snapshot.extensions(Kind.NOTE, UNUSED)}
-    used = {digest.hex() for digest in references}
-    for id in sorted({chunk.id for chunk in _live_rows(snapshot, Kind.CONTENT, bodies=False)} - used - unused):
-        yield f"A3: nothing names the content {id}, and it is not noted as unused"
-    for id in sorted(used & unused):
-        yield f"A3: the content {id} is used, and noted as unused"
+        seen.add(attachment.content)
+    for id, name, count in _wrong_notes(snapshot):
+        note = f"{id} {name.hex()}".strip()
+        yield f"{INVARIANTS[id]}: the note '{note}' counts {noted_count(snapshot, id, name)}, not {count}"
+
+
+def _wrong_notes(snapshot: DocumentSnapshot) -> Iterator[tuple[str, bytes, int]]:
+    """The id and the name of each, and the count that the rows call for."""
+    used = Counter(attachment.content.digest for _, attachment in all_attachments(snapshot))
+    stored = {bytes.fromhex(id) for id in owners_of(snapshot, Kind.CONTENT)}
+    waiting = {note.name for note in snapshot.extensions(Kind.NOTE, UNUSED)}  # an empty content has no chunk
+    true: dict[str, dict[bytes, int]] = {
+        USED: {note.name: 0 for note in snapshot.extensions(Kind.NOTE, USED)} | dict(used),
+        TOTAL: {b"": len(used)},
+        UNUSED: {digest: int(digest not in used) for digest in sorted(stored | waiting)},
+        COUNTED_DOCUMENTS: {b"": sum(1 for _ in owners_of(snapshot, Kind.COUNTER))},
+    }
+    for id, counts in true.items():
+        yield from ((id, name, count) for name, count in counts.items() if noted_count(snapshot, id, name) != count)
 
 
 def all_attachments(snapshot: DocumentSnapshot) -> Iterator[tuple[str, Attachment]]:
@@ -43,9 +53,9 @@ def all_attachments(snapshot: DocumentSnapshot) -> Iterator[tuple[str, Attachmen
             yield from ((row.id, each) for each in listed_attachments(row.json, row.change_vector))
 
 
-def _live_rows(snapshot: DocumentSnapshot, kind: Kind, bodies: bool = True) -> Iterator[StreamItem]:
+def _live_rows(snapshot: DocumentSnapshot, kind: Kind) -> Iterator[StreamItem]:
     etag = 0
-    while rows := snapshot.extensions_since(kind, etag, CHECKED_ROWS_STEP, bodies=bodies):
+    while rows := snapshot.extensions_since(kind, etag, CHECKED_ROWS_STEP):
         yield from (row for row in rows if not row.deleted)
         etag = rows[-1].etag
 

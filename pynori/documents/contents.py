@@ -58,12 +58,6 @@ def is_stored(snapshot: DocumentSnapshot, content: Content) -> bool:
     return snapshot.extension_count(Kind.CONTENT, content.digest.hex()) == content.chunk_count
 
 
-def noted_count(snapshot: DocumentSnapshot, id: str, name: bytes = b"") -> int:
-    """The number in one of the writer's notes; 0: there is none."""
-    note = snapshot.extension(Kind.NOTE, id, name)
-    return 0 if note is None else int.from_bytes(note.body, "little")
-
-
 def read_chunk(snapshot: DocumentSnapshot, content: Content, number: int) -> bytes:
     """Raises: Corrupt when it is missing."""
     item = snapshot.extension(Kind.CONTENT, content.digest.hex(), CHUNK_NUMBER.pack(number))
@@ -103,12 +97,6 @@ class Contents:
 
     async def stop(self) -> None:
         await self._tasks.cancel()
-
-    @with_our_errors
-    def used_count(self) -> int:
-        """How many different contents attachments and revisions name."""
-        with closing(self.database.snapshot()) as snapshot:
-            return noted_count(snapshot, TOTAL)
 
     @contextmanager
     def held(self, contents: Iterable[Content]) -> Iterator[None]:

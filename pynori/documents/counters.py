@@ -19,6 +19,7 @@ from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import INCLUDED_COUNTERS_MAX
 
 ALL_COUNTERS = "@all_counters"  # among the names to include
+COUNTED_DOCUMENTS = "counters/documents"  # id of the writer's note with the number of documents that have counters
 VALUE_MIN, VALUE_MAX = -(2**63), 2**63 - 1
 _HEADER = struct.Struct("<H?")  # of a row: size of the name, whether this is the counter's first version
 _SHARE = struct.Struct("<QI16sq")  # etag, tag, database id, value

@@ -47,7 +47,7 @@ from pynori_core.writer import Dispatcher, DocumentWriter, PutStart
 from pynori import limits
 from pynori.documents.contents import Contents
 from pynori.documents.hilo import HiloRange, HiloRanges
-from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.kinds import ExtensionCommand, Kind, noted_count
 from pynori.documents.prepare import Preparer
 from pynori.documents.requests import Command, Results
 from pynori.documents.series.configuration import Configuration
@@ -364,6 +364,12 @@ class Database:
         """The number of live rows of a kind."""
         with closing(DocumentSnapshot(self._store)) as snapshot:
             return snapshot.extension_counts(kind)[0]
+
+    @with_our_errors
+    def noted_total(self, id: str) -> int:
+        """A total that the writer keeps in a note."""
+        with closing(DocumentSnapshot(self._store)) as snapshot:
+            return noted_count(snapshot, id)
 
     @with_our_errors
     def collection_etags(self) -> dict[str, int]:

@@ -64,3 +64,9 @@ def owners_of(snapshot: DocumentSnapshot, kind: Kind) -> Iterator[str]:
     ids = [""]
     while ids := snapshot.extension_owners(kind, ids[-1], LISTED_DOCUMENTS_MAX):
         yield from ids
+
+
+def noted_count(snapshot: DocumentSnapshot, id: str, name: bytes = b"") -> int:
+    """The number in one of the writer's notes; 0: there is none."""
+    note = snapshot.extension(Kind.NOTE, id, name)
+    return 0 if note is None else int.from_bytes(note.body, "little")

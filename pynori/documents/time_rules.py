@@ -9,13 +9,14 @@ from __future__ import annotations
 
 import asyncio
 import re
+from collections.abc import Awaitable, Callable
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import UTC, datetime
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.documents import Batch, DocumentSnapshot, key_of
+from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_of
 
 from pynori import limits
 from pynori.documents.database import Database
@@ -27,6 +28,7 @@ from pynori.runtime.clock import wire_ticks
 TICKS_SIZE_BYTES = 8  # in front of the document's key in the name of a note
 DAY = re.compile(r"\d{4}-\d\d-\d\d")
 EMPTY_FRACTION = re.compile(r"\.(?!\d)")
+Applied = Callable[[list[StoredDocument]], Awaitable[None]]
 _properties_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
@@ -67,7 +69,9 @@ def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None
 class Sweeper:
     """Applies one rule to one database. Belongs to its event loop, which gets a turn after each step."""
 
-    def __init__(self, database: Database, rule: TimeRule) -> None:
+    def __init__(self, database: Database, rule: TimeRule, applied: Applied | None = None) -> None:
+        """applied: gets the documents of each step as they were before it, once the step is written."""
+        self._applied = applied
         self._database = database
         self._rule = rule
         self._read_etag = 0  # up to here all moments are noted; the stored position may be behind it
@@ -77,7 +81,7 @@ class Sweeper:
         await self._note_new_moments()
         done, step = 0, limits.TIME_RULE_DOCUMENTS_STEP
         while done < documents_max:
-            batch, count = self._due_batch(wire_ticks(now), min(step, documents_max - done))
+            batch, documents = self._due_batch(wire_ticks(now), min(step, documents_max - done))
             if not len(batch):
                 break
             try:
@@ -88,7 +92,9 @@ class Sweeper:
                     await self._database.submit(self._due_batch(wire_ticks(now), 1, notes_only=True)[0])
                 step = max(1, step // 2)
             else:
-                done += count
+                done += len(documents)
+                if self._applied is not None:
+                    await self._applied(documents)
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
 
@@ -98,8 +104,10 @@ class Sweeper:
         last_etag = database.last_etag
         while self._read_etag < last_etag:
             batch, etag = self._new_notes()
-            if len(batch) or etag - database.position(name) > limits.TIME_RULE_POSITION_ETAGS:
+            is_far = etag - database.position(name) > limits.TIME_RULE_POSITION_ETAGS
+            if (len(batch) or is_far) and not database.growth_refused:  # a full disk would refuse the position
                 batch.set_position(name, etag)
+            if len(batch):
                 await database.submit(batch)
             else:
                 await asyncio.sleep(0)
@@ -118,12 +126,12 @@ class Sweeper:
             return batch, heads[-1].etag if heads else snapshot.counts()[2]
 
     @with_our_errors
-    def _due_batch(self, now_ticks: int, count: int, notes_only: bool = False) -> tuple[Batch, int]:
-        """The batch that ends up to `count` notes, and the number of its documents.
+    def _due_batch(self, now_ticks: int, count: int, notes_only: bool = False) -> tuple[Batch, list[StoredDocument]]:
+        """The batch that ends up to `count` notes, and its documents.
 
         notes_only: the documents stay. That is for one that was just written: the next sweep notes it again.
         """
-        batch, changed = Batch(), set[bytes]()
+        batch, changed = Batch(), dict[bytes, StoredDocument]()
         last = (now_ticks + 1).to_bytes(TICKS_SIZE_BYTES, "big")
         with closing(self._database.snapshot()) as snapshot:
             for note in snapshot.extensions(Kind.NOTE, self._rule.notes_id, last=last, count=count):
@@ -131,8 +139,7 @@ class Sweeper:
                 ticks = None if notes_only or key in changed else due_ticks(snapshot, id, self._rule)
                 if ticks is not None and ticks <= now_ticks:
                     try:
-                        self._apply(batch, snapshot, id)
-                        changed.add(key)
+                        changed[key] = self._apply(batch, snapshot, id)
                     except EngineError as error:
                         if len(batch):
                             break  # perhaps the batch is full: the document begins the next one
@@ -140,17 +147,18 @@ class Sweeper:
                 note_command(note.id, note.name, b"").add(batch)
                 if batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX:
                     break
-        return batch, len(changed)
+        return batch, list(changed.values())
 
-    def _apply(self, batch: Batch, snapshot: DocumentSnapshot, id: str) -> None:
+    def _apply(self, batch: Batch, snapshot: DocumentSnapshot, id: str) -> StoredDocument:
         stored = snapshot.head(id) if self._rule is EXPIRATION else snapshot.get(id)
         assert stored is not None
         if self._rule is EXPIRATION:
             batch.delete(stored.id, stored.change_vector)
-            return
+            return stored
         properties = _properties_of(stored.json)
         metadata = _properties_of(properties["@metadata"])
         del metadata[self._rule.moment_property]
         if self._rule is ARCHIVAL:
             metadata["@archived"] = msgspec.Raw(b"true")
         batch.put(stored.id, msgspec.json.encode({**properties, "@metadata": metadata}), stored.change_vector)
+        return stored

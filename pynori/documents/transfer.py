@@ -29,9 +29,8 @@ from pynori.documents.contents import (
     HASH_SIZE_BYTES,
     USED,
     Content,
-    noted_count,
 )
-from pynori.documents.kinds import Kind
+from pynori.documents.kinds import Kind, noted_count
 from pynori.documents.numbers import POSITION_PREFIX, id_prefix
 from pynori.errors import Corrupt, InvalidArgument, with_our_errors
 

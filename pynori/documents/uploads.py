@@ -28,6 +28,13 @@ class Upload(NamedTuple):
     content: Content
     inline: bytes  # all of it; b"": `Uploads.store` writes it
 
+    @classmethod
+    def of(cls, data: bytes) -> Upload:
+        """A content of at most one chunk."""
+        hasher = new_hasher()
+        hasher.update(data)
+        return cls(Content(hasher.digest(), len(data)), data)
+
 
 def check_size(size_bytes: int) -> None:
     """Raises: PayloadTooLarge."""
@@ -74,18 +81,15 @@ class Uploads:
 
     async def finish(self) -> Upload:
         """End a content; the next bytes begin another. Raises: StorageFailed."""
-        inline = b""
         if self.size_bytes <= min(CHUNK_SIZE_BYTES, self._inline_bytes_left):
-            inline, self._waiting = bytes(self._waiting), bytearray()
-            self._inline_bytes_left -= len(inline)
-            self._hasher.update(inline)
+            upload = Upload.of(bytes(self._waiting))
+            self._inline_bytes_left -= self.size_bytes
         else:
             await self._spool()
-        content = Content(self._hasher.digest(), self.size_bytes)
-        if len(inline) < content.size_bytes:
-            self._offsets[content] = self._file_size_bytes - content.size_bytes
-        self._hasher, self.size_bytes = new_hasher(), 0
-        return Upload(content, inline)
+            upload = Upload(Content(self._hasher.digest(), self.size_bytes), b"")
+            self._offsets[upload.content] = self._file_size_bytes - self.size_bytes
+        self._hasher, self._waiting, self.size_bytes = new_hasher(), bytearray(), 0
+        return upload
 
     async def store(self) -> None:
         """Write those contents of the file that the database lacks, and hold all of them. Raises: PynoriError."""

@@ -2,16 +2,14 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 from typing import Any
 
-from pynori.cluster.compare_exchange import GUARD_PREFIX
+from pynori.cluster.compare_exchange import GUARD_INDEX as GUARD_INDEX
+from pynori.cluster.compare_exchange import GUARD_PREFIX, guard_index
 from pynori.documents.database import Database
 from pynori.errors import BadRequest, InvalidArgument
 from pynori.runtime.rand import Rand, guid
-
-GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
 
 
 class Proposal:
@@ -53,11 +51,7 @@ class Proposal:
 
     def _guard_index(self, seen: Iterable[str | None]) -> int:
         """The index at which the client saw the guard of the document: a change vector has it. 0: it saw none."""
-        for vector in seen:
-            for index, id in GUARD_INDEX.findall(vector or ""):
-                if id == self._transactions_id:
-                    return int(index)
-        return 0
+        return guard_index(", ".join(filter(None, seen)), self._transactions_id)
 
 
 def check_id(id: str) -> None:

@@ -11,7 +11,8 @@ from collections.abc import Awaitable, Callable, Iterable
 from contextlib import ExitStack, aclosing, closing
 
 from pynori import limits
-from pynori.documents.contents import CONTENT_NAME, USED, Content, Contents, noted_count
+from pynori.documents.contents import CONTENT_NAME, USED, Content, Contents
+from pynori.documents.kinds import noted_count
 from pynori.documents.uploads import Uploads
 from pynori.errors import InvalidArgument, OperationFailed
 from pynori.replication import messages

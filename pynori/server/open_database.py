@@ -65,7 +65,7 @@ class OpenDatabase:
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
-        self.time_rules = self._part(TimeRules(database, clock))
+        self.time_rules = self._part(TimeRules(database, state, clock))
         self._part(SeriesPolicies(database, clock))
         self.changes = self._part(ChangeFeed(database, self.indexes, state))
         self.operations = self._part(Operations(clock, self.changes.operation_changed))

@@ -22,6 +22,11 @@ NAME = "Sample"
 SEED = 20_261
 COUNTS = {"Suppliers": 24, "Products": 140, "Companies": 180, "Employees": 16, "Orders": 2_400}
 _ORDER_DAYS = 720
+# Stands for a photograph, and shows a text.
+PICTURE = (
+    '<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 240 160"><rect width="240" height="160" fill="teal"/>'
+    '<text x="120" y="85" fill="white" text-anchor="middle">{}</text></svg>'
+)
 
 Document = dict[str, Any]
 

@@ -7,13 +7,17 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import date
+from html import escape
 
 import msgspec
 
+from pynori.documents.attachments import put_attachment
+from pynori.documents.revisions import force_revision
+from pynori.documents.uploads import Upload
 from pynori.errors import OperationFailed
 from pynori.server import sample_words as words
 from pynori.server.open_database import OpenDatabase
-from pynori.server.sample import SEED, Document, SampleMaker, entry, id_of
+from pynori.server.sample import PICTURE, SEED, Document, SampleMaker, entry, id_of
 
 COUNTS = {
     "Categories": 8, "Companies": 91, "Employees": 9, "Orders": 830, "Products": 77, "Regions": 4, "Shippers": 3,
@@ -25,6 +29,8 @@ TERRITORIES = [
     for number, (name, _, area, _, _) in enumerate(words.CITIES, 1)
 ]
 SAMPLE_ONLY_FIELDS = frozenset(("Tags", "PaymentDays", "Notes", "Email", "Languages", "CityId"))
+# By collection: the name of the attachment, and the text that its picture shows.
+PICTURES = {"Categories": ("image.svg", "{Name}"), "Employees": ("photo.svg", "{FirstName} {LastName}")}
 
 _TOTAL = "Total = o.Lines.Sum(line => line.PricePerUnit * line.Quantity * (1 - line.Discount))"
 INDEXES: tuple[Document, ...] = (
@@ -50,14 +56,27 @@ INDEXES: tuple[Document, ...] = (
 )
 
 
-async def load_shop(opened: OpenDatabase, with_indexes: bool) -> None:
+async def load_shop(
+    opened: OpenDatabase, with_indexes: bool, with_pictures: bool = False, with_revisions: bool = False
+) -> None:
     """Write the documents in one transaction. Raises: OperationFailed when the database has documents."""
     database = opened.database
     if database.statistics().documents:
         raise OperationFailed("You cannot create sample data in a database that already contains documents")
     batch = database.batch()
     for id, document in ShopMaker(SEED).documents():
-        batch.put(id, msgspec.json.encode(document), "")
+        collection = document["@metadata"]["@collection"]
+        # An order that was shipped has a revision from before that.
+        is_revised = with_revisions and collection == "Orders"
+        versions = [document | {"ShippedAt": None}, document] if is_revised and document["ShippedAt"] else [document]
+        for version in versions:
+            batch.put(id, msgspec.json.encode(version), "" if version is versions[0] else None)
+            if is_revised:
+                force_revision(id).add(batch)
+        if with_pictures and collection in PICTURES:
+            name, label = PICTURES[collection]
+            picture = PICTURE.format(escape(label.format_map(document)))
+            put_attachment(id, name, "image/svg+xml", Upload.of(picture.encode())).add(batch)
     await database.submit(batch)
     if with_indexes and (missing := [each for each in INDEXES if opened.indexes.get(each["Name"]) is None]):
         await opened.indexes.put(*missing)

@@ -8,9 +8,11 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori import limits
+from pynori.cluster.compare_exchange import GUARD_PREFIX, guard_index
 from pynori.cluster.records import Record
-from pynori.documents.database import Database
-from pynori.documents.time_rules import TIME_RULES, Sweeper, TimeRule
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database, StoredDocument
+from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule
 from pynori.errors import InvalidArgument
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
@@ -39,7 +41,8 @@ def rules_of(record: Mapping[str, Any]) -> list[TimeRule]:
 class TimeRules(Part):
     """The time rules of an open database."""
 
-    def __init__(self, database: Database, clock: Clock) -> None:
+    def __init__(self, database: Database, state: ClusterState, clock: Clock) -> None:
+        self._state = state
         self._database = database
         self._clock = clock
         self._running: dict[TimeRule, tuple[dict[str, Any], asyncio.Task[None]]] = {}
@@ -69,7 +72,7 @@ class TimeRules(Part):
 
     async def _run(self, rule: TimeRule, configuration: Mapping[str, Any]) -> None:
         """The first sweep waits too: a node that was away hears first which documents were given more time."""
-        sweeper = Sweeper(self._database, rule)
+        sweeper = Sweeper(self._database, rule, self._remove_guards if rule is EXPIRATION else None)
         interval_s = configuration[rule.interval_field] or limits.TIME_RULE_INTERVAL_MS / 1_000
         pause_s = min(interval_s, limits.TIME_RULE_INTERVAL_MS / 1_000)
         while True:
@@ -82,3 +85,12 @@ class TimeRules(Part):
                 self._failures[rule] = f"the last sweep of {rule.name} failed: {error}"
                 log.error(rule.name, self._failures[rule], db=self._database.name)
             pause_s = max(0, interval_s - (self._clock.monotonic_ms() - began_ms) / 1_000)
+
+    async def _remove_guards(self, expired: list[StoredDocument]) -> None:
+        """The guard of a cluster-wide transaction would keep the id taken. One that has moved since stays."""
+        name, values = self._database.name, self._state.compare_exchange
+        transactions_id = self._state.records.shared(name)["Topology"]["ClusterTransactionIdBase64"]
+        guards = {GUARD_PREFIX + each.id: guard_index(each.change_vector, transactions_id) for each in expired}
+        # A change vector also counts transactions that other instances made for other documents.
+        own = [key for key, index in guards.items() if index and self._database.value_of(key) is not None]
+        await asyncio.gather(*(values.delete(name, key, guards[key]) for key in own))

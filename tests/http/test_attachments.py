@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gzip
 import json
 import random
 from collections.abc import Awaitable, Callable
@@ -154,14 +155,15 @@ def test_parts_however_they_arrive(run, step: int) -> None:
 
     async def main() -> None:
         sent = [b"", b"\r\n--cu\r\n", b"x--cut\r\n\r\n"]
-        body, stream = b"preamble\r\n" + in_parts(*sent), BodyStream(False, lambda: None)
+        packed = b"preamble\r\n--cut\r\nContent-Encoding: gzip\r\n\r\n%b\r\n" % gzip.compress(b"packed")
+        body, stream = packed + in_parts(*sent), BodyStream(False, lambda: None)
         for offset in range(0, len(body), step):
             stream.push(body[offset : offset + step])
         stream.end()
         parts, found = Parts(stream, MULTIPART.encode()), []
         while await parts.next():
             found.append(b"".join([piece async for piece in parts.pieces()]))
-        assert found == sent
+        assert found == [b"packed", *sent]
 
     run(main())
 
@@ -245,6 +247,8 @@ def test_refusals_name_their_cause(shelf, monkeypatch) -> None:
             (FILE + "x", b"1234", 413, "ATTACHMENT_SIZE_BYTES_MAX"),
         ):  # fmt: skip
             assert words in (await api.json("PUT", target, body, status))["Message"]
+        lazy = await api.json("POST", f"{DB}/multi_get", {"Requests": [{"Url": f"{DB}/attachments"}]})
+        assert "cannot hold" in lazy["Results"][0]["Result"]["Message"]
 
     shelf(steps)
 
@@ -265,3 +269,36 @@ def test_check_finds_wrong_counts_and_lost_contents(shelf) -> None:
         await api.json("PUT", FILE + "x", b"1", 201)
 
     shelf(steps)
+
+
+def test_a_revision_keeps_its_attachment(run, open_api) -> None:
+    """Its content stays when the document's attachment is deleted."""
+
+    async def main() -> None:
+        async with open_api() as api:
+            api.database = api.server.databases.find("db").database
+            await api.json("POST", f"{DB}/admin/revisions/config", {"Default": {"MinimumRevisionsToKeep": 2}})
+            await api.json("PUT", f"{DB}/docs?id=a", {}, 201)
+            await api.json("PUT", FILE + "x", LARGE, 201)
+            revision = {"Type": "Revision", "ChangeVector": api.database.get("a").change_vector}
+            await api.json("DELETE", FILE + "x", None, 204)
+            await api.database.contents.sweep()
+            assert ((await api.call("POST", FILE + "X", revision)).body == LARGE, problems(api)) == (True, [])
+            await api.json("PUT", f"{DB}/docs?id=a", {"n": 1}, 201)
+            await api.database.contents.sweep()
+            assert ((await api.call("POST", FILE + "x", revision)).status, chunks(api), problems(api)) == (404, 0, [])
+
+    run(main())
+
+
+def test_the_sample_shop_has_pictures_and_revisions(run, open_api) -> None:
+    """Each category and each employee has a picture, and an order has its version from before it was shipped."""
+
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("POST", f"{DB}/studio/sample-data?operateOnTypes=Attachments,RevisionDocuments", None, 204)
+            assert (await counts(api), await names(api, "employees/1-A")) == ((17, 17), ["photo.svg"])
+            revisions = (await api.json("GET", f"{DB}/revisions?id=orders/1-A"))["Results"]
+            assert [each["ShippedAt"] is None for each in revisions] == [False, True]
+
+    run(main())

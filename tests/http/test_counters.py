@@ -62,6 +62,7 @@ def test_operations(posts) -> None:
         assert totals(done["Counters"]) == [6, None, -2, 0, 0, 9, 0]
         after = await metadata(api, "a")
         assert after["@counters"] == ["b", "Z"] and after["@change-vector"] != before["@change-vector"]
+        assert (await api.json("GET", f"{DB}/stats"))["CountOfCounterEntries"] == 2
         await batch(api, {"Type": "DELETE", "Id": "a"}, {"Type": "PUT", "Id": "a", "Document": {}})
         assert await values(api, "a") == {}
         assert await api.json("POST", f"{DB}/counters", {"Documents": []}) == {"Counters": []}

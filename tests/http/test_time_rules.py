@@ -30,7 +30,7 @@ async def put(api: Any, id: Any, name: str, moment: Any) -> None:
 
 
 def test_what_is_due_expires(run, open_api, monkeypatch) -> None:
-    """In steps, up to the bound of a sweep, by the moment that the document has last; a new sweeper goes on."""
+    """In steps, up to the bound of a sweep, by the moment that the document has last; also on a full disk."""
     monkeypatch.setattr(limits, "TIME_RULE_DOCUMENTS_STEP", 2)
 
     async def main() -> None:
@@ -42,6 +42,7 @@ def test_what_is_due_expires(run, open_api, monkeypatch) -> None:
             await put(api, "prolonged", "@expires", "2030-01-02")
             for id, moment in enumerate(DUE + NOT_DUE):
                 await put(api, id, "@expires", moment)
+            database.growth_refused = "the disk is full"
             assert [await Sweeper(database, EXPIRATION).sweep(NOON, 3) for _ in range(3)] == [3, 2, 0]
             assert [each for id, each in enumerate(DUE + NOT_DUE) if database.get(str(id))] == NOT_DUE
             assert await Sweeper(database, EXPIRATION).sweep(NOON + timedelta(days=1), 100) == 4
@@ -128,11 +129,14 @@ def test_indexes_leave_out_archived_documents(run, open_api) -> None:
 
 
 def test_a_configuration_switches_its_rule_on(run, open_api) -> None:
-    """A disabled rule does nothing meanwhile, and a wrong configuration is refused by its field."""
+    """A document expires with its guard. A disabled rule does nothing, and a wrong configuration is refused."""
 
     async def main() -> None:
         async with open_api() as api:
-            await put(api, "a", "@expires", "2020-01-01")
+            database = api.server.databases.find("db").database
+            command = {"Type": "PUT", "Id": "A", "Document": {"@metadata": {"@expires": "2020-01-01"}}}
+            await api.json("POST", f"{DB}/bulk_docs", {"Commands": [command], "TransactionMode": "ClusterWide"}, 201)
+            assert database.get("a") and database.value_of("rvn-atomic/a")
             await put(api, "b", "@refresh", "2020-01-01")
             await api.json("GET", f"{DB}/expiration/config", None, 404)
             refused = await api.json("POST", f"{DB}/admin/expiration/config", {"DeleteFrequencyInSec": "often"}, 400)
@@ -140,7 +144,7 @@ def test_a_configuration_switches_its_rule_on(run, open_api) -> None:
             await api.json("POST", f"{DB}/admin/refresh/config", {"RefreshFrequencyInSec": 1, "Disabled": True})
             await api.json("POST", f"{DB}/admin/expiration/config", {"DeleteFrequencyInSec": 1})
             assert (await api.json("GET", f"{DB}/expiration/config"))["DeleteFrequencyInSec"] == 1
-            await until(lambda: api.server.databases.find("db").database.get("a") is None)
+            await until(lambda: not (database.get("a") or database.value_of("rvn-atomic/a")))
             assert "@refresh" in await metadata(api, "b")
 
     run(main())

@@ -124,7 +124,7 @@ def judge(copy: Copy, mutant: Mutant, images_max: int) -> Verdict:
         totals = json.loads(output.strip().split("\n")[-1])
         if totals["findings"]:
             return Verdict(mutant, "image", totals["images"], totals["findings"][0])
-        tests = [f"tests/core/{name}.py" for name in QUICK_TESTS]
+        tests = [f"tests/core/{name}.py" for name in QUICK_TESTS] + ["tests/replication/test_carried.py"]
         status, output = copy.run(["-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", *tests], TEST_SECONDS_MAX)
         if status == 0:
             return Verdict(mutant, "", totals["images"], mutant.lives)

@@ -374,6 +374,8 @@ EXTENSIONS = (
     one("the loser of a rule is not kept", "writer/versions", "    if not version.lost:\n", "    if True:\n"),
     one("a removed revision keeps its contents", "writer/revisions",
         "revision_retain(writer, item.header.flags, item.body, item.body_size, -1)", "OK"),
+    one("a merge loses the shares of others", "writer/counters", "arrival, counters_merge)", "arrival, NULL)"),
+    one("a replaced attachment keeps its content", "writer/attachments", "if code == OK and before.exists:", "if False:"),
     one("no interim versions", "documents/item_frames", "code = send_interim(sender, item[0], vector, count)", "pass"),
     one("a compaction keeps erased extensions", "tools/compact", "code = follow_erased(copier)", "code = OK"),
 )

@@ -2,6 +2,8 @@
 // node node_client.cjs NODE_MODULES URL DATABASE SCENARIO; exits with 0 when everything was as expected.
 const assert = require("node:assert/strict");
 const path = require("node:path");
+const { Readable } = require("node:stream");
+const { buffer } = require("node:stream/consumers");
 const [modules, url, database, scenario] = process.argv.slice(2);
 const raven = require(path.join(modules, "ravendb"));
 
@@ -266,6 +268,27 @@ const scenarios = {
         await both;
         assert.deepEqual(heard, [["Put", "users/1"], ["Delete", "users/1"]]);
         changes.dispose();
+    },
+
+    async carried(store) {
+        const content = Buffer.alloc(1500000, "\r\n--");
+        await inSession(store, async (session) => {
+            await session.store(new User(), "users/1");
+            session.advanced.attachments.store("users/1", "saved", Readable.from([content]), "image/png");
+            session.countersFor("users/1").increment("likes", 2);
+            await session.saveChanges();
+        });
+        const bulk = store.bulkInsert();
+        await bulk.attachmentsFor("users/1").store("bulk", content);
+        await bulk.countersFor("users/1").increment("likes", 3);
+        await bulk.finish();
+        await inSession(store, async (session) => {
+            await session.load("users/1", { includes: (include) => include.includeAllCounters() });
+            assert.equal(await session.countersFor("users/1").get("likes"), 5);
+            assert.equal(session.advanced.numberOfRequests, 1);
+            for (const name of ["saved", "bulk"])
+                assert.ok(content.equals(await buffer((await session.advanced.attachments.get("users/1", name)).data)));
+        });
     },
 
     async unsupported(store) {

@@ -41,7 +41,9 @@ def run(*arguments: str | Path) -> str:
     return done.stdout
 
 
-@pytest.mark.parametrize("subject", ["Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors"])
+@pytest.mark.parametrize(
+    "subject", ["Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried"]
+)
 def test_scenarios(subject: str, program: Path, server_url: str) -> None:
     """Every scenario of the file runs and holds."""
     output = run(program, subject, os.environ.get("PYNORI_PEER_URL", server_url))

@@ -35,6 +35,7 @@ SCENARIOS = {
     "databases": "A database is created once, listed, described and deleted.",
     "queries": "Documents are found by a range and by a name whatever its case, in the order that was asked for.",
     "notifications": "A watched collection reports a put and a deletion.",
+    "carried": "Attachments and counters go in with a save and a bulk insert, and come back.",
     "unsupported": "A subscription, which this version does not have, fails with an error that names the request.",
 }
 

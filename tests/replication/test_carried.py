@@ -22,6 +22,7 @@ from pynori.errors import InvalidArgument
 from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver, send_contents
 from pynori.runtime.rand import SeededRand
+from pynori.server.compaction import compact
 from tests.cluster.cluster_of_nodes import Cluster, run, until
 from tests.replication.test_links import database, pair, put
 
@@ -73,7 +74,7 @@ def test_instances_agree_whatever_the_order(seed: int) -> None:
         for other in group[1:]:
             await replicate(group[0], other)
         for _ in range(150):
-            (here, other), name, number = chance.sample(group, 2), chance.choice("xy"), chance.randint(-3, 9)
+            (here, other), name, number = chance.sample(group, 2), chance.choice("xXy"), chance.randint(-3, 9)
             match chance.randrange(7):
                 case 0:
                     total += number
@@ -117,7 +118,7 @@ def test_a_receiver_refuses_other_bytes_than_were_offered() -> None:
 
 
 def test_a_content_travels_once_and_again_when_it_was_dropped(tmp_path: Path) -> None:
-    """Over real links. A copy made while the other instance dropped the content brings it back."""
+    """Over real links, and a compaction. A copy made while the other instance dropped the content brings it back."""
 
     async def steps(cluster: Cluster) -> None:
         one, two = await pair(cluster)
@@ -134,6 +135,8 @@ def test_a_content_travels_once_and_again_when_it_was_dropped(tmp_path: Path) ->
         await database(two).contents.sweep()
         await two.stop()
         await one.start()
+        operation = one.server.operations.start(one.server.operations.next_id(), "DatabaseCompact", "")
+        await compact(one.server.databases, "db", operation)
         await database(one).extend(copy_attachment("a", "x", "a", "y"))
         await two.start()
         await until(lambda: file(database(two), "a", "y") == LARGE and file(database(one), "a", "x") is None)

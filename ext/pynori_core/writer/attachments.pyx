@@ -62,7 +62,7 @@ cdef int attachments_execute(Writer* writer, Owner* owner, const uint8_t* payloa
         return attachment_copy(writer, owner, &command)
     code = attachment_find(writer, owner, command.name.key, command.name.key_size, &item)
     if code == OK and (order.action == ATTACHMENT_PUT or owner.conflicted):
-        code = owner_require(writer, owner, failure)
+        code = document_require(writer, owner, "attachments", &command.name, failure)
     if code == OK:
         code = attachment_expect(writer, &command, &item, &command.name, owner.id, owner.id_size)
     if code != OK:
@@ -135,7 +135,7 @@ cdef int attachment_copy(Writer* writer, Owner* owner, const AttachmentCommand* 
     output_append(&writer.scratch, command.name.text, command.name.size)
     output_append(&writer.scratch, source.body + type_offset, source.body_size - type_offset)
     code = writer.scratch.failure or attachment_expect(writer, command, &source, &name, id.text, id.size) \
-        or owner_require(writer, owner, command.failure) \
+        or document_require(writer, owner, "attachments", &command.name, command.failure) \
         or attachment_find(writer, owner, command.name.key, command.name.key_size, &taken)
     if code != OK:
         return code

@@ -6,11 +6,10 @@ and somebody may be reading them. The sweeper of pynori/documents/contents.py as
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
-from libc.string cimport memcpy, strlen
 
 from pynori_core.base cimport E_NOT_FOUND, OK
 from pynori_core.documents cimport (
-    CHUNK_SIZE, DIGEST_SIZE, ITEM_CONTENT, ITEM_NOTE, CommandFailure, ContentName, ExtensionWalk, Item,
+    CHUNK_SIZE, DIGEST_SIZE, ITEM_CONTENT, CommandFailure, ContentName, ExtensionWalk, Item,
     extension_next, extension_resume,
 )
 
@@ -25,29 +24,9 @@ cdef const char* CONTENTS_TOTAL = "contents/total"
 cdef const char* CONTENT_ID_DIGITS = "0123456789abcdef"
 
 
-cdef int count_read(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t* count) noexcept nogil:
-    cdef Item note
-    cdef int code = row_find(writer, ITEM_NOTE, <const uint8_t*>id, strlen(id), name, size, &note)
-    count[0] = 0
-    if code == OK and note.body_size == sizeof(uint64_t):
-        memcpy(count, note.body, sizeof(uint64_t))
-    return code
-
-
-cdef int count_write(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t count) noexcept nogil:
-    """A count of 0 has no note."""
-    cdef Owner notes
-    cdef int code = owner_open(writer, &notes, <const uint8_t*>id, strlen(id))
-    if code != OK:
-        return code
-    if count == 0:
-        return extension_erase(writer, &notes, ITEM_NOTE, name, size)
-    return extension_put(writer, &notes, ITEM_NOTE, name, size, <const uint8_t*>&count, sizeof(uint64_t))
-
-
 cdef int content_retain(Writer* writer, const uint8_t* digest, int change) noexcept nogil:
     """Count one reference more (1) or fewer (-1). The digest must not lie in a page."""
-    cdef uint64_t count, total
+    cdef uint64_t count
     cdef int code = count_read(writer, CONTENTS_USED, digest, DIGEST_SIZE, &count)
     if code != OK or (count == 0 and change < 0):
         return code
@@ -55,11 +34,7 @@ cdef int content_retain(Writer* writer, const uint8_t* digest, int change) noexc
     if code != OK or (count and count + change):
         return code
     code = count_write(writer, CONTENTS_UNUSED, digest, DIGEST_SIZE, change < 0)
-    if code == OK:
-        code = count_read(writer, CONTENTS_TOTAL, digest, 0, &total)
-    if code == OK and (total or change > 0):
-        code = count_write(writer, CONTENTS_TOTAL, digest, 0, total + change)
-    return code
+    return code if code != OK else total_add(writer, CONTENTS_TOTAL, change)
 
 
 cdef int chunk_store(Writer* writer, Owner* content, const uint8_t* name, const uint8_t* data,

@@ -13,7 +13,7 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     DATABASE_ID_SIZE, ITEM_COUNTER, VECTOR_ENTRIES_MAX, CommandFailure, CounterHeader, CounterRow, CounterShare,
-    ExtensionWalk, Item, VectorEntry, counter_decode, extension_next, item_vector, vector_etag,
+    ExtensionWalk, Item, VectorEntry, counter_decode, extension_next, item_vector, key_order, vector_etag,
 )
 from pynori_core.encoding cimport Builder, builder_integer, builder_name, builder_string
 
@@ -108,7 +108,7 @@ cdef int counter_execute(Writer* writer, Owner* owner, const CounterOperation* o
     if not COUNTER_INCREMENT <= action <= COUNTER_DELETE:
         return refuse_payload(failure)
     # Counters never conflict, so they go on counting under a document that does.
-    code = OK if owner.conflicted else owner_require(writer, owner, failure)
+    code = OK if owner.conflicted else document_require(writer, owner, "counters", name, failure)
     if code != OK or (action == COUNTER_DELETE and row.count == 0):
         return code
     output_clear(&writer.scratch)
@@ -122,7 +122,8 @@ cdef int counter_execute(Writer* writer, Owner* owner, const CounterOperation* o
         return writer.scratch.failure
     if action == COUNTER_INCREMENT:
         counter_answer(writer, writer.scratch.data, <uint32_t>writer.scratch.size)
-    owner.relist |= row.count == 0 or action == COUNTER_DELETE
+    if row.count == 0 or action == COUNTER_DELETE:
+        return counter_come_or_go(writer, owner, name.key, name.key_size, writer.scratch.data, writer.scratch.size)
     return extension_put(writer, owner, ITEM_COUNTER, name.key, name.key_size, writer.scratch.data, writer.scratch.size)
 
 
@@ -154,10 +155,56 @@ cdef bint counter_incremented(Writer* writer, const CounterRow* row, const Spelt
     return True
 
 
+# ---- the number of documents with counters
+
+cdef int counters_any(Writer* writer, Owner* owner, bint* found) noexcept nogil:
+    """It looks from the end, for the deletions of a document's counters pile up from the beginning."""
+    cdef ExtensionWalk walk
+    cdef int code
+    owner_walk(writer, owner, ITEM_COUNTER, &walk)
+    walk.backwards = walk.keys_only = True
+    code = extension_next(&walk)
+    found[0] = code == OK
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef int counters_recount(Writer* writer, Owner* owner, bint had_any) noexcept nogil:
+    cdef bint has_any
+    cdef int code = counters_any(writer, owner, &has_any)
+    return code if code != OK or has_any == had_any else total_add(writer, "counters/documents", 1 if has_any else -1)
+
+
+cdef int counter_come_or_go(Writer* writer, Owner* owner, const uint8_t* name, size_t name_size, const uint8_t* body,
+                            size_t size) noexcept nogil:
+    cdef bint had_any
+    owner.relist = True
+    return counters_any(writer, owner, &had_any) \
+        or extension_put(writer, owner, ITEM_COUNTER, name, name_size, body, size) \
+        or counters_recount(writer, owner, had_any)
+
+
+cdef int counters_drop(Writer* writer, Owner* owner, const Item* item) noexcept nogil:
+    return counter_come_or_go(writer, owner, item.name, item.name_size, NULL, 0)
+
+
 # ---- other instances
 
 cdef int counters_receive(Writer* writer, Owner* owner, const Arrival* arrival) noexcept nogil:
-    return extension_accept(writer, owner, arrival, counters_merge)
+    """The document is listed anew only if the name may change: increments must not pay for all its counters."""
+    cdef Item here
+    cdef CounterRow ours, theirs
+    cdef bint had_any, same_name
+    cdef int code = counters_any(writer, owner, &had_any) \
+        or row_find(writer, ITEM_COUNTER, owner.key, owner.key_size, arrival.name, arrival.name_size, &here)
+    if code != OK:
+        return code
+    same_name = counter_decode(here.body, here.body_size, &ours) \
+        and counter_decode(arrival.body, arrival.body_size, &theirs) \
+        and key_order(ours.name, ours.name_size, theirs.name, theirs.name_size) == 0
+    code = extension_accept(writer, owner, arrival, counters_merge) \
+        or row_find(writer, ITEM_COUNTER, owner.key, owner.key_size, arrival.name, arrival.name_size, &here)
+    owner.relist = code == OK and not (same_name and here.body_size)
+    return counters_recount(writer, owner, had_any) if owner.relist else code
 
 
 cdef int counters_merge(Writer* writer, const Item* here, const Arrival* arrival, Output* body) noexcept nogil:
@@ -229,5 +276,6 @@ cdef int counters_snapshot(Writer* writer, Owner* owner, Builder* builder) noexc
 
 HOOKS[<int>ITEM_COUNTER].execute = counters_execute
 HOOKS[<int>ITEM_COUNTER].receive = counters_receive
+HOOKS[<int>ITEM_COUNTER].drop = counters_drop
 HOOKS[<int>ITEM_COUNTER].names = counters_names
 HOOKS[<int>ITEM_COUNTER].snapshot = counters_snapshot

@@ -4,7 +4,9 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
 
 from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_set
-from pynori_core.documents cimport ID_SIZE_MAX, CommandFailure, Item, extension_find, identifier_key
+from pynori_core.documents cimport (
+    ID_SIZE_MAX, REFUSAL_NO_DOCUMENT, CommandFailure, Item, extension_find, identifier_key,
+)
 
 cdef enum:
     SHOWN_SIZE_MAX = 64                # bytes of a name or an id in a refusal, which has to hold both
@@ -52,6 +54,18 @@ cdef int refuse_named(CommandFailure* failure, int code, const char* format, con
     """format: has a %.*s for the name, then one for the id."""
     error_set(&failure.detail, code, format, shown_size(name.text, name.size), name.text, shown_size(id, id_size), id)
     return code
+
+
+cdef int document_require(Writer* writer, Owner* owner, const char* what, const Spelt* name,
+                          CommandFailure* failure) noexcept nogil:
+    """As owner_require, and says for what the document is needed."""
+    if owner.exists or owner.conflicted:
+        return owner_require(writer, owner, failure)
+    error_set(&failure.detail, E_INVALID, b"Document '%.*s' does not exist. Cannot operate on %s of a missing document "
+              b"('%.*s').", shown_size(owner.id, owner.id_size), owner.id, what, shown_size(name.text, name.size),
+              name.text)
+    failure.detail.offset = REFUSAL_NO_DOCUMENT
+    return E_INVALID
 
 
 cdef int refuse_payload(CommandFailure* failure) noexcept nogil:

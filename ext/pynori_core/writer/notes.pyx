@@ -1,9 +1,38 @@
-"""Notes that Python keeps for its own bookkeeping: a command writes or erases one."""
+"""Notes, the bookkeeping of one instance: counts that the writer keeps, and the command that writes or erases one."""
 
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
+from libc.stdint cimport uint8_t, uint64_t
+from libc.string cimport memcpy, strlen
 
-from pynori_core.documents cimport ITEM_NOTE, CommandFailure
+from pynori_core.base cimport OK
+from pynori_core.documents cimport ITEM_NOTE, CommandFailure, Item
+
+
+cdef int count_read(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t* count) noexcept nogil:
+    cdef Item note
+    cdef int code = row_find(writer, ITEM_NOTE, <const uint8_t*>id, strlen(id), name, size, &note)
+    count[0] = 0
+    if code == OK and note.body_size == sizeof(uint64_t):
+        memcpy(count, note.body, sizeof(uint64_t))
+    return code
+
+
+cdef int count_write(Writer* writer, const char* id, const uint8_t* name, size_t size, uint64_t count) noexcept nogil:
+    """A count of 0 has no note."""
+    cdef Owner notes
+    cdef int code = owner_open(writer, &notes, <const uint8_t*>id, strlen(id))
+    if code != OK:
+        return code
+    if count == 0:
+        return extension_erase(writer, &notes, ITEM_NOTE, name, size)
+    return extension_put(writer, &notes, ITEM_NOTE, name, size, <const uint8_t*>&count, sizeof(uint64_t))
+
+
+cdef int total_add(Writer* writer, const char* id, int change) noexcept nogil:
+    """Change the count that an id has under the empty name by 1 or -1."""
+    cdef uint64_t total
+    cdef int code = count_read(writer, id, "", 0, &total)
+    return code if code != OK or (total == 0 and change < 0) else count_write(writer, id, "", 0, total + change)
 
 
 cdef int notes_execute(Writer* writer, Owner* owner, const uint8_t* payload, size_t size,

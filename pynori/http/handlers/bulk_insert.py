@@ -117,6 +117,7 @@ class Insert:
         self.committed = 0
         self.skipped = 0
         self.turn_end_ms = 0.0
+        self.follows_content = False  # the next command stands behind the bytes of an attachment
         self.body: BulkBody | None = None  # once it runs
         # What is no document, by its name in the progress; under EXTENDING, the number of its commands.
         self.batch_tallies, self.under_way_tallies, self.tallies = Counter[str](), Counter[str](), Counter[str]()
@@ -208,6 +209,9 @@ class Insert:
             text = b"," + text
         self.ends_series = text.endswith(SERIES_END)
         expected, self.first = (b"[" if self.first else b","), False
+        if self.follows_content and text.startswith(b"{"):
+            text = b"," + text  # the Node client writes none behind attachments with which its insert begins
+        self.follows_content = False
         if not text.startswith(expected):
             raise BulkInsertProtocolViolation("commands must be separated by one comma")
         return text.replace(SERIES_END + b'{"Id":', SERIES_END + b',{"Id":')  # no string of JSON can hold this
@@ -238,6 +242,7 @@ class Insert:
                 f"the AttachmentPUT command for '{command.id}' must state in 'ContentLength' how many bytes follow it"
             )
         check_size(size_bytes)
+        self.follows_content = True
         with closing(Uploads(self.database.contents)) as uploads:
             command.take(upload := await uploads.take(self.body.content(size_bytes)))
             await uploads.store()

@@ -91,7 +91,7 @@ def inner_request(outer: Request, entry: dict[str, Any]) -> Request:
     if not isinstance(path, str) or not isinstance(method, str) or not isinstance(fields, dict):
         raise InvalidArgument("a request in a multi-get must have a 'Url', and may have a 'Method' and 'Headers'")
     route, database_name = outer.listener.find(method.upper(), path)
-    if route.handler is post or route.body is Body.STREAM:
+    if route.handler is post or route.body is Body.STREAM or route.operation == "attachment":
         raise InvalidArgument(f"a multi-get cannot hold {method} {path}")
     if database_name.lower() != outer.database_name.lower():
         raise InvalidArgument("a multi-get asks only the database of its own URL")

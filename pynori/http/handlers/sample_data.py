@@ -10,5 +10,6 @@ from pynori.server.sample_shop import load_shop
 async def post(request: Request) -> Response:
     """Fill an empty database with the sample shop and its indexes."""
     kinds = {kind.strip().lower() for text in request.texts("operateontypes") for kind in text.split(",")}
-    await load_shop(request.open_database(), with_indexes=not kinds or "indexes" in kinds)
+    wanted = (not kinds or each in kinds for each in ("indexes", "attachments", "revisiondocuments"))
+    await load_shop(request.open_database(), *wanted)
     return Response(204)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from pynori.documents import contents, counters
 from pynori.documents.kinds import Kind
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
@@ -54,9 +55,9 @@ def summary_shape(request: Request) -> dict[str, Any]:
         "CountOfTombstones": statistics.tombstones,
         "CountOfConflicts": statistics.versions,
         "CountOfAttachments": database.extension_count(Kind.ATTACHMENT),
-        "CountOfUniqueAttachments": database.contents.used_count(),
-        "CountOfCounterEntries": database.extension_count(Kind.COUNTER),
-        "CountOfTimeSeriesSegments": 0,
+        "CountOfUniqueAttachments": database.noted_total(contents.TOTAL),
+        "CountOfCounterEntries": database.noted_total(counters.COUNTED_DOCUMENTS),
+        "CountOfTimeSeriesSegments": database.extension_count(Kind.SEGMENT),
         "Indexes": indexes,
         "DatabaseChangeVector": statistics.change_vector,
         "DatabaseId": database.id,

@@ -3,6 +3,7 @@
 global using System;
 global using System.Collections.Concurrent;
 global using System.Collections.Generic;
+global using System.IO;
 global using System.IO.Compression;
 global using System.Linq;
 global using System.Net.Http;
@@ -21,6 +22,7 @@ global using Raven.Client.Documents.Indexes.Vector;
 global using Raven.Client.Documents.Linq;
 global using Raven.Client.Documents.Linq.Indexing;
 global using Raven.Client.Documents.Operations;
+global using Raven.Client.Documents.Operations.Attachments;
 global using Raven.Client.Documents.Operations.CompareExchange;
 global using Raven.Client.Documents.Operations.Identities;
 global using Raven.Client.Documents.Operations.Indexes;
