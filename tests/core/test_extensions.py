@@ -11,11 +11,13 @@ from pynori_core.base import ConflictError, InvalidArgument, VersionError
 from pynori_core.documents import Batch, DocumentReader, DocumentSnapshot, DocumentStore, add_frame, outgoing
 from pynori_core.storage import Env
 from pynori_core.tools import Compaction, check_documents
+from pynori_core.writer import DocumentWriter
 
 from pynori.documents.extension_check import check_extensions
 from pynori.documents.kinds import Kind
 from pynori.documents.revisions import RevisionRule, RevisionRules, delete_revisions, history, pairs_since
-from tests.core.carrying import any_command, increment, one_of_each, rows_of, values_of
+from pynori.limits import CHANNEL_FRAME_SIZE_BYTES_MAX
+from tests.core.carrying import any_command, batch_with, increment, one_of_each, rows_of, values_of
 from tests.core.instance import Instance, meet
 
 KEEP_ALL = RevisionRules(RevisionRule()).command()
@@ -159,6 +161,22 @@ def test_a_receiver_without_extensions_gets_no_frame_that_it_refuses() -> None:
     first = outgoing(relay.store, 0, "", 1, 1, plain=True)
     rest = outgoing(relay.store, first.last_etag, "", 1, 1, plain=True)
     assert (first.items, first.ended, rest.items, relay.outgoing(0, "").items) == (131_072, False, 2, 131_074)
+
+
+def test_a_transaction_that_revisions_blow_up_still_travels() -> None:
+    """Three deletions keep 135 MB of old versions, which no one message of a link holds."""
+    with closing(DocumentStore.create(None, bytes(16), "A", in_memory=True)) as store:
+        with closing(DocumentWriter(store)) as writer:
+            deletions = batch_with(KEEP_ALL)
+            for id in "xyz":
+                batch = Batch()
+                batch.put(id, b'{"text":"%b"}' % (b"x" * 45_000_000))
+                writer.execute(batch)
+                deletions.delete(id)
+            writer.execute(deletions)
+        first = outgoing(store, 0, "", 1, 1)
+        assert len(first.frame) < CHANNEL_FRAME_SIZE_BYTES_MAX
+        assert first.items + outgoing(store, first.last_etag, "", 1, 1).items == 9
 
 
 def test_a_wrong_frame_leaves_sound_tables(a: Instance, b: Instance) -> None:

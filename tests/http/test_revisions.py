@@ -8,6 +8,9 @@ from urllib.parse import quote
 
 import pytest
 
+from pynori.documents.kinds import note_command
+from tests.core.carrying import batch_with
+
 DB = "/databases/db"
 KEEP, AGE = "MinimumRevisionsToKeep", "MinimumRevisionAgeToKeep"
 
@@ -195,6 +198,22 @@ def test_a_revert_brings_back_attachments_and_counters(in_shop) -> None:
         assert (await shop.get("a"))["n"] == 2 and "@counters-snapshot" not in (await shop.get("a"))["@metadata"]
         assert (await shop.api.call("GET", f"{DB}/attachments?id=a&name=f")).body == b"kept"
         assert (await shop.ask("GET", "/counters?docId=a"))["Counters"][0]["TotalValue"] == 4
+
+    in_shop(steps)
+
+
+def test_indexes_become_fresh_when_the_last_row_was_erased(in_shop) -> None:
+    """No row has the last etag then, and those before it are no documents."""
+
+    async def steps(shop: Shop) -> None:
+        await shop.configure(Users={})
+        await shop.put("a", 1)
+        for body in (b"noted", b"again"):
+            commands = batch_with(note_command("n", b"", body), note_command("n", b"", b""))
+            await shop.api.server.databases.find("db").database.submit(commands)
+            for text in ("from @all_docs where n = 1", "from Users group by n select count()", "from @all_docs"):
+                found = await shop.ask("POST", "/queries", {"Query": text, "WaitForNonStaleResults": True})
+                assert len(found["Results"]) == 1
 
     in_shop(steps)
 

@@ -5,12 +5,12 @@ from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, E_VERSION, OK, Output, error_clear, error_set, min64,
-    output_append, output_init, output_release, raise_error,
+    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_VERSION, OK, Output, error_clear, error_set, min64, output_append,
+    output_init, output_release, raise_error,
 )
 from pynori_core.encoding cimport (
-    BLITTABLE_OBJECT, BLITTABLE_STRING, BlittableValue, Builder, blittable_get, blittable_root, blittable_string,
-    blittable_count, blittable_validate,
+    BLITTABLE_OBJECT, BLITTABLE_STRING, BlittableValue, Builder, blittable_count, blittable_get, blittable_root,
+    blittable_string, blittable_validate,
 )
 from pynori_core.trees cimport SET_ALL, IndexEntry, RowScan, scan_next, scan_start, table_find
 
@@ -22,7 +22,9 @@ cdef extern from *:
 
 cdef const char* MAGIC = "PIF"
 cdef enum:
-    PLAIN_FRAME_ITEMS_MAX = 131072     # a receiver without extensions takes no more: a larger transaction is split
+    PLAIN_FRAME_ITEMS_MAX = 131072     # a receiver without extensions takes no more
+    SENT_BYTES_MAX = 133169152         # 127 MB: with its message, within CHANNEL_FRAME_SIZE_BYTES_MAX
+    INTERIM_BYTES_MAX = 66060288       # 63 MB: a larger version does not fit a frame beside its revision
 
 
 # ---- writing
@@ -91,7 +93,7 @@ cdef int send_item(Sender* sender, const Item* item, const VectorEntry* vector, 
     cdef int code = OK
     if not kind_extends(kind):
         return send_version(sender, item[0], 0, vector, count)
-    if kind == ITEM_REVISION and item.body_size and not item.header.flags & ITEM_FLAGS_LATE:
+    if may_have_interim(item):
         code = send_interim(sender, item[0], vector, count)
     return code if code != OK else frame_write(sender, item, kind, item.header.flags, vector, count)
 
@@ -178,6 +180,19 @@ cdef inline bint is_full(const Sender* sender) noexcept nogil:
     return sender.items > 0 and (sender.items >= sender.items_max or sender.output.size >= sender.bytes_max)
 
 
+cdef inline bint may_have_interim(const Item* item) noexcept nogil:
+    return item.header.kind == ITEM_REVISION and 0 < item.body_size <= INTERIM_BYTES_MAX \
+        and not item.header.flags & ITEM_FLAGS_LATE
+
+
+cdef bint has_room(const Sender* sender, const Item* item) noexcept nogil:
+    """Revisions, and deletions of what documents carry, can make a transaction of any size: it is split then."""
+    cdef uint64_t copies = 1 + may_have_interim(item)
+    return sender.items == 0 or (
+        sender.items + copies <= (PLAIN_FRAME_ITEMS_MAX if sender.plain else <uint64_t>FRAME_ITEMS_MAX)
+        and sender.output.size + copies * item.body_size <= SENT_BYTES_MAX)
+
+
 cdef void send_begin_txn(Sender* sender, uint64_t user_txn) noexcept nogil:
     sender.user_txn = user_txn
     sender.begin_size = sender.output.size
@@ -188,8 +203,7 @@ cdef void send_begin_txn(Sender* sender, uint64_t user_txn) noexcept nogil:
 
 cdef bint send_overflows(const Sender* sender) noexcept nogil:
     """The transaction that is being written does not fit behind those before it."""
-    return sender.begin_items > 0 and (sender.items > sender.items_max or sender.output.size > sender.bytes_max
-                                       or sender.output.failure == E_TOO_LARGE)
+    return sender.begin_items > 0 and (sender.items > sender.items_max or sender.output.size > sender.bytes_max)
 
 
 cdef void send_undo_txn(Sender* sender) noexcept nogil:
@@ -212,7 +226,7 @@ cdef int send_stop_plain(Sender* sender) noexcept nogil:
 
 
 cdef int send_items(Sender* sender) noexcept nogil:
-    """Whole user transactions, up to the bounds; the first one whatever its size."""
+    """Whole user transactions, up to the bounds; of the first one as much as a receiver takes at once."""
     cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
     cdef RowScan scan
     cdef Item item
@@ -224,8 +238,6 @@ cdef int send_items(Sender* sender) noexcept nogil:
             code = item_decode(&sender.snapshot.txn, scan.row_id, &scan.row, &item)
         if code != OK:
             break
-        if sender.plain and sender.items == PLAIN_FRAME_ITEMS_MAX:
-            return OK
         if item.header.user_txn != sender.user_txn:
             if is_full(sender) or sender.rows >= OUTGOING_ROWS_MAX:
                 return OK
@@ -233,6 +245,10 @@ cdef int send_items(Sender* sender) noexcept nogil:
         count = item_vector(&sender.snapshot.tables, &item, vector)
         if stays_here(sender, &item, vector, count):
             sender.skipped += 1
+        elif not has_room(sender, &item):
+            if sender.begin_items:
+                send_undo_txn(sender)
+            return OK
         else:
             code = send_item(sender, &item, vector, count)
             if sender.plain and sender.extended:
@@ -240,11 +256,6 @@ cdef int send_items(Sender* sender) noexcept nogil:
             if send_overflows(sender):
                 send_undo_txn(sender)
                 return OK
-            if code == E_TOO_LARGE or sender.items > FRAME_ITEMS_MAX:
-                error_set(&sender.snapshot.txn.error, E_TOO_LARGE,
-                          b"user transaction %llu does not fit a frame (FRAME_BYTES_MAX, FRAME_ITEMS_MAX)",
-                          <unsigned long long>sender.user_txn)
-                return E_TOO_LARGE
         sender.rows += 1
         sender.last_etag = item.etag
     sender.ended = code == E_NOT_FOUND
@@ -324,8 +335,8 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
     Whole user transactions, at least one and else at most `items_max` items and `bytes_max` bytes. `last_etag` is where
     to go on; `ended`: there was nothing behind it, and `vector` is what the database had seen then. own: entries of
     the counters of cluster-wide transactions, from which on the receiver applies them by itself. plain: it knows no
-    extensions. Blocks without the GIL. Raises: InvalidArgument, TooLarge (one transaction is larger than a frame may
-    be), VersionError (an extension is next, and `plain`), CorruptError.
+    extensions. Blocks without the GIL. Raises: InvalidArgument, VersionError (an extension is next, and `plain`),
+    CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
