@@ -43,6 +43,7 @@ class Product:
     query: str  # makes `found`
     table: str  # makes `frame`
     memory: str  # the body of a fixture that gives `db`; "": the package has one
+    shared: str = ""  # a fixture `client` for all tests
     serve: str = ""
     move: str = ""
     connect: str = ""
@@ -102,8 +103,10 @@ PRODUCTS = {
         "db.products.insert_one({'name': 'Chang', 'price': 19})",
         "found = list(db.products.find({'price': {'$gt': 10}}))",
         "frame = pandas.DataFrame(found)",
-        "with secantus.SecantusDBServer(storage_path=':memory:') as server:\n"
-        "    with pymongo.MongoClient(server.uri) as client:\n        yield client.shop",
+        "return client[tmp_path.name]",
+        shared="@pytest.fixture(scope='session')\ndef client():\n"  # its server takes 2 s to stop
+        "    with secantus.SecantusDBServer(storage_path=':memory:') as server:\n"
+        "        yield pymongo.MongoClient(server.uri)\n",
         serve="secantusd-py --host 127.0.0.1 --port {port} --storage-path shop",
         connect="import pymongo\ndb = pymongo.MongoClient('127.0.0.1', {port}).shop",
         close="db.client.close(); server.stop()",
@@ -154,7 +157,8 @@ class Walk:
 
     def fixture(self) -> Figures:
         product = self.product
-        own = product.memory and f"@pytest.fixture\ndef own_db(tmp_path):\n{textwrap.indent(product.memory, '    ')}"
+        head = f"{product.shared}@pytest.fixture\ndef own_db(tmp_path{product.shared and ', client'}):\n"
+        own = product.memory and head + textwrap.indent(product.memory, "    ")
         name = "own_db" if own else "pynori_db"
         body = textwrap.indent(f"db = {name}\n{product.put}\n{product.query}\nassert len(found) == 1", "    ")
         test = f"@pytest.mark.parametrize('number', range(50))\ndef test({name}, number):\n{body}"

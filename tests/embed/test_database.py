@@ -358,3 +358,14 @@ def test_import_is_light() -> None:
     )
     done = run(sys.executable, "-c", program)
     assert done.stdout == "[]\n", done.stderr
+
+
+def test_a_first_query_loads_no_compiler() -> None:
+    """Nor a server, a stemmer or the libraries for tables."""
+    heavy = "pynori.expr.tree pynori.linq pynori.server pynori.http quickjs snowballstemmer numpy pyarrow uvloop"
+    program = (
+        "import sys, pynori; db = pynori.open('mem://'); db.put('users/1', {'n': 1}); "
+        f"assert db.query('from Users where n > 0')[0]; print([m for m in {heavy.split()} if m in sys.modules])"
+    )
+    done = run(sys.executable, "-c", program)
+    assert done.stdout == "[]\n", done.stderr
