@@ -12,6 +12,8 @@ builds each variant into a directory of its own, so that none disturbs another:
     tsan      release under the thread sanitizer of gcc
     fuzz      debug under the address and undefined-behaviour sanitizers of clang, instrumented for libFuzzer
     cov       release directives, not optimised, counting executed lines and branches for gcov
+
+PYNORI_LINK_LZ4=1 links the engine with the system's liblz4, so that it runs without the package `lz4`.
 """
 
 import os
@@ -47,6 +49,8 @@ compile_args = [
     "-Wformat", "-Werror=format-security",  # as Debian builds: what fails there fails here
 ]
 link_args = ["-pthread", "-Wl,-z,relro,-z,now"]
+# No code names its functions: pynori.runtime.codecs looks them up.
+lz4_link_args = ["-Wl,--no-as-needed", "-llz4"] if os.environ.get("PYNORI_LINK_LZ4") == "1" else []
 
 
 def extension(name: str, source: str) -> Extension:
@@ -56,7 +60,7 @@ def extension(name: str, source: str) -> Extension:
         include_dirs=[str(ROOT / "include")],
         depends=[str(each) for each in sorted((ROOT / "include").glob("*.h"))],
         extra_compile_args=compile_args + variant_compile_args,
-        extra_link_args=link_args + variant_link_args,
+        extra_link_args=link_args + variant_link_args + (lz4_link_args if name == "pynori_core.base" else []),
     )
 
 

@@ -1,12 +1,12 @@
 """LZ4 for the engine. The import of this module hands it the functions that the extension module of `lz4` exports.
 
-The engine calls them without the GIL. This module's reference keeps the extension module loaded. A build of `lz4` that
-does not export the functions is refused by name.
+The engine calls them without the GIL. A build of `lz4` that does not export the functions is refused by name.
+An engine that was linked with liblz4, as in the wheels for musl, takes its functions and needs no `lz4`.
 """
 
 import ctypes
 
-from lz4.block import _block  # type: ignore[import-untyped]
+from pynori_core import base
 from pynori_core.base import codec_install
 
 # Order of codec_install's arguments.
@@ -35,4 +35,14 @@ def find_addresses(path: str) -> tuple[int, ...]:
     return tuple(addresses)
 
 
-codec_install(*find_addresses(_block.__file__))
+def _addresses() -> tuple[int, ...]:
+    try:
+        return find_addresses(base.__file__)  # a look-up also reaches the libraries that a file is linked with
+    except MissingCodec:
+        pass
+    from lz4.block import _block  # type: ignore[import-untyped]
+
+    return find_addresses(_block.__file__)
+
+
+codec_install(*_addresses())

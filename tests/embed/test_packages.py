@@ -31,12 +31,14 @@ def test_source_package_has_the_sources(tmp_path: Path) -> None:
 
 
 def test_declarations_and_headers_are_installed(tmp_path: Path) -> None:
-    """Every .pxd, .pyi and header of the engine lies beside its modules, so that others find them."""
+    """Every .pxd, .pyi and header of the engine lies beside its modules; of the Studio only the built files come."""
     setup(tmp_path, "build_py", "--build-lib", str(tmp_path / "lib"))
     wanted = {name.removeprefix(CORE) for name in tracked(CORE) if name.endswith((".pxd", ".pyi", ".h"))}
     folder = tmp_path / "lib" / "pynori_core"
     assert "trees/btree.pxd" in wanted
     assert {name for name in wanted if not (folder / name).is_file()} == set()
+    sources = tracked("pynori/studio") - tracked("pynori/studio/dist")
+    assert {name for name in tracked("pynori") if not (tmp_path / "lib" / name).is_file()} == sources
 
 
 def test_a_copy_without_sources_is_refused(tmp_path: Path) -> None:
