@@ -41,7 +41,7 @@ def fetch(url: str, body: object = None) -> bytes:
 def main_job() -> None:
     Path("cities.json").write_text(json.dumps(CITIES))
     with server_until_killed() as url:
-        where = ["--url", url, "--database", "World", "--collection", "Cities"]
+        where = ["--url", url, "--database", "World", "--create", "--collection", "Cities"]
         subprocess.run([PYNORI, "import", "cities.json", *where], check=True)
     with server_until_killed() as url:
         for query, wanted in ANSWERS.items():

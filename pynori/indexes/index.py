@@ -93,6 +93,7 @@ class Index:
         self.is_outdated = False  # its terms are those of an earlier format; another one is built anew beside it
         self.on_move: Callable[[], None] = lambda: None
         self.is_paused = False
+        self.batch_failure: str | None = None  # why the last batch failed; it is tried again
         self.was_current = False  # queries have seen it up to date since it was opened
         self.is_idle = False  # an automatic one that nobody has asked for a while
         self.successor: Index | None = None

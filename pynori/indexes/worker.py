@@ -240,6 +240,7 @@ class IndexWorker:
         if outcome.committed and outcome.progress.fails_too_often(outcome.more):
             outcome.progress.failure = _too_many(outcome)
             log.error("indexes", f"index {index.name}: {outcome.progress.failure}", db=self._database.name)
+        index.batch_failure = None
         index.take(outcome)
         self._moved_on(index)
 
@@ -252,6 +253,7 @@ class IndexWorker:
         log.error("indexes", f"a batch of index {index.name} failed: {error}", db=self._database.name)
         now = wire_time(self._clock.now())
         kept = IndexingError(now, "", "Map", str(error)[: limits.INDEX_ERROR_SIZE_MAX])
+        index.batch_failure = kept.error
         index.errors = [*index.errors, kept][-limits.INDEX_ERRORS_KEPT_MAX :]
         if isinstance(error, CorruptError | InvariantError):
             index.is_damaged = True

@@ -9,6 +9,7 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
+import pynori
 from tests.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
 
 MARKUP = "<b>Tom & \"Jerry's\"</b> ?#%+\\"
@@ -43,6 +44,7 @@ def test_browsing(page: Page, server: ServerProcess) -> None:
     page.goto(server.url)
     expect(page.get_by_role("listitem")).to_contain_text("2,828 documents")
     check_accessibility(page)
+    assert f'pynori.open("{server.url}/Sample")' in page.locator("pre").inner_text()
     click(page, "Sample")
     click(page, "Orders 2,400")
     expect(page.get_by_role("heading")).to_have_text("Orders")
@@ -113,6 +115,18 @@ def test_what_users_wrote_is_shown_as_it_is(page: Page, server: ServerProcess) -
     click(page, "long")
     page.get_by_role("button", name="Show more").click()
     assert 'xend"' in page.get_by_role("region", name="JSON").text_content()
+
+
+def test_an_embedded_database(page: Page) -> None:
+    """The page that a program serves for its own database lists, shows and queries it."""
+    with pynori.open("mem://") as db:
+        id = db.collection("Notes").put({"text": "tea"})
+        page.goto(db.studio())
+        click(page, "Notes 1")
+        click(page, "Query these")
+        expect(page.get_by_role("status")).to_contain_text("1 result")
+        click(page, id)
+        expect(page.get_by_role("region", name="JSON")).to_contain_text('"text": "tea"')
 
 
 def test_the_built_files_are_those_of_the_sources() -> None:

@@ -14,11 +14,13 @@ from urllib.error import HTTPError
 
 import pytest
 
-from pynori.errors import OperationFailed
+import pynori
+from pynori.errors import OperationFailed, PynoriError
 from pynori.vectors.embedder import Embed, Embedder
 from pynori.vectors.service import EmbeddingService
 from tests.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
 
+MANUAL = (ROOT / "docs" / "vectors.md").read_text(encoding="utf-8")
 NEAREST = "from Notes where vector.search(embedding.text(Text), $text, null, 1)"
 
 
@@ -109,8 +111,31 @@ def test_a_model_finds_by_meaning(serve, service: Service, model: Embed) -> None
         for function in ("text", "text_i8", "text_i1"):
             query = NEAREST.replace("text(", f"{function}(")
             assert ask(server, query, "italian food") + ask(server, query, "vehicle trouble") == ["pasta", "car"]
-        for query in re.findall(r"```rql\n(.*?)```", (ROOT / "docs" / "vectors.md").read_text(), re.DOTALL):
+        for query in re.findall(r"```rql\n(.*?)```", MANUAL, re.DOTALL):
             assert ask(server, query), query
+
+
+def test_the_program_of_the_manual(model: Embed) -> None:
+    """An embedded database takes the model as a function."""
+    names = {"pynori": pynori, "encode": model}
+    exec(re.findall(r"```python\n(.*?)```", MANUAL, re.DOTALL)[0], names)
+    assert names["best"]["text"] == "Spaghetti with basil"
+
+
+def test_a_failing_function_is_named_and_loses_nothing(tmp_path: Path) -> None:
+    """The query tells the cause, other queries work, and the index catches up once the function does."""
+    with pynori.open(tmp_path / "db", embed=lambda texts: 1 / 0, timeout=0.2) as db:
+        db.collection("Notes").put({"Text": "tea"})
+        for _ in range(300):  # a wait may be over before the first batch has failed
+            with pytest.raises(PynoriError) as refusal:
+                list(db.query(NEAREST, text="eat"))
+            if isinstance(refusal.value, OperationFailed):
+                break
+        assert "ZeroDivisionError" in str(refusal.value)
+    with pynori.open(tmp_path / "db") as db:
+        assert len(list(db.query("from Notes where Text = 'tea'"))) == 1
+    with pynori.open(tmp_path / "db", embed=letter_counts) as db:
+        assert [each["Text"] for each in db.query(NEAREST, text="eat")] == ["tea"]
 
 
 def test_the_key_is_sent_and_never_quoted(service: Service, tmp_path: Path) -> None:

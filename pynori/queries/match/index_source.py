@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from pynori.errors import OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.limits import QUERY_WAIT_MS_DEFAULT
@@ -78,7 +79,7 @@ async def open_index(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenI
     """The index of a plan; it is made when there is none.
 
     wait_ms: how long to wait at most until it has what is written now. Raises: IndexDoesNotExist; OperationFailed for
-    an index that has failed.
+    an index that has failed, or whose embedding model fails until the wait is over.
     """
     index = await _find(indexes, plan)
     index.check_usable()
@@ -88,6 +89,8 @@ async def open_index(indexes: Indexes, plan: Plan, wait_ms: int | None) -> OpenI
             return OpenIndex(index, index.is_stale())
         wait_ms = QUERY_WAIT_MS_DEFAULT
     is_current = await index.wait_non_stale(None, wait_ms / 1_000)
+    if not is_current and index.batch_failure and index.definition.may_embed:
+        raise OperationFailed(f"Index '{index.name}' cannot catch up: {index.batch_failure}")
     if index.is_auto and is_current:
         index.was_current = True
     return OpenIndex(index, not is_current)

@@ -31,7 +31,7 @@ class Explanations:
 
 def _reason(row: Row) -> str:
     if row.score is not None:
-        return f"{row.score:.6g} = score: the sum of the BM25 weights of the words that the search has found"
+        return f"{row.score:.6g} = score: the sum of the BM25 weights of the words found, and of vectors' likeness"
     if row.distance is not None:
         return f"{row.distance:.6g} = distance to the point that the query orders by"
     return "1 = fulfils every condition; nothing in the query ranks the results"
