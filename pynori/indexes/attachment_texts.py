@@ -1,4 +1,4 @@
-"""The text of an attachment for a map, which asks for it by hash and size.
+"""The text or the vector of an attachment for a map, which asks for it by hash and size.
 
 An index notes no reference to it: a content never changes, and a document is written anew when its attachments change.
 """
@@ -24,15 +24,22 @@ ENCODINGS: Final = {
 
 def attachment_text(snapshot: DocumentSnapshot, question: str) -> bytes:
     """The text as JSON. Raises: PynoriError."""
-    return answer(snapshot, question, {"attachmentText": _text})
+    return answer(snapshot, question, {"attachmentText": _text, "attachmentVector": _vector})
 
 
 def _text(snapshot: DocumentSnapshot, hash: str, size_bytes: int, encoding: str) -> str:
     codec = ENCODINGS.get(encoding.lower().replace("-", ""))
     if codec is None:
         raise InvalidArgument(f"the encoding '{encoding[:40]}' is none of {', '.join(ENCODINGS)}")
+    return _content(snapshot, hash, size_bytes).decode(codec, "replace").removeprefix("\ufeff")
+
+
+def _vector(snapshot: DocumentSnapshot, hash: str, size_bytes: int) -> dict[str, str]:
+    return {"@vector": base64.b64encode(_content(snapshot, hash, size_bytes)).decode()}
+
+
+def _content(snapshot: DocumentSnapshot, hash: str, size_bytes: int) -> bytes:
     if size_bytes > INDEX_ATTACHMENT_SIZE_BYTES_MAX:
         limit = f"INDEX_ATTACHMENT_SIZE_BYTES_MAX ({INDEX_ATTACHMENT_SIZE_BYTES_MAX})"
         raise LimitExceeded(f"the map reads an attachment of {size_bytes} bytes, more than {limit}")
-    content = read_content(snapshot, Content(base64.b64decode(hash), size_bytes))
-    return content.decode(codec, "replace").removeprefix("\ufeff")
+    return read_content(snapshot, Content(base64.b64decode(hash), size_bytes))

@@ -130,6 +130,7 @@ class StaticReduceFeeder:
         function = self._reducer.native or self._reducer.reduce
         for group in self._groups.reduce(function, self._plain if self._output is None else ()):
             self._group(writer, group, result)
+        self._entries.vectors.finish(result, "Reduce")
         result.documents = self._groups.reduced_count
         if self._output is not None:
             if self._is_new:

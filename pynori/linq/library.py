@@ -187,6 +187,9 @@ _EXTENSIONS: Final = {
     # The text comes the way of a compare-exchange value, under the question of indexes/attachment_texts.py.
     "GetContentAsString(a, encoding)": r"""a == null ? a : LoadCompareExchangeValue(
         "\u0001[\"attachmentText\",\"" + a.Hash + "\"," + a.Size + ",\"" + encoding + "\"]")""",
+    # A vector is all that a map can make of a stream.
+    "GetContentAsStream(a)": r"""CreateVector(a == null ? a : LoadCompareExchangeValue(
+        "\u0001[\"attachmentVector\",\"" + a.Hash + "\"," + a.Size + "]"))""",
 }  # fmt: skip
 
 

@@ -49,7 +49,9 @@ def is_created(value: Any) -> bool:
 
 def items_of(value: Any) -> Iterator[Any]:
     """What stands for one vector each in a value. Null, blank texts and empty arrays stand for none."""
-    if isinstance(value, dict) and value.keys() in _WRAPPERS:
+    if isinstance(value, dict) and isinstance(value.get("@vector"), str):
+        yield value["@vector"].encode()  # Base64, which nobody takes for a text
+    elif isinstance(value, dict) and value.keys() in _WRAPPERS:
         yield from items_of(*value.values())
     elif isinstance(value, list) and not any(isinstance(each, int | float) for each in value):
         for each in value:
@@ -63,9 +65,9 @@ def read_vector(item: Any, source: str) -> Vector:
     type = SINGLE if source == TEXT else source
     code, numbers = _NUMBERS[type]
     try:
-        if not isinstance(item, str | list):
+        if not isinstance(item, str | bytes | list):
             raise TypeError
-        data = array(code, base64.b64decode(item, validate=True) if isinstance(item, str) else item).tobytes()
+        data = array(code, item if isinstance(item, list) else base64.b64decode(item, validate=True)).tobytes()
     except (TypeError, ValueError, OverflowError):
         hint = "; words need embedding.text(), or the source type Text" if isinstance(item, str) else ""
         raise ValueError(

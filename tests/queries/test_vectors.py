@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import struct
 from collections.abc import Awaitable, Callable
 from typing import Any
 
@@ -87,6 +88,20 @@ def test_defined_indexes(desk: Run, map: str, more: dict[str, Any]) -> None:
         if "Reduce" not in more:  # groups show no scores
             assert [each["@metadata"]["@index-score"] for each in answer["Results"]] == pytest.approx([1, 0.8, 0.6])
         assert "CreateVector" in (await desk.ask(f"from index Near where vector.search(N, '{EAST}')", 400))["Message"]
+
+    desk(test)
+
+
+def test_vectors_in_attachments(desk: Run) -> None:
+    """The bytes of an attachment are floats, and a document without it has no vector."""
+
+    async def test(desk: Desk) -> None:
+        await fill(desk)
+        for id, vector in (("a", (0, 1)), ("b", (1, 0))):
+            await desk.api.json("PUT", f"/databases/db/attachments?id={id}&name=v", struct.pack("<2f", *vector), 201)
+        field = 'CreateVector(LoadAttachment(n, "v").GetContentAsStream())'
+        await desk.define("Near", f"from n in docs.Notes select new {{ V = {field} }}")
+        assert await found(desk, "vector.search(V, $v)", source="index Near") == "ba"
 
     desk(test)
 
