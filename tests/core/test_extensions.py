@@ -170,7 +170,7 @@ def test_a_transaction_that_revisions_blow_up_still_travels() -> None:
             deletions = batch_with(KEEP_ALL)
             for id in "xyz":
                 batch = Batch()
-                batch.put(id, b'{"text":"%b"}' % (b"x" * 45_000_000))
+                batch.put(id, b'{"texts":["%b","%b"]}' % (b"x" * 22_500_000, b"y" * 22_500_000))
                 writer.execute(batch)
                 deletions.delete(id)
             writer.execute(deletions)
