@@ -2,21 +2,21 @@
 
 from __future__ import annotations
 
-from typing import Any, ClassVar
+from collections.abc import Callable
+from typing import Any, ClassVar, Literal
 
 import msgspec
 
 from pynori.documents.database import CommandResult
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.series.commands import Entry, SeriesChange, bounds_of
-from pynori.documents.series.times import UNIX_EPOCH
-from pynori.errors import InvalidArgument
+from pynori.documents.series.times import TICKS_PER_MS, UNIX_EPOCH
 from pynori.http.batch_command import Extending
 
 
 class SentEntry(Entry, rename={"time": "Timestamp", "values": "Values", "tag": "Tag"}, gc=False):
     time: str
-    values: tuple[float | str, ...]
+    values: tuple[float | str | None, ...]
     tag: str | None = None
 
 
@@ -31,7 +31,7 @@ class SeriesOperation(msgspec.Struct, rename="pascal", forbid_unknown_fields=Tru
     """Deletions come first."""
 
     name: str
-    appends: list[SentEntry] | None = None
+    appends: msgspec.Raw = msgspec.Raw(b"null")
     deletes: list[SentRange] | None = None
     increments: list[SentEntry] | None = None
 
@@ -39,7 +39,10 @@ class SeriesOperation(msgspec.Struct, rename="pascal", forbid_unknown_fields=Tru
         change = SeriesChange(id, self.name)
         for each in self.deletes or ():
             change.delete(*bounds_of(each.low, each.high))
-        return change.increment(self.increments or ()).append(self.appends or ()).command()
+        change.increment(self.increments or ())
+        if not change.append_sent(bytes(self.appends)):
+            change.append(_appends_of(self.appends, _decode_entries, change))
+        return change.command()
 
 
 class SeriesCommand(Extending):
@@ -86,8 +89,8 @@ class BulkEntries(msgspec.Struct, rename="pascal"):
     """An entry is an array: its time, the number of its values, the values, and perhaps a tag."""
 
     name: str
-    time_format: str = "UnixTimeInMs"
-    appends: list[tuple[int | float | str | None, ...]] = []
+    time_format: Literal["UnixTimeInMs"] | None = None  # None: ticks, as .NET counts them
+    appends: msgspec.Raw = msgspec.Raw(b"null")
 
 
 class InsertSeries(SeriesCommand, tag="TimeSeriesBulkInsert", kw_only=True):
@@ -98,17 +101,29 @@ class InsertSeries(SeriesCommand, tag="TimeSeriesBulkInsert", kw_only=True):
     def extension(self) -> ExtensionCommand:
         given = self.time_series
         change = SeriesChange(self.needed_id(), given.name)
-        if given.time_format != "UnixTimeInMs":
-            raise InvalidArgument(f"'TimeFormat' must be UnixTimeInMs, but was '{given.time_format[:40]}'")
+        per_ms, origin = (TICKS_PER_MS, 0) if given.time_format is None else (1, UNIX_EPOCH)
+        if change.append_sent(bytes(given.appends), per_ms, origin):
+            return change.command()
         entries: list[Entry] = []
-        rows: list[Any] = given.appends
-        for row in rows:
+        for row in _appends_of(given.appends, _decode_rows, change):
             has_tag = len(row) > 2 and row[1] == len(row) - 3 and (row[-1] is None or isinstance(row[-1], str))
             if not (has_tag or (len(row) > 1 and row[1] == len(row) - 2)) or not isinstance(row[0], (int, float)):
                 raise change.refused(f"entry {len(entries) + 1} is not [time, number of values, values..., tag]")
-            time = int(row[0]) + UNIX_EPOCH
+            time = int(row[0]) // per_ms + origin
             entries.append(Entry(time, row[2:-1], row[-1]) if has_tag else Entry(time, row[2:]))
         return change.append(entries).command()
 
     def tally_count(self) -> int:
-        return len(self.time_series.appends)
+        return len(_decode_items(self.time_series.appends) or ())
+
+
+_decode_entries = msgspec.json.Decoder(list[SentEntry] | None).decode
+_decode_rows = msgspec.json.Decoder(list[tuple[int | float | str | None, ...]] | None).decode
+_decode_items = msgspec.json.Decoder(list[msgspec.Raw] | None).decode
+
+
+def _appends_of(json: msgspec.Raw, decode: Callable[[msgspec.Raw], Any], change: SeriesChange) -> list[Any]:
+    try:
+        return decode(json) or []
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise change.refused(f"'Appends' is wrong: {error}") from None

@@ -111,7 +111,8 @@ def test_batches_and_bulk_inserts(with_room) -> None:
         await api.json("POST", f"{DB}/bulk_docs", {"Commands": commands}, 201)
         (summed,) = (await api.json("GET", f"{DB}/timeseries?docId=new&name=inc:n&full=true"))["Entries"]
         assert [summed["Values"]] == list(summed["NodeValues"].values()) == [[-2, 5]]
-        bulk = b'{"Id":"new","Type":"TimeSeriesBulkInsert","TimeSeries":{"Name":"C","Appends":[%b]}}'
+        bulk = b'{"Id":"new","Type":"TimeSeriesBulkInsert","TimeSeries":'
+        bulk += b'{"Name":"C","TimeFormat":"UnixTimeInMs","Appends":[%b]}}'
         await api.json("POST", f"{DB}/bulk_insert", b"[%b%b]" % (bulk % b'[-1,2,6,7,"t"]', bulk % b"[0,1,5]"), 201)
         assert firsts((await api.json("GET", f"{DB}/timeseries?docId=new&name=C"))["Entries"]) == [6, 5, 2, 8]
         refused = await api.json("POST", f"{DB}/bulk_insert", b"[%b]" % (bulk % b"[0,1,5],[0,2,5]"), 400)
@@ -134,7 +135,7 @@ def test_wrong_writes_are_named(with_room) -> None:
             ("x", {"Appends": [entry(0, "NaN")]}, "NaN"),
             ("x", {"Appends": [entry(0, 1, tag="é" * 128)]}, "SERIES_TAG_SIZE_BYTES_MAX"),
             ("x", {"Appends": [{"Timestamp": "01/02/2020", "Values": [1]}]}, "'01/02/2020'"),
-            ("x", {"Appends": [{"Timestamp": 1577836800, "Values": [1]}]}, "Appends[0].Timestamp"),
+            ("x", {"Appends": [{"Timestamp": 1577836800, "Values": [1]}]}, "[0].Timestamp"),
             ("x", {"appends": [entry(0, 1)]}, "appends"),
             ("Heat", {"Deletes": [{"from": at(100)}]}, "from"),
         ]:

@@ -380,4 +380,12 @@ EXTENSIONS = (
     one("a compaction keeps erased extensions", "tools/compact", "code = follow_erased(copier)", "code = OK"),
 )
 
-MUTANTS: tuple[Mutant, ...] = (*JOURNAL, *RECORD, *RECOVERY, *CHECKPOINT, *PAGER, *ENV, *TXN, *REST, *VERSIONS, *SETS, *EXTENSIONS)
+SERIES = (
+    one("an append hides no entry of another lane", "writer/series",
+        "seen.generation + (not write.increments or seen.width == 0)", "seen.generation"),
+    one("the last segment of another lane is deleted", "writer/series", " and (is_own or code == OK):", ":"),
+    one("a scale may lose the sign of zero", "documents/segments", "load64(&product) == load64(&value)", "product == value"),
+    one("overlapped segments are counted whole", "documents/series", "reader.lanes[index].coder.entry.time <= last:", "False:"),
+)
+
+MUTANTS: tuple[Mutant, ...] = (*JOURNAL, *RECORD, *RECOVERY, *CHECKPOINT, *PAGER, *ENV, *TXN, *REST, *VERSIONS, *SETS, *EXTENSIONS, *SERIES)

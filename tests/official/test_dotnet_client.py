@@ -42,7 +42,7 @@ def run(*arguments: str | Path) -> str:
 
 
 @pytest.mark.parametrize(
-    "subject", ["Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried"]
+    "subject", ["Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series"]
 )
 def test_scenarios(subject: str, program: Path, server_url: str) -> None:
     """Every scenario of the file runs and holds."""

@@ -1,16 +1,10 @@
-"""Time series for Python: the loops over single entries. pynori/documents/series has the rest."""
+"""Read time series for Python: the loops over single entries. pynori/documents/series has the rest."""
 
 from libc.math cimport INFINITY, NAN, isnan
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_init, output_release
-
-from datetime import UTC, datetime
-
-cdef object parse_moment = datetime.fromisoformat
-cdef object NAIVE_ORIGIN = datetime(1, 1, 1)
-cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
+from pynori_core.base cimport E_NOT_FOUND, OK
 
 
 cdef bint series_view(DocumentSnapshot snapshot, Snapshot* view, Series* series, str id, str name) except -1:
@@ -112,73 +106,3 @@ def fold_doubles(bytes column not None):
         squares += (value - first) * (value - first)
         count += 1
     return first, last, least, greatest, total, count, squares - shifted * shifted / max(count, 1)
-
-
-cdef int64_t series_time_of(object given) except -1:
-    cdef int64_t time
-    if isinstance(given, str):
-        moment = parse_moment(given)
-        span = moment - (NAIVE_ORIGIN if moment.tzinfo is None else UTC_ORIGIN)
-        time = (<int64_t>span.days * 86400 + <int64_t>span.seconds) * 1000 + <int64_t>span.microseconds // 1000
-    else:
-        time = given
-    if not 0 <= time <= SERIES_TIME_MAX:
-        raise ValueError("the time is outside the years 1 to 9999")
-    return time
-
-
-def series_time(given):
-    """The time of a text in ISO 8601, which is in UTC unless it says otherwise. Raises ValueError."""
-    return series_time_of(given)
-
-
-cdef int series_entry_of(object given, uint32_t width_max, SeriesEntry* entry) except -1:
-    """The tag stays in `given`."""
-    cdef tuple values = tuple(given.values)
-    cdef Text text
-    entry.time = series_time_of(given.time)
-    if not values:
-        raise ValueError("it must contain at least one value")
-    if len(values) > width_max:
-        raise ValueError(f"it has {len(values)} values, more than SERIES_VALUES_MAX ({width_max})")
-    entry.width = 0
-    for value in values:
-        entry.values[entry.width] = float(value)
-        if isnan(entry.values[entry.width]):
-            raise ValueError("entries cannot have NaN as one of their values")
-        entry.width += 1
-    tag = given.tag
-    entry.tag = NULL
-    if tag is not None:
-        text = text_of(tag)
-        if text.size > SERIES_TAG_SIZE_MAX:
-            raise ValueError("its tag is longer than SERIES_TAG_SIZE_BYTES_MAX (255)")
-        entry.tag = text.data
-        entry.tag_size = <uint32_t>text.size
-    return 0
-
-
-def pack_entries(entries, uint32_t width_max):
-    """Objects with `time`, `values` and `tag` as a command carries them: (bytes, whether they are in order).
-
-    Raises ValueError, which says which entry is wrong.
-    """
-    cdef Output output
-    cdef SeriesEntry entry
-    cdef int64_t before = 0, number = 0
-    cdef bint in_order = True
-    output_init(&output, 0)
-    try:
-        for given in entries:
-            number += 1
-            series_entry_of(given, min(width_max, <uint32_t>SERIES_WIDTH_MAX), &entry)
-            in_order = in_order and entry.time >= before
-            before = entry.time
-            series_pack(&output, &entry)
-        if output.failure:
-            raise MemoryError()
-        return (<char*>output.data)[:output.size], in_order
-    except (ValueError, TypeError, OverflowError) as error:
-        raise ValueError(f"entry {number}: {error}") from None
-    finally:
-        output_release(&output)

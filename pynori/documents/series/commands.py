@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from typing import Final, Self
 
 import msgspec
-from pynori_core.documents import pack_entries, series_time
+from pynori_core.documents import pack_entries, pack_sent_entries, series_time
 
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.series.times import TIME_MAX, time_of
@@ -17,14 +17,15 @@ from pynori.limits import ID_SIZE_BYTES_MAX, SERIES_NAME_SIZE_BYTES_MAX, SERIES_
 
 APPEND, DELETE, INCREMENT, COPY = range(4)
 ROLLUP_SEPARATOR: Final = "@"  # between the name of a series and that of a policy
+SENT_SIZE_BYTES_MIN: Final = 4_096  # less JSON is not worth giving up the GIL
 ROLLUP_WIDTH: Final = 6  # a rollup has first, last, least, greatest, sum and count of each value
 
 
 class Entry(msgspec.Struct, gc=False):
-    """time: in ISO 8601, or as a number. A value may be the text `Infinity`, which JSON has no number for."""
+    """time: in ISO 8601, or as a number. A value may be the text `Infinity`, and None counts as 0."""
 
     time: str | int
-    values: tuple[float | str, ...]
+    values: tuple[float | str | None, ...]
     tag: str | None = None
 
 
@@ -50,11 +51,20 @@ class SeriesChange:
             raise self.refused("Cannot perform append operations on Incremental Time Series")
         return self._add(APPEND, entries)
 
+    def append_sent(self, json: bytes, per_ms: int = 0, origin: int = 0) -> bool:
+        """The short cut of `append` for many entries, as `pack_sent_entries` takes them; False: it does not apply."""
+        if len(json) < SENT_SIZE_BYTES_MIN or is_incremental(self._name):
+            return False
+        packed = pack_sent_entries(json, SERIES_VALUES_MAX, per_ms, origin)
+        if packed is not None:
+            self._add_packed(APPEND, packed)
+        return packed is not None
+
     def increment(self, entries: Sequence[Entry]) -> Self:
         """Add values to those of their time."""
         if entries and not is_incremental(self._name):
             raise self.refused("Cannot perform increment operations on Non Incremental Time Series, named without INC:")
-        if any(isinstance(value, str) or math.isinf(value) for each in entries for value in each.values):
+        if any(isinstance(value, str) or math.isinf(value or 0) for each in entries for value in each.values):
             raise self.refused("an increment must be a finite number")
         return self._add(INCREMENT, entries)
 
@@ -88,6 +98,9 @@ class SeriesChange:
             raise self.refused(str(error)[:200]) from None
         if not is_in_order:
             packed, _ = pack_entries(sorted(entries, key=lambda each: series_time(each.time)), width_max)
+        return self._add_packed(operation, packed)
+
+    def _add_packed(self, operation: int, packed: bytes) -> Self:
         self._parts += [struct.pack("<BI", operation, len(packed)), packed]
         self._grows = True
         return self

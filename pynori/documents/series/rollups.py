@@ -1,8 +1,7 @@
 """What the policies of a collection ask of one series: rollups to write, entries to delete, and where queries read.
 
-A frame is rolled up when its time is over, and again when its entries change. Retention deletes whole frames of the
-next policy, so a frame has either all of its entries or none. A rollup is computed from the entries and never added
-to: to do the work twice, or on two nodes, changes nothing.
+A frame is rolled up when its time is over, and again when its entries change. No entry expires before its frame is
+over. A rollup is computed from the entries and never added to: to do the work twice, or on two nodes, changes nothing.
 """
 
 from __future__ import annotations
@@ -44,9 +43,7 @@ class Levels:
         if retention.is_endless:
             return 0
         time = retention.period.shift(self.now, -1)
-        if level + 1 < len(self.chain):
-            return max(0, self.frame(level + 1, time)[0])
-        return self.ceiling(level, time) if level else time
+        return max(0, self.frame(level, time)[0]) if level else time
 
     def rolled_until(self, level: int) -> int:
         """The end of the last frame that a rollup has, or has had: later levels tell of those that have expired."""
@@ -63,7 +60,7 @@ class Levels:
         kept_from = self.kept_from(level - 1)
         if low < kept_from:
             first = source.first(low, kept_from - 1)
-            low = kept_from if first is None else max(low, self.frame(level, first)[0])
+            low = max(low, self.frame(level, kept_from if first is None else first)[0])
         # A step compares a bounded number of frames of either side.
         stored = target.extent(low, high, SERIES_CHUNK_ENTRIES)
         until = self.frame(level, stored.last)[1] - 1 if stored.entries == SERIES_CHUNK_ENTRIES else high
@@ -85,18 +82,23 @@ class Levels:
             until = min(until, self.frame(level + 1, last)[0])
         return None if series.first(0, until - 1) is None else (0, series.extent(0, until - 1).last)
 
-    def parts(self) -> list[tuple[Series, int, int]]:
-        """Which level a query reads from which time to which: rollups stand in for what has expired. Oldest first."""
-        parts = []
+    def parts(self, since: int = 0) -> list[tuple[Series, int, int]]:
+        """Which level a query reads from which time to which: rollups stand in for what has expired. Oldest first.
+
+        since: where the query begins. A frame that has partly expired is read from its rollup, unless the query needs
+        only the part that is left.
+        """
+        parts: list[tuple[Series, int, int]] = []
         level, high = 0, TIME_MAX
         for older in range(1, len(self.chain)):
             series, kept_from = self.series(level), self.kept_from(level)
             if self.kept_from(older) >= kept_from:
                 continue
-            low = min(self.frame(older, high + 1)[0], self.rolled_until(older))
-            if (first := series.first(kept_from)) is not None:
-                low = min(low, max(self.frame(older, first)[0], self.ceiling(older, kept_from)))
-            parts.append((series, low, high))
+            first = series.first(kept_from, high)
+            whole_from = self.ceiling(older, kept_from) if since < kept_from else 0
+            low = max(self.frame(older, high + 1 if first is None else first)[0], whole_from)
+            low = min(low, self.rolled_until(older))
+            parts = [*((each, max(start, low), end) for each, start, end in parts), (series, low, high)]
             level, high = older, low - 1
         return [(self.series(level), 0, high), *reversed(parts)]
 

@@ -16,7 +16,8 @@ from pynori.http.response import Answer, Response, StreamResponse, encode_json, 
 from pynori.http.series_commands import SeriesOperation
 from pynori.http.series_ranges import Pager, entry_pieces, parallel
 from pynori.http.stream import read_ahead
-from pynori.limits import WHOLE_ANSWER_SIZE_BYTES_MAX
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, WHOLE_ANSWER_SIZE_BYTES_MAX
+from pynori.runtime import gil
 from pynori.text.filters import lower
 
 
@@ -24,7 +25,8 @@ async def post(request: Request) -> Response:
     """Delete, increment and append entries of a time series, as one transaction."""
     database = request.open_database().database
     id = request.required("docid")
-    await database.extend(request.decoded(SeriesOperation).command(id))
+    is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
+    await database.extend(await gil.run(is_long, lambda: request.decoded(SeriesOperation).command(id)))
     return Response(204)
 
 

@@ -16,7 +16,7 @@ from pynori.documents.series.commands import ROLLUP_SEPARATOR, ROLLUP_WIDTH
 from pynori.documents.series.configuration import Configuration, Policy
 from pynori.documents.series.reads import Chunk, Series, shown_number
 from pynori.documents.series.rollups import Levels, chunks_of
-from pynori.documents.series.times import DAY_MS, Period, Range, offset_of, time_of, time_text
+from pynori.documents.series.times import DAY_MS, TIME_MAX, Period, Range, offset_of, time_of, time_text
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.queries.json_text import METADATA, encode
@@ -85,9 +85,9 @@ class SeriesQuery:
         scope = EntryScope(self._query, series, self._values, bound, names or ())
         is_raw = ROLLUP_SEPARATOR not in series.name
         chain = self._configuration.policies_of(head.collection).chain if is_raw else [Policy()]
-        parts = Levels(series, chain, self._now).parts()
-        part = self._range(parts, scope)
-        chunks = self._prepared(chunks_of(parts, part.low, part.high), scope)
+        levels = Levels(series, chain, self._now)
+        part = self._range(levels, scope)
+        chunks = self._prepared(chunks_of(levels.parts(part.low), part.low, part.high), scope)
         entries = results = 0
         pieces = []
         for count, shown in self._groups(chunks, scope, part) if self._aggregations else self._entries(chunks):
@@ -112,14 +112,14 @@ class SeriesQuery:
         given = None if source.quoted else bound.get(name)
         return Series(snapshot, id, given if isinstance(given, str) else name)
 
-    def _range(self, parts: list[tuple[Series, int, int]], scope: EntryScope) -> Range:
+    def _range(self, levels: Levels, scope: EntryScope) -> Range:
         query = self._query
         if query.low is not None and query.high is not None:
             return Range.parse(scope.constant(query.low), scope.constant(query.high))
         if query.span is None:
             return Range()
         period = self._period_of(query.span)
-        for series, low, high in parts if query.edge == "first" else reversed(parts):
+        for series, low, high in levels.parts() if query.edge == "first" else reversed(levels.parts(TIME_MAX)):
             if (first := series.first(low, high)) is None:
                 continue
             if query.edge == "first":

@@ -49,7 +49,7 @@ static class Series
         Equal(name, names.Results[0].Key);
         var mixed = First(session).Select(c => new
         {
-            Name = c.Name + "!", Last = RavenQuery.TimeSeries(c, "Sales").Where(e => e.Value > 45).ToList(),
+            Name = c.Name + "!", Last = RavenQuery.TimeSeries(c, "Sales").Where(e => e.Value > 45.5).ToList(),
         }).Single();
         Equal(2, mixed.Last.Count);
     }

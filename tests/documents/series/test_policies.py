@@ -82,11 +82,11 @@ def test_retention_loses_nothing_of_the_sums(raw_kept: int, hours_kept: int) -> 
     configuration = configuration_of(configured(raw_kept, policy("Hour", 1, hours_kept), policy("Day", 24)))
     chain = configuration.policies_of("Rooms").chain
 
-    def counted(database: Database, clock: int) -> int:
+    def counted(database: Database, clock: int, since: int = 0) -> int:
         with closing(database.snapshot()) as snapshot:
-            parts = rollups.Levels(Series(snapshot, "r", "Heat"), chain, clock).parts()
-            (frame,) = frames_of(rollups.chunks_of(parts, 0, TIME_MAX), None)
-        return frame.groups[None][0].count
+            parts = rollups.Levels(Series(snapshot, "r", "Heat"), chain, clock).parts(since)
+            frames = frames_of(rollups.chunks_of(parts, since, TIME_MAX), None)
+            return sum(each.groups[None][0].count for each in frames)
 
     async def body(a: Database, b: Database) -> None:
         model, step = {}, 7 * HOUR_MS + 600_000
@@ -101,9 +101,9 @@ def test_retention_loses_nothing_of_the_sums(raw_kept: int, hours_kept: int) -> 
             await PolicyRound(a, configuration, clock).run()
             assert counted(a, clock) == len(model)
             assert read(a, "Heat@Day") == rolled(model, DAY_MS, clock)
-            kept = read(a, "Heat").keys()
-            assert kept >= {time for time in model if time >= clock - raw_kept * HOUR_MS}
-            assert min(kept, default=clock) > clock - (raw_kept + 1) * HOUR_MS
+            since = clock - raw_kept * HOUR_MS
+            kept = {time for time in model if time >= since}
+            assert read(a, "Heat").keys() == kept and counted(a, clock, since) == len(kept)
         await append(a, {START + 1: 1_000})
         for _ in range(3):
             etag = a.last_etag
