@@ -287,10 +287,7 @@ class Index:
         if self.feeder is None:
             return ["the index is faulty"]
         changed = self._database.collection_etags()
-        read = changed
-        if isinstance(self.feeder, ExtensionFeeder):
-            with closing(self._database.snapshot()) as documents:
-                read = dict.fromkeys(changed, self.feeder.last_etag(documents))
+        read = self.source_etags(changed)
         for name in self._names(changed):
             last = read.get(name, 0)
             wanted = last if cutoff_etag is None else min(last, cutoff_etag)
@@ -316,6 +313,13 @@ class Index:
                 if first_only:
                     return reasons
         return reasons
+
+    def source_etags(self, changed: dict[str, int]) -> dict[str, int]:
+        """The etag up to which it has to read each collection. changed: those of their last documents."""
+        if not isinstance(self.feeder, ExtensionFeeder):
+            return changed
+        with closing(self._database.snapshot()) as documents:
+            return dict.fromkeys(changed, self.feeder.last_etag(documents))
 
     def _names(self, changed: dict[str, int]) -> list[str]:
         if self.collections is None:

@@ -103,7 +103,7 @@ def performance(index: Index) -> dict[str, Any]:
 
 
 def _collections(index: Index, database: Database) -> dict[str, Any]:
-    last = database.collection_etags()
+    last = index.source_etags(database.collection_etags())
     if index.collections is None:
         names = [name for name in last if name in index.progress.collections]
     else:

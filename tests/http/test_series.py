@@ -88,6 +88,7 @@ def test_ranges_and_pages(with_room) -> None:
         assert (await api.json("GET", f"{DB}/timeseries/stats?docId=rooms/1"))["TimeSeries"] == [
             {"Name": "Heat", "NumberOfEntries": 2, "StartDate": at(60), "EndDate": at(100)}
         ]
+        assert (await api.json("GET", f"{DB}/stats"))["CountOfTimeSeriesSegments"] == 1
         await change(api, "Heat", Deletes=[{}])
         await api.json("GET", HEAT, status=404)
 
