@@ -10,6 +10,7 @@ from pynori_core.index cimport IdList, Matches, ids_add, ids_find, ids_init, ids
 
 cdef enum:
     UNLOCKED_FROM = 4096               # entries; fewer are sorted sooner than the interpreter's lock comes back
+    HEAP_ONE_IN = 8                    # for a page that ends later, merging all entries is faster than a heap
 
 
 def add_column(memoryview total not None, memoryview part not None, memoryview factors=None):
@@ -68,9 +69,10 @@ def order_by_columns(Matches matches not None, tuple columns not None, size_t sk
     cdef size_t index, count = matches.count
     cdef size_t end = skip + min(take, count - skip) if skip < count else 0
     cdef bytearray pointers = bytearray(len(columns) * sizeof(double*))
-    cdef bytearray items = bytearray(end * sizeof(Ranked))
+    cdef size_t capacity = end if end <= count // HEAP_ONE_IN else 2 * count
+    cdef bytearray items = bytearray(capacity * sizeof(Ranked))
     cdef const double** keys = <const double**>PyByteArray_AS_STRING(pointers)
-    cdef Best best = Best(<Ranked*>PyByteArray_AS_STRING(items), 0, end, keys + 1, len(columns) - 1)
+    cdef Best best = Best(<Ranked*>PyByteArray_AS_STRING(items), 0, capacity, keys + 1, len(columns) - 1)
     cdef IdList page
     if not columns:
         raise ValueError("an order needs a column")
@@ -93,11 +95,38 @@ def order_by_columns(Matches matches not None, tuple columns not None, size_t sk
 cdef void order_select(Best* best, const double* keys, size_t count) noexcept nogil:
     cdef size_t index
     cdef Ranked item
+    if best.capacity > count:
+        order_all(best, keys, count)
+        return
     for index in range(count):
         item.key, item.tag = keys[index], index
         if best_wants(best, item):
             best_add(best, item)
     best_sort(best)
+
+
+cdef void order_all(Best* best, const double* keys, size_t count) noexcept nogil:
+    """A merge sort between the two halves of the items; `best.items` ends as the sorted half."""
+    cdef Ranked* source = best.items
+    cdef Ranked* target = source + count
+    cdef size_t index, left, right, middle, end, width = 1
+    cdef size_t from_right
+    for index in range(count):
+        source[index].key, source[index].tag = keys[index], index
+    while width < count:
+        end = 0
+        while end < count:
+            left = end
+            middle, end = min(left + width, count), min(left + 2 * width, count)
+            right = middle
+            for index in range(left, end):
+                from_right = left == middle or (right < end and best_before(best, source[right], source[left]))
+                target[index] = source[left + from_right * (right - left)]  # no branch, which would be a toss-up
+                right += from_right
+                left += 1 - from_right
+        source, target = target, source
+        width *= 2
+    best.items = source
 
 
 cdef double* doubles_of(memoryview column, size_t count, bint writes) except? NULL:
