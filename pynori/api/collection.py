@@ -15,6 +15,7 @@ from pynori.api.backend import Backend, Command, Connected, Load, Transaction
 from pynori.api.batch import Batch
 from pynori.api.document import Document, Members, body_of
 from pynori.api.models import DICTS, Key, Model, model_of
+from pynori.api.names import folded
 from pynori.api.records import Stored, Written
 from pynori.api.results import Results, fresh_answer, read_answer, received
 from pynori.api.watch import Watch
@@ -65,7 +66,7 @@ class Collection(Generic[T]):
         return f"{self._prefix}{key}"
 
     def holds(self, stored: Stored) -> bool:
-        return stored.collection.lower() == self.name.lower()
+        return folded(stored.collection) == folded(self.name)
 
     # ---- reads
 
@@ -76,10 +77,10 @@ class Collection(Generic[T]):
     def get_many(self, ids: Iterable[Key]) -> list[T | None]:
         """As `get` for each id, of one moment and in one request."""
         wanted = [self.id_of(each) for each in several(ids)]
-        load = Load(tuple({id.lower(): id for id in wanted}.values()))
+        load = Load(tuple({folded(id): id for id in wanted}.values()))
         stored = map(received, read_answer(self._backend.ask([load])[0]).results) if wanted else ()
-        found = {each.id.lower(): each for each in stored if each is not None}
-        return [self._object_of(found.get(id.lower())) for id in wanted]
+        found = {folded(each.id): each for each in stored if each is not None}
+        return [self._object_of(found.get(folded(id))) for id in wanted]
 
     def _object_of(self, stored: Stored | None) -> T | None:
         return self.model.read(stored) if stored is not None and self.holds(stored) else None
@@ -96,7 +97,7 @@ class Collection(Generic[T]):
         return stored is not None and self.holds(stored)
 
     def __len__(self) -> int:
-        return sum(count for name, count in self._backend.collections().items() if name.lower() == self.name.lower())
+        return sum(count for name, count in self._backend.collections().items() if folded(name) == folded(self.name))
 
     @with_our_errors
     def __iter__(self) -> Iterator[T]:
@@ -151,7 +152,11 @@ class Collection(Generic[T]):
 
     def id_for(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored."""
-        key = self.model.key_of(value, self.name) if key is None else key
+        if key is None:
+            key = self.model.key_of(value, self.name)
+        elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
+            # It would be read with its own id, and its next put would replace that document.
+            raise InvalidArgument(f"the object has the id {own}, and cannot be stored under the id {key}")
         if key is None or key == "":
             return self._backend.new_ids(self._prefix, 1)[0]
         id = self.id_of(key)
@@ -209,6 +214,8 @@ class Collection(Generic[T]):
             raise InvalidArgument(f"the row has no value in the column '{column}' for its id")
         if not isinstance(key, str):
             return self.id_of(key)
+        if key.endswith("/"):
+            raise InvalidArgument(f"the id {key!r:.60} ends with a slash, so each put would add a new document")
         if "/" not in key:
             return self._prefix + key
         if column in ("id", "@id"):
@@ -227,7 +234,13 @@ class Collection(Generic[T]):
             if not self.holds(stored):
                 raise DocumentDoesNotExist(f"Document '{stored.id}' does not exist in {self.name}")
             value: Any = self.model.with_fields(self.model.read(stored), fields)
+            parts = [] if change is None else _dicts_within(value)
             returned: Any = None if change is None else change(value)
+            if isinstance(returned, dict) and any(each is returned for each in parts + _dicts_within(value)):
+                raise InvalidArgument(
+                    "the function of an update has returned a part of the document, as `pop` and `setdefault` do. "
+                    "It would replace the whole document: return nothing, or a copy"
+                )
             if isinstance(returned, Mapping if self.model is DICTS else type(value)):
                 value = returned
             elif returned is not None:
@@ -253,6 +266,17 @@ class Collection(Generic[T]):
             return is_needed and self._backend.write(Transaction([command]))[0].deleted
         batch.add(command)
         return stored is not None
+
+
+def _dicts_within(value: Any) -> list[Any]:
+    """The dicts inside a dict, at any depth."""
+    found: dict[int, Any] = {}
+    waiting = list(value.values()) if isinstance(value, dict) else []
+    while waiting:
+        if isinstance(each := waiting.pop(), dict | list) and id(each) not in found:
+            found[id(each)] = each
+            waiting += each.values() if isinstance(each, dict) else each
+    return [each for each in found.values() if isinstance(each, dict)]
 
 
 def collection_of(database: Connected, kind: str | type[Any], name: str | None = None) -> Collection[Any]:

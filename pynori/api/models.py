@@ -12,13 +12,13 @@ import sys
 from collections.abc import Mapping
 from functools import lru_cache
 from pathlib import PurePath
-from typing import Any, Generic, TypeVar, cast, is_typeddict
+from typing import Any, Generic, TypeVar, cast, get_args, is_typeddict
 from uuid import UUID
 
 import msgspec
 
 from pynori.api.document import METADATA, Document, Members, decode, members_of, own_metadata, unwritable
-from pynori.api.names import NAMES_CACHED, plural
+from pynori.api.names import NAMES_CACHED, folded, plural
 from pynori.api.records import Stored
 from pynori.api.values import is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
@@ -67,7 +67,11 @@ class Model(Generic[T]):
     def key_of(self, value: Any, collection: str) -> Key | None:
         """The id that a value carries."""
         is_whole = isinstance(value, Document) and "@projection" not in value.metadata
-        return value.id or None if is_whole and value.collection.lower() == collection.lower() else None
+        return value.id or None if is_whole and folded(value.collection) == folded(collection) else None
+
+    def fixed_key_of(self, value: Any) -> Key | None:
+        """The number or UUID in a field `id`, which cannot follow the id of the document as a text does."""
+        return None
 
     def note_id(self, value: Any, members: Members, id: str) -> None:
         """Write the id into the field that the value has for it."""
@@ -78,9 +82,12 @@ class ClassModel(Model[T]):
 
     def __init__(self, model: type[T]) -> None:
         self._fields = fields = _fields_of(model)
+        self._has_good_aliases = False  # checked at the first write, for any class may read
         self._class = model
         self.collection = plural(model.__name__)
         self.names = tuple(name for name, _ in fields.values())
+        declared = cast("Any", model).model_fields if is_pydantic(model) else {}
+        self._unwritten = {fields[name][0] for name, each in declared.items() if each.exclude}
         self._id_field = next((each for each in ID_FIELDS if each in fields), None)
         self._id_name, id_type = fields[self._id_field] if self._id_field else ("", None)
         self._id_is_text = re.search(r"\b(str|Any)\b", str(getattr(id_type, "__supertype__", id_type))) is not None
@@ -108,6 +115,9 @@ class ClassModel(Model[T]):
 
     def members(self, value: Any) -> Members:
         """Also raises DocumentDoesNotFit, so that nothing is stored that could not be read again."""
+        if not self._has_good_aliases:
+            _check_aliases(self._class, set())
+            self._has_good_aliases = True
         members = super().members(value)
         fields = {name: each for name, each in members.items() if name != METADATA}
         if self._id_is_text and not self.key_of(value, ""):
@@ -116,9 +126,12 @@ class ClassModel(Model[T]):
         return members
 
     def over(self, members: Members, stored: Stored) -> Members:
-        known = self.members(self.read(stored)).keys() | {*self.names, METADATA, *members}
-        others = {name: each for name, each in members_of(stored.json).items() if name not in known}
-        return {METADATA: own_metadata(stored.json)} | members | others
+        before = self.members(self.read(stored))
+        known = {*before, *self.names, METADATA, *members} - self._unwritten
+        # An object or a list may hold more than the class knows, so it stays as it is stored unless it has changed.
+        same = {name for name, each in before.items() if members.get(name) == each and bytes(each)[:1] in b"{["}
+        kept = {name: each for name, each in members_of(stored.json).items() if name in same or name not in known}
+        return {METADATA: own_metadata(stored.json)} | members | kept
 
     def with_fields(self, value: T, fields: Mapping[str, Any]) -> T:
         if not fields:
@@ -126,7 +139,11 @@ class ClassModel(Model[T]):
         if unknown := fields.keys() - self._fields.keys():
             known = ", ".join(self._fields)
             raise InvalidArgument(f"{self._class.__name__} has no field '{min(unknown)}'; it has {known}")
+        if self._id_field and self._id_field in fields and fields[self._id_field] != self.key_of(value, ""):
+            raise InvalidArgument("an update cannot change the id; put the object under the new id, and delete the old")
         renamed = {self._fields[attribute][0]: each for attribute, each in fields.items()}
+        if unwritten := self._unwritten & renamed.keys():
+            raise InvalidArgument(f"{self._class.__name__} excludes its field '{min(unwritten)}' from what is stored")
         return self._made_of(super().members(value) | super().members(renamed), "The value")
 
     def key_of(self, value: Any, collection: str) -> Key | None:
@@ -138,6 +155,9 @@ class ClassModel(Model[T]):
                 f"new ids are text: declare {self._class.__name__}.{self._id_field} as `str | None`, or give it a value"
             )
         return None if key == "" else key
+
+    def fixed_key_of(self, value: Any) -> Key | None:
+        return None if self._id_field is None or self._id_is_text else getattr(value, self._id_field, None)
 
     def note_id(self, value: Any, members: Members, id: str) -> None:
         if self._id_field is not None and self._id_is_text:
@@ -174,6 +194,30 @@ def _fields_of(model: Any) -> dict[str, tuple[str, Any]]:
     if hasattr(model, "__dataclass_fields__"):
         return {each.name: (each.name, each.type) for each in dataclasses.fields(model)}
     raise InvalidArgument(f"{model.__name__} is no dataclass, no TypedDict, and no model of attrs, msgspec or pydantic")
+
+
+def _check_aliases(kind: Any, seen: set[type]) -> None:
+    """Raises: InvalidArgument for a pydantic field, at any depth, that would not be read where it is written."""
+    inner = list(get_args(kind))
+    if isinstance(kind, type) and kind not in seen:
+        seen.add(kind)
+        with contextlib.suppress(InvalidArgument, TypeError, NameError):  # it has no fields that are known
+            inner += [each for _, each in _fields_of(kind).values()]
+        if is_pydantic(kind):
+            _check_own_aliases(kind)
+    for each in inner:
+        _check_aliases(each, seen)
+
+
+def _check_own_aliases(model: Any) -> None:
+    by_name = model.model_config.get("populate_by_name") or model.model_config.get("validate_by_name")
+    for name, field in model.model_fields.items():
+        written, alias = field.serialization_alias or name, field.validation_alias or name
+        if not (field.exclude or written in getattr(alias, "choices", [alias]) or (by_name and written == name)):
+            raise InvalidArgument(
+                f"{model.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would be lost; "
+                f"add '{written}' to its validation_alias with AliasChoices"
+            )
 
 
 def _unchanged(members: Members, stored: Stored) -> Members:

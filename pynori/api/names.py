@@ -1,4 +1,4 @@
-"""The names that nobody has to give: collections from classes and ids, and the beginning of new ids."""
+"""Names: the collections of classes and ids, and how names are compared and quoted."""
 
 from __future__ import annotations
 
@@ -40,6 +40,15 @@ def collection_of_id(id: str) -> str | None:
 @lru_cache(NAMES_CACHED)
 def _collection_of_prefix(prefix: str) -> str | None:
     return prefix[0].upper() + prefix[1:] if _NAME.fullmatch(prefix) else None
+
+
+def folded(name: str) -> str:
+    """An id or a collection as the engine compares it. `str.lower` differs for Turkish and Greek letters."""
+    if name.isascii():
+        return name.lower()
+    from pynori.text.filters import lower
+
+    return lower(name)
 
 
 def quoted(name: str) -> str:

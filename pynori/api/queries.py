@@ -31,7 +31,7 @@ def over(collection: str, condition: str) -> str:
 def request(text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None) -> Query:
     """Raises: InvalidQuery and InvalidArgument, for a parameter that would not do what it seems to."""
     for name, value in parameters.items():
-        if f"${name.removeprefix('$')}" not in text:
+        if not re.search(rf"\${re.escape(name.removeprefix('$'))}(?!\w)", text):
             raise InvalidQuery(f"the query does not use the parameter '{name}', as '{name} = ${name}' would")
         if isinstance(value, timedelta):
             raise InvalidArgument(f"the timedelta ${name} would be compared as text; store and compare seconds")

@@ -17,7 +17,7 @@ from pynori.api.collection import Collection, collection_of, several
 from pynori.api.document import Document
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.models import Key
-from pynori.api.names import collection_of_id
+from pynori.api.names import collection_of_id, folded
 from pynori.api.records import Stored
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.tracking import Differences, Tracked
@@ -115,17 +115,17 @@ class Session:
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
         collection = self._collection(kind)
         ids = [collection.id_of(each) for each in keys]
-        asked = {id.lower(): id for id in ids if include or not self._has(id.lower())}
+        asked = {folded(id): id for id in ids if include or not self._has(folded(id))}
         paths = (include,) if isinstance(include, str) else tuple(include)
         answered = self._later(Load(tuple(asked.values()), paths)) if asked else None
 
         def objects() -> list[Any]:
             if answered is not None:
                 answer = read_answer(answered())
-                found = {each.id.lower(): each for each in map(received, answer.results) if each is not None}
+                found = {folded(each.id): each for each in map(received, answer.results) if each is not None}
                 self._known |= {key: found.get(key) for key in asked}
                 self._note_included(answer)
-            return [self._object_at(collection, id.lower()) for id in ids]
+            return [self._object_at(collection, folded(id)) for id in ids]
 
         return objects
 
@@ -133,11 +133,11 @@ class Session:
         return key in self._tracked or key in self._known or key in self._deleted
 
     def _note_included(self, answer: Answer) -> None:
-        self._known |= {id.lower(): received(text) for id, text in answer.includes.items()}
+        self._known |= {folded(id): received(text) for id, text in answer.includes.items()}
 
     def _object_at(self, collection: Collection[Any], key: str) -> Any:
         if (tracked := self._tracked.get(key)) is not None:
-            if tracked.collection.name.lower() != collection.name.lower():
+            if folded(tracked.collection.name) != folded(collection.name):
                 return None
             if tracked.collection.model is not collection.model:
                 raise InvalidArgument(f"the session has '{tracked.id}' already, as a {type(tracked.value).__name__}")
@@ -148,7 +148,7 @@ class Session:
         return self._track(Tracked(stored.id, collection.model.read(stored), collection, stored)).value
 
     def _track(self, tracked: Tracked) -> Tracked:
-        self._tracked[tracked.id.lower()] = self._by_object[id(tracked.value)] = tracked
+        self._tracked[folded(tracked.id)] = self._by_object[id(tracked.value)] = tracked
         return tracked
 
     def _query(
@@ -170,8 +170,8 @@ class Session:
         return results
 
     def _found(self, collection: Collection[Any], stored: Stored) -> Any:
-        self._known[stored.id.lower()] = stored
-        tracked = self._object_at(collection, stored.id.lower())
+        self._known[folded(stored.id)] = stored
+        tracked = self._object_at(collection, folded(stored.id))
         return collection.model.read(stored) if tracked is None else tracked
 
     def _later(self, question: Question) -> Callable[[], bytes]:
@@ -213,13 +213,13 @@ class Session:
         """Add an object, or replace the one with its id; returns the id. A dict needs a collection, or an id."""
         known = self._tracked_of(value)
         if known is not None:
-            if id is not None and known.collection.id_of(id).lower() != known.id.lower():
+            if id is not None and folded(known.collection.id_of(id)) != folded(known.id):
                 raise InvalidArgument(f"the session has this object already, as '{known.id}'")
             return known.id
         into = self._collection_for(value, id, collection)
         whole_id = into.id_for(value, id)
         into.model.note_id(value, {}, whole_id)
-        key = whole_id.lower()
+        key = folded(whole_id)
         if (earlier := self._tracked.get(key)) is not None:
             self._forget(earlier)
             earlier.value, earlier.collection = value, into
@@ -241,16 +241,16 @@ class Session:
 
     def delete(self, what: object) -> None:
         """Delete an object of this session, or the document with an id."""
-        tracked = self._tracked.get(what.lower()) if isinstance(what, str) else self._required(what)
+        tracked = self._tracked.get(folded(what)) if isinstance(what, str) else self._required(what)
         if tracked is None:
-            self._deleted.setdefault(str(what).lower(), (Command(str(what), None), DocumentEvent(str(what), None, {})))
+            self._deleted.setdefault(folded(str(what)), (Command(str(what), None), DocumentEvent(str(what), None, {})))
             return
         self._forget(tracked)
         if tracked.expected != "":  # else it was known to be missing, and has not been saved
-            self._deleted.setdefault(tracked.id.lower(), (Command(tracked.id, None, tracked.expected), tracked.event()))
+            self._deleted.setdefault(folded(tracked.id), (Command(tracked.id, None, tracked.expected), tracked.event()))
 
     def _forget(self, tracked: Tracked) -> None:
-        del self._tracked[tracked.id.lower()], self._by_object[id(tracked.value)]
+        del self._tracked[folded(tracked.id)], self._by_object[id(tracked.value)]
 
     def _tracked_of(self, value: object) -> Tracked | None:
         return self._by_object.get(id(value))

@@ -5,7 +5,7 @@ None of these libraries is imported here unless the program has given one of its
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import KeysView, Mapping, ValuesView
 from datetime import datetime
 from decimal import Decimal
 from pathlib import PurePath
@@ -27,6 +27,8 @@ def plain(value: Any) -> Any:
         return _mended(dump(mode="json", by_alias=True, round_trip=True), dump(by_alias=True, round_trip=True))
     if isinstance(value, Mapping):
         return dict(value)
+    if isinstance(value, range | KeysView | ValuesView):
+        return list(value)
     if isinstance(value, PurePath):
         return str(value)
     if type(value).__name__ in ("NaTType", "NAType"):  # the missing values of pandas

@@ -17,7 +17,7 @@ from pynori import limits
 from pynori.api.backend import Backend, Load, Question, Transaction
 from pynori.api.database import Database
 from pynori.api.document import Document, members_of
-from pynori.api.names import quoted
+from pynori.api.names import folded, quoted
 from pynori.api.options import Keywords, Options
 from pynori.api.records import ReceivedDocument, ReceivedResult
 from pynori.api.results import read_answer, received
@@ -137,7 +137,7 @@ class ServerBackend(Backend):
 
         def is_wanted(found: ReceivedDocument) -> bool:
             self.router.check_open()
-            return found.collection != HILO if collection is None else found.collection.lower() == collection.lower()
+            return found.collection != HILO if collection is None else folded(found.collection) == folded(collection)
 
         def documents() -> Generator[ReceivedDocument, None, None]:
             with closing(pieces):

@@ -16,6 +16,7 @@ from pynori_core.documents import DocumentSnapshot, DocumentStore, SnapshotScan
 
 from pynori import limits
 from pynori.api.backend import Command, Question, Transaction
+from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Stored, Written
 from pynori.api.unanswered import result_of, shows
@@ -173,7 +174,7 @@ def _results_again(held: Held, commands: list[Command], etag: int) -> list[Writt
     """etag: the last one before the commands were written."""
     results: list[Written] = []
     with contextlib.closing(held.snapshot()) as snapshot:
-        deleted = {each.id.lower() for each in snapshot.items_since(etag) if each.kind == "TOMBSTONE"}
+        deleted = {folded(each.id) for each in snapshot.items_since(etag) if each.kind == "TOMBSTONE"}
         for command in commands:
             stored: Stored | None
             if command.body is not None and command.id.endswith("/"):  # such an id gets its etag as its number
@@ -184,5 +185,5 @@ def _results_again(held: Held, commands: list[Command], etag: int) -> list[Writt
                 etag = stored.etag
             else:
                 stored = snapshot.get(command.id)
-            results.append(result_of(command, stored, deleted=command.id.lower() in deleted))
+            results.append(result_of(command, stored, deleted=folded(command.id) in deleted))
     return results

@@ -74,6 +74,7 @@ def test_errors_have_their_classes(db: pynori.Database) -> None:
         (errors.InvalidQuery, "db.query", lambda: db.collection("Users").query("from Users")),
         (errors.InvalidQuery, "RQL text", lambda: db.collection("Users").query({"n": 1})),
         (errors.InvalidQuery, "does not use", lambda: db.collection("Users").query(n=1)),
+        (errors.InvalidQuery, "does not use", lambda: db.query("from Users where n = $nn", nn=1, n=1)),
         (errors.InvalidArgument, "seconds", lambda: db.query("from Users where n > $n", n=timedelta(1))),
         (errors.IndexDoesNotExist, "None", lambda: db.query("from index 'None'")),
         (errors.CompilationError, ".", lambda: db.put_index("Broken", "from user in")),
@@ -93,6 +94,15 @@ def test_names_and_ids_stay_text(db: pynori.Database) -> None:
     assert odd.get(id).id == id and [each.id for each in odd] == [id]
     for condition in ("limit = 1", "limit in (1)", "from = 'x'", "order > 1", "limit 1", "where limit = 1", " "):
         assert odd.query(condition).ids == [id]
+
+
+def test_ids_compare_as_in_the_engine(db: pynori.Database) -> None:
+    """`str.lower` would confuse the first two, and tell the last two apart."""
+    towns, ids = db.collection("Towns"), ["İzmir", "İzmir".lower(), "ΔΣ", "δσ"]
+    for n, id in enumerate(ids):
+        towns.put({"n": n}, id=id)
+    assert towns.get_many(ids) == db.session().get_many(towns, ids) == [{"n": n} for n in (0, 1, 3, 3)]
+    assert towns.count("n in ($some)", some=range(2)) == 2
 
 
 def test_scans(db: pynori.Database) -> None:

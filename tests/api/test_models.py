@@ -61,6 +61,13 @@ def test_the_field_id_is_the_id(memory: pynori.Database) -> None:
     assert users.put(User(7)) == "users/7" and users[7] == User(7)
     with pytest.raises(errors.InvalidArgument, match=r"declare User\.id"):
         users.put(User(None))
+    for use in (
+        lambda: users.put(User(7), id=8),
+        lambda: users.update(7, id=8),
+        lambda: memory.collection("Pages").put_many([{"path": "docs/"}], id="path"),
+    ):
+        with pytest.raises(errors.InvalidArgument, match="the id"):
+            use()
 
 
 def test_an_update_keeps_what_it_does_not_know(memory: pynori.Database) -> None:
@@ -73,6 +80,46 @@ def test_an_update_keeps_what_it_does_not_know(memory: pynori.Database) -> None:
         session.get(Product, "p").tags.append("hot")
     assert exact in memory.get_json("p") and changed.change_vector.startswith("A:3-")
     assert memory.get("p").metadata["By"] == "Ada" and memory.collection(Product)["p"] == Product("Chai", 2, ["hot"])
+
+
+def test_an_update_keeps_excluded_and_nested_properties(memory: pynori.Database) -> None:
+    class Cart(pydantic.BaseModel):
+        n: int
+        lines: list[Order]
+        secret: str = pydantic.Field("", exclude=True)
+
+    memory.put("carts/1", stored := {"n": 1, "lines": [{"product": "tea", "gift": True}], "secret": "x"})
+    carts = memory.collection(Cart)
+    carts.update(1, n=2)
+    assert memory.get("carts/1") == stored | {"n": 2}
+    carts.update(1, lambda cart: cart.lines.clear())
+    assert carts[1].lines == []
+    with pytest.raises(errors.InvalidArgument, match="excludes"):
+        carts.update(1, secret="y")
+
+
+def test_a_part_does_not_replace_its_document(memory: pynori.Database) -> None:
+    users = memory.collection("Users")
+    id = users.put({"name": "Ada", "homes": [{"city": "Ulm"}]})
+    for change in (lambda user: user["homes"].pop(), lambda user: user.setdefault("likes", {})):
+        with pytest.raises(errors.InvalidArgument, match="a part of the document"):
+            users.update(id, change)
+    assert users.update(id, lambda user: user | {"homes": []}) == users[id] == {"name": "Ada", "homes": []}
+
+
+def test_an_alias_loses_no_value(memory: pynori.Database) -> None:
+    def model(by_name: bool = False, **aliases: Any) -> Any:
+        field = int, pydantic.Field(0, **aliases)
+        inner = pydantic.create_model("Inner", __config__={"populate_by_name": by_name}, n=field)
+        return pydantic.create_model("Outer", inner=(list[inner] | None, None))
+
+    for losing in (model(serialization_alias="N"), model(validation_alias="N")):
+        with pytest.raises(errors.InvalidArgument, match=r"Inner\.n is written"):
+            memory.collection(losing).put(losing())
+    both = pydantic.AliasChoices("n", "N")
+    for good in (model(alias="N"), model(True, validation_alias="N"), model(validation_alias=both)):
+        things = memory.collection(good)
+        assert things[things.put(good(inner=[{"N": 3}]))].inner[0].n == 3
 
 
 def test_what_could_not_be_read_again_is_refused(memory: pynori.Database) -> None:
