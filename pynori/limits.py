@@ -461,6 +461,7 @@ NODE_PROBE_MS: Final = 250  # between two probes of a node
 NODE_PROBING_MS: Final = 10_000  # probes end so long after a client's last request
 NODE_RETURN_WAIT_MS: Final = 50  # a request waits for the preferred node to get the client's writes
 NODE_RETURN_PERIOD_MS: Final = 1_000  # between two such waits
+KNOWN_VECTOR_AGE_MS_MAX: Final = 60_000  # of the database's change vector, which a client notes before it writes
 WRITE_TRIES_MAX: Final = 3  # of a write whose answer was lost
 NEW_DATABASE_COPIES: Final = 3  # of a database that a client makes on a cluster with as many members
 CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB

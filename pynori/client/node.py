@@ -66,11 +66,12 @@ class Reply:
 
 
 class NoAnswer(Exception):
-    """A node has not answered. was_sent: it may have carried out the request."""
+    """A node has not answered. was_sent: it may have carried out the request. is_pending: it still may."""
 
-    def __init__(self, message: str, was_sent: bool) -> None:
+    def __init__(self, message: str, was_sent: bool, is_pending: bool = False) -> None:
         super().__init__(message)
         self.was_sent = was_sent
+        self.is_pending = is_pending
 
 
 class Node:
@@ -109,7 +110,8 @@ class Node:
         except BaseException as error:
             connection.close()
             if isinstance(error, OSError | http.client.HTTPException):
-                raise NoAnswer(f"{self.url} has not answered: {str(error) or type(error).__name__}", True) from error
+                message = f"{self.url} has not answered: {str(error) or type(error).__name__}"
+                raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
         if connection.sock is not None:
             self._idle.setdefault(os.getpid(), []).append(connection)

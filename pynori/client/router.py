@@ -31,10 +31,6 @@ LOST = (502, 504)  # a proxy has got no answer
 _now_ms = SystemClock().monotonic_ms
 
 
-class AnswerLost(Exception):
-    """A node may have carried out a write, and has not said so."""
-
-
 class Router:
     """The nodes of one database. Any thread may send. Raises: as `Discovery.first`."""
 
@@ -45,10 +41,11 @@ class Router:
         self._balance = options.read_balance
         self._topology_etag = self._configuration_etag = 0
         self._written: Counts = {}
+        self._existing: Counts = {}  # what a node had when it was last asked
         self._turns = itertools.count()
         self._lock = threading.Lock()  # guards nodes, _written, what nodes have, and _prober
         self._prober: threading.Thread | None = None
-        self._used_ms = self._next_return_ms = _now_ms()
+        self._used_ms = self._next_return_ms = self._existing_due_ms = _now_ms()
         self.closed = threading.Event()
         self._discovery = Discovery(given, name, options)
         self._follow(self._discovery.first())
@@ -68,7 +65,7 @@ class Router:
         """The first answer of a node. A 404 is an answer.
 
         is_once: the call must not reach a second node after one may have carried it out.
-        Raises: the server's error; NodesNotReachable; AnswerLost for such a call.
+        Raises: the server's error; NodesNotReachable; NoAnswer for such a call.
         """
         reasons: list[str] = []
         refusal: PynoriError | None = None
@@ -79,7 +76,7 @@ class Router:
             except NoAnswer as error:
                 node.has_failed = True
                 if is_once and error.was_sent:
-                    raise AnswerLost(str(error)) from error
+                    raise
                 reasons.append(str(error))
                 continue
             node.has_failed = reply.status in REFUSED
@@ -97,7 +94,7 @@ class Router:
         known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
         reply = node.send(call, self._options.timeout_ms, {**known, **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
-            raise NoAnswer(f"{node.url} has not answered: a proxy says {reply.status}", True)
+            raise NoAnswer(f"{node.url} has not answered: a proxy says {reply.status}", True, reply.status == 504)
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
                 topology = self._discovery.ask(node)
@@ -178,6 +175,13 @@ class Router:
             self._written = merged(self._written, counts)
             node.has = merged(node.has, counts)
 
+    def known_versions(self) -> Counts:
+        """A vector that covers most versions that exist now, and none that is written later. Raises: as `send`."""
+        if _now_ms() >= self._existing_due_ms:
+            self._existing = _counts_in(self.send(Call("GET", database_path(self._name, "/stats")))[0])
+            self._existing_due_ms = _now_ms() + limits.KNOWN_VECTOR_AGE_MS_MAX
+        return merged(self._existing, self._written)
+
     # ---- probes
 
     def _needs_probes(self) -> bool:
@@ -196,10 +200,14 @@ class Router:
         timeout_ms = min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
         try:
             reply = node.send(Call("GET", database_path(self._name, "/stats")), timeout_ms)
-            has = counts_of(reply.json()["DatabaseChangeVector"] or "")
+            has = _counts_in(reply)
         except (NoAnswer, KeyError, msgspec.DecodeError):
             node.has_failed = True
             return
         node.answer_ms = (node.answer_ms + _now_ms() - began_ms) / 2
         with self._lock:
             node.has, node.has_failed = merged(node.has, has), False
+
+
+def _counts_in(statistics: Reply) -> Counts:
+    return counts_of(statistics.json()["DatabaseChangeVector"] or "")

@@ -162,6 +162,7 @@ ROUTES: tuple[Route, ...] = (
     whole("POST", "/databases/{db}/docs", documents.post, READ, "get"),
     whole("PUT", "/databases/{db}/docs", documents.put, WRITE, "put", by_id=True),
     Route("GET", "/databases/{db}/docs/size", documents.size, READ),
+    whole("POST", "/databases/{db}/docs/versions", items.versions, READ),
     Route("GET", "/databases/{db}/expiration/config", time_rules.get, READ),
     Route("GET", "/databases/{db}/export", exports.get, READ),
     Route("GET", "/databases/{db}/healthcheck", statistics.healthcheck, READ),

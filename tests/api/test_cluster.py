@@ -153,6 +153,46 @@ def test_a_write_whose_answer_is_lost_counts_once(relays: list[Relay], lost: str
         assert len(db.collection("Logs")) == (lost == "answer")
 
 
+@pytest.mark.parametrize(("own", "later"), [({"n": 1}, {"n": 2}), ({"n": 1}, None), (None, {"n": 2})])
+def test_a_lost_answer_undoes_no_later_write(relays: list[Relay], own: dict | None, later: dict | None) -> None:
+    """Each is a put, or with None a delete."""
+    a = relays[0]
+
+    def write(database: pynori.Database, value: dict | None) -> object:
+        return database.delete("users/1") if value is None else database.put("users/1", value)
+
+    with pynori.open(url := made_on(a, "A")) as db, pynori.open(url) as other:
+        a.lose, a.on_loss = "answer", lambda: write(other, later)
+        with pytest.raises(errors.OutcomeNotKnown):
+            write(db, own)
+        assert db.get("users/1") == later
+
+
+def test_a_lost_batch_is_sent_again_over_older_documents(relays: list[Relay]) -> None:
+    """Whoever has written or deleted them, and also when it names one twice."""
+    a = relays[0]
+    with pynori.open(url := made_on(a, "A")) as db, pynori.open(url) as other:
+        other.collection("Users").put_many(({"n": n} for n in (1, 2, 3)), id="n")
+        other.delete("users/2")
+        a.lose = "request"
+        with db.batch() as batch:
+            for n, id in enumerate(("users/1", "USERS/1", "users/2")):
+                batch.put(id, {"new": n})
+            batch.delete("users/3")
+            batch.delete("users/4")
+        assert not a.lose and list(db.scan()) == [{"new": 1}, {"new": 2}]
+
+
+def test_a_write_that_a_slow_node_holds_is_not_repeated(relays: list[Relay]) -> None:
+    a, b, _ = relays
+    with pynori.open(made_on(b, "AB"), timeout=2) as db:
+        soon(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
+        a.delay_s = 600
+        with pytest.raises(errors.OutcomeNotKnown, match="timed out"):
+            db.put("users/2", {})
+        assert db.get("users/2") is None and "B:" in db.put("users/3", {}).change_vector
+
+
 def test_reads_are_balanced_and_see_own_writes(relays: list[Relay]) -> None:
     """In turn, then as the server says: to the fastest node."""
     a, b, _ = relays

@@ -95,6 +95,27 @@ cdef class DocumentSnapshot:
         """As get, without JSON."""
         return self.read(id, FORM_NONE, conflict_raises)
 
+    def newest(self, str id not None):
+        """The newest item of an id, also a tombstone, without JSON; or None. Raises: ValueError."""
+        cdef bytes key = key_of(id)
+        cdef Snapshot view
+        cdef IndexEntry entry
+        cdef Item item
+        cdef int code
+        self.enter()
+        try:
+            snapshot_view(&self.snapshot, &view)
+            code = table_find(&view.tables.items, INDEX_ID, <char*>key, len(key), &entry) if key else E_NOT_FOUND
+            if code == E_NOT_FOUND:
+                return None
+            if code == OK:
+                code = row_of(&view, entry.row_id, &item)
+            if code != OK:
+                raise snapshot_exception(&view, code)
+            return stream_item(self.store, &view, &item, FORM_NONE)
+        finally:
+            self.leave()
+
     def json(self, str id not None, bint metadata_only=False, uint64_t size_bytes_max=UINT64_MAX):
         """The JSON of a document, or None; in its place the stored size, when that is above size_bytes_max."""
         cdef uint8_t key[ID_KEY_SIZE_MAX]

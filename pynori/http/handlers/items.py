@@ -1,4 +1,4 @@
-"""The item stream for Pynori's own client: pages of changes for a watch, and parcels for `pynori copy`."""
+"""Items for Pynori's own client: changes for a watch, versions after a lost answer, and parcels for `pynori copy`."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ import contextlib
 from pynori import limits
 from pynori.documents.transfer import batch_of, parcel_after, parcel_of_chunks
 from pynori.documents.watching import ChangePage, changes_after
+from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
 
@@ -41,6 +42,23 @@ async def changes(request: Request) -> Response:
         if database.last_etag != etag:
             page = await read(page.position)
     return json_response(page)
+
+
+async def versions(request: Request) -> Response:
+    """Return the kind and change vector of the newest version of each id, also of a deleted document."""
+    database = request.open_database().database
+
+    def read() -> Response:
+        ids = request.decoded(list[str])
+        if len(ids) > limits.BATCH_COMMANDS_MAX:
+            raise LimitExceeded(f"the body holds more ids than BATCH_COMMANDS_MAX ({limits.BATCH_COMMANDS_MAX})")
+        with contextlib.closing(database.snapshot()) as snapshot:
+            try:
+                return json_response([each and (each.kind, each.change_vector) for each in map(snapshot.newest, ids)])
+            except ValueError as error:
+                raise InvalidArgument(str(error)) from None
+
+    return await asyncio.to_thread(read)
 
 
 async def get_parcel(request: Request) -> Response:
