@@ -1,6 +1,6 @@
 """What revisions cost a put of 1 KB on a real disk, as ratios to a database that has never had any.
 
-    python bench/bench_revisions.py [--writes 6400]
+    python bench/bench_revisions.py [--writes 1600]
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ import uvloop
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.revisions import RevisionRule, RevisionRules
 
-ROUNDS = 9
+ROUNDS = 41
 DOCUMENTS = 2_000
 RULES = {
     "no revisions": None,
@@ -27,7 +27,7 @@ RULES = {
     "all are kept": RevisionRules(RevisionRule()),
     "5 are kept": RevisionRules(RevisionRule(5)),
 }
-SHAPES = {"1 caller": (1, 1, 0.05), "64 callers": (64, 1, 1), "batches of 100": (4, 100, 1)}  # callers, puts, share
+SHAPES = {"1 caller": (1, 1, 0.02), "64 callers": (64, 1, 1), "batches of 100": (4, 100, 1)}  # callers, puts, share
 
 
 async def seconds(database: Database, puts: list[tuple[str, bytes]], callers: int, size: int) -> float:
@@ -68,6 +68,6 @@ async def main(count: int, folder: Path) -> None:
 
 if __name__ == "__main__":
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--writes", type=int, default=6_400)
+    parser.add_argument("--writes", type=int, default=1_600)
     with tempfile.TemporaryDirectory() as place:
         uvloop.run(main(parser.parse_args().writes, Path(place)))
