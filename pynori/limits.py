@@ -221,6 +221,7 @@ INDEX_TIMED_STEP: Final = 1_024  # documents after which a batch with a time lim
 INDEX_SEGMENTS_STEP: Final = 16  # segments of time series that are mapped together, with up to 1,024 entries each
 INDEX_ATTACHMENT_SIZE_BYTES_MAX: Final = 8 * MIB  # an attachment whose text a map reads
 INDEX_SCRIPT_DOCUMENTS_MAX: Final = 1_024  # documents of one commit that scripts map
+INDEX_DECLINED_DOCUMENTS_MAX: Final = 2_000  # after a native map has left so many to the interpreter, a commit follows
 INDEX_BATCH_INTERVAL_MS: Final = 25  # between two commits of an index for which nobody waits
 INDEX_BATCH_INTERVAL_LOW_MS: Final = 250  # the same for an index with low priority
 INDEX_WRITE_BACK_BATCH: Final = 1_024  # documents of a reduce that one transaction writes

@@ -102,7 +102,7 @@ class Pynori:
         self.connection.request(method, path, json.dumps(body) if not isinstance(body, bytes) else body)
         answer = self.connection.getresponse()
         data = answer.read()
-        assert answer.status in (200, 201), (path, answer.status, data[:500])
+        assert answer.status in (200, 201, 204), (path, answer.status, data[:500])
         return json.loads(data) if data else None
 
     def fill(self, count: int) -> None:

@@ -9,10 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from decimal import Decimal
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 from pynori_core.expressions import Boosted, DynamicField, Point, Shape, WithOptions
+from pynori_core.index import NamedFields
 
 from pynori import limits
 from pynori.errors import InvalidArgument
@@ -80,6 +82,8 @@ class EntryWriter:
         self._options_of = options_of
         self._options: dict[str, FieldOptions] = {}
         self._numbers: dict[str, int] = {}
+        self._named: NamedFields | None = None
+        self._told = 0  # how many of `_options` it knows
         self._spatial: dict[str, SpatialOptions] = {}
 
     def put(self, document_id: str, entries: Sequence[Entry]) -> None:
@@ -137,6 +141,19 @@ class EntryWriter:
         options = self.options(name)
         return self._number(name, options) if options.is_indexed else None
 
+    def named(self, declared: Sequence[str]) -> NamedFields:
+        """The fields of the entries so far, for a native map with these own fields. Always the same object."""
+        if self._named is None:
+            self._named = NamedFields()
+            for name in declared:
+                self._named.tell(name, None, self._options_of(name).is_stored)
+        for name, options in islice(self._options.items(), self._told, None):
+            number = self._numbers.get(name) if options.is_indexed else 0
+            is_plain = options.spatial is None and options.vector is None
+            self._named.tell(name, number if is_plain else None, options.is_stored)
+        self._told = len(self._options)
+        return self._named
+
     def options(self, name: str, own: FieldOptions | None = None) -> FieldOptions:
         """own: what an entry says of the field. It counts when the field is new."""
         found = self._options.get(name)
@@ -183,9 +200,8 @@ class EntryWriter:
             self._place(name, value, options, taken)
         elif options.is_indexed:
             number = self._number(name, options)
-            known = taken.get(number)
             given = plain_value(value)
-            taken[number] = given if known is None else _joined(known, given)
+            taken[number] = _joined(taken[number], given) if number in taken else given
 
     def _dynamic(
         self, field: DynamicField | WithOptions, factor: float, taken: dict[int, FieldInput], stored: dict[str, Any]

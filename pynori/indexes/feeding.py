@@ -40,6 +40,15 @@ class FeedResult:
         outputs_max = -(-fed.entries // max(1, fed.documents - fed.failed))
         return cls(fed.last_etag, fed.documents, fed.failed, fed.more, outputs_max, errors)
 
+    def extend(self, later: FeedResult) -> None:
+        """Add what a call did that went on where this one ended."""
+        self.last_etag, self.more = later.last_etag, later.more
+        self.documents += later.documents
+        self.failed += later.failed
+        self.outputs_max = max(self.outputs_max, later.outputs_max)
+        self.errors += later.errors[: limits.INDEX_ERRORS_KEPT_MAX - len(self.errors)]
+        self.left_out += later.left_out
+
     def refuse(self, document: str, action: str, message: str) -> None:
         """Note a document that could not be indexed."""
         self.failed += 1

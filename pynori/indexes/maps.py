@@ -175,7 +175,9 @@ class LinqMaps:
 
     def native(self, collection: str) -> Program | None:
         maps = [each for each in self.maps if _reads(each, collection)]
-        if len(maps) != 1 or maps[0].program.has_marks or self._fill or maps[0] in self._reading:
+        if len(maps) != 1 or self._fill or maps[0] in self._reading or self._stored & self._decimals:
+            return None
+        if any(isinstance(node, Mark) and node.kind not in ("field", "options") for node in walk(maps[0].stages)):
             return None
         return None if _reads_change_vector(maps[0]) else maps[0].program
 

@@ -1,6 +1,8 @@
 """Feeds a static index without a reduce by its maps.
 
-A map runs natively when the engine can run it and can feed all of its fields.
+A map runs natively when the engine can run it and can feed all of its fields. Where it stores or creates fields, the
+engine declines a document with a field that is new in this batch, or with an unusual value, and the interpreter puts
+that one.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ from pynori.indexes.entries import EntryWriter, native_field
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
 from pynori.indexes.fields import FieldOptions
 from pynori.indexes.maps import MapInput, Maps, feeding_program, followed
-from pynori.limits import INDEX_BATCH_SIZE_BYTES_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
+from pynori.limits import INDEX_BATCH_SIZE_BYTES_MAX, INDEX_DECLINED_DOCUMENTS_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
@@ -58,15 +60,33 @@ class StaticMapFeeder:
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
     ) -> FeedResult:
         native = self._native_of(writer, collection)
-        if native is not None:
+        if native is None:
+            return self._interpret(writer, documents, collection, since_etag, documents_max)
+        assert self._entries is not None, "start comes first"
+        result = FeedResult(since_etag, more=True)
+        step, interpreted, bytes_left = 1, 0, INDEX_BATCH_SIZE_BYTES_MAX
+        while result.more and result.documents < documents_max and interpreted < INDEX_DECLINED_DOCUMENTS_MAX:
             fed = writer.feed(
-                documents, collection, since_etag, native,
-                documents_max=documents_max, bytes_max=INDEX_BATCH_SIZE_BYTES_MAX,
+                documents, collection, result.last_etag, native,
+                documents_max=documents_max - result.documents, bytes_max=bytes_left,
             )  # fmt: skip
+            bytes_left = max(1, bytes_left - fed.size_bytes)
             for document, loaded in native.take_references():
                 if self.references is not None:
                     self.references.note(document, followed(loaded))
-            return FeedResult.of(fed)
+            result.extend(FeedResult.of(fed))
+            if not fed.declined:
+                break
+            # Each change between the two costs a flush, so the interpreter takes more while the engine takes few.
+            step = min(2 * step if fed.documents < 4 * step else 1, documents_max - result.documents)
+            result.extend(self._interpret(writer, documents, collection, result.last_etag, step))
+            interpreted += step
+            self._entries.named(native.program.fields)
+        return result
+
+    def _interpret(
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
+    ) -> FeedResult:
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
         found = each_document(documents, collection, since_etag, count, result)
@@ -121,11 +141,14 @@ class StaticMapFeeder:
         program = self._maps.native(collection)
         if program is None or self._definition.keeps_empty or self._definition.may_embed:
             return None
+        fields = {name: self._definition.options_of(name) for name in program.fields}
+        if any(options.spatial is not None for options in fields.values()):
+            return None
+        if program.has_marks or any(options.is_stored or not options.is_indexed for options in fields.values()):
+            assert self._entries is not None, "start comes first"
+            return ExpressionFeed(program, self._entries.named(program.fields))
         numbers: dict[str, int] = {}
-        for name in program.fields:
-            options = self._definition.options_of(name)
-            if not options.is_indexed or options.is_stored or options.spatial is not None:
-                return None
+        for name, options in fields.items():
             number = native_field(writer, name, options)
             if number is None:
                 return None

@@ -177,6 +177,16 @@ class ReadyQuery:
         Raises LookupError, OverflowError, TypeError, ValueError or EngineError for whatever is not the plain case.
         """
 
+# ---- named
+
+@final
+class NamedFields:
+    """The fields that an ExpressionFeed knows by name. It declines a document with another name, or with a value that
+    is not plain."""
+
+    def tell(self, name: str, number: int | None, stored: bool) -> None:
+        """number: in the index; 0: it is not indexed; None: its values are declined. Not during a feed."""
+
 # ---- program
 
 @final
@@ -184,11 +194,11 @@ class ExpressionFeed(FeedProgram):
     """Feeds an index with the entries of a map. One feed at a time."""
 
     program: Program
-    def __init__(self, program: Program, numbers: Mapping[str, int]) -> None:
-        """numbers: of the index's fields by the names of the program's.
+    def __init__(self, program: Program, numbers: Mapping[str, int] | NamedFields) -> None:
+        """numbers: of the index's fields by the names of the program's. NamedFields also take stored and created ones.
 
-        ValueError for a program that is no map, or that marks values (spatial fields, boosts, dynamic fields): those
-        go through `Program.run`. KeyError when a field has no number.
+        ValueError for a program that is no map, or that marks values (spatial fields, boosts, dynamic fields) without
+        NamedFields: those go through `Program.run`. KeyError when a field has no number.
         """
 
     def take_references(self) -> list[tuple[str, list[tuple[str, str | None]]]]:
@@ -235,6 +245,8 @@ class Fed:
     entries: int  # entries these documents have now
     deleted: int  # documents that were in the index and left it
     more: bool  # the limit ended it, not the end of the collection
+    size_bytes: int  # of its batch, as `bytes_max` counts them
+    declined: bool  # it ended before a document that the program leaves to the interpreter; `more` is true
     errors: list[tuple[str, str]]  # (document id, message); these documents have no entry. At most 500 are kept
     failed: int  # how many documents had an error
 

@@ -22,13 +22,15 @@ cdef struct FeedDocument:
     const Item* item
     BlittableValue root
 
-# OK, or a code with `error` filled: the document then has no entry, and feeding goes on. E_NO_MEMORY ends it.
+# OK, or a code with `error` filled: the document then has no entry, and feeding goes on. E_NO_MEMORY ends it. E_BUSY
+# declines the document: feeding ends before it.
 ctypedef int (*EvaluateFunction)(void* state, const FeedDocument* document, const FieldSink* sink,
                                  ErrorDetail* error) noexcept nogil
 
 cdef class FeedProgram:
     cdef EvaluateFunction evaluate     # set by who derives it; NULL: it cannot be fed
     cdef void* state                   # its first argument; used by one feed at a time
+    cdef bint declines                 # it may decline documents, so not every text field needs a TextAnalyzer
 
 cdef struct TokenSink:
     void* context
@@ -60,6 +62,7 @@ cdef struct Feed:                      # one call
     uint64_t documents
     uint64_t failed
     bint more
+    bint declined
     Output errors                      # u16 size, id, u16 size, message
     uint32_t errors_kept
 

@@ -3,7 +3,7 @@
 from libc.stdint cimport uint16_t
 from libc.string cimport memset
 
-from pynori_core.base cimport E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, output_append
+from pynori_core.base cimport E_BUSY, E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, output_append
 from pynori_core.documents cimport item_decode, kind_traits, snapshot_indexes
 from pynori_core.encoding cimport FIELD_STRING, blittable_root
 from pynori_core.expressions cimport set_blittable
@@ -55,6 +55,8 @@ cdef int feed_emit(void* context, uint32_t field, const FieldValue* value) noexc
         return E_INVALID
     flags = feed.trees.fields.records[field].flags
     if flags & FIELD_TEXT and value.kind == FIELD_STRING:
+        if feed.analyzers[field] == NULL:
+            return E_BUSY
         token.feed = feed
         token.field = field
         sink.context = &token
@@ -72,10 +74,13 @@ cdef int feed_emit(void* context, uint32_t field, const FieldValue* value) noexc
 
 
 cdef int feed_end_entry(void* context) noexcept nogil:
-    cdef Feed* feed = <Feed*>context
+    return feed_entry(<Feed*>context, NULL, 0)
+
+
+cdef int feed_entry(Feed* feed, const uint8_t* stored, size_t stored_size) noexcept nogil:
     if feed.positions != NULL:
         memset(feed.positions, 0, feed.trees.fields.count * sizeof(uint32_t))
-    return batch_entry(feed.batch, NULL, 0)
+    return batch_entry(feed.batch, stored, stored_size)
 
 
 # ---- walking
@@ -122,6 +127,9 @@ cdef int feed_one(Feed* feed, const Item* item) noexcept nogil:
     if code == E_NO_MEMORY:
         return code
     batch_document_drop(feed.batch)
+    if code == E_BUSY:
+        feed.batch.count -= 1
+        return code
     error_keep(feed, item, &error)
     return OK
 
@@ -141,10 +149,13 @@ cdef int feed_items(Feed* feed, uint64_t set_id, uint8_t kind) noexcept nogil:
             if feed.documents >= feed.documents_max or batch_bytes(feed.batch) >= feed.bytes_max:
                 feed.more = True
                 break
-            feed.documents += 1
             if kind_traits(kind).indexed and snapshot_indexes(feed.snapshot, &item):
                 code = feed_one(feed, &item)
             else:
                 code = batch_document(feed.batch, item.id, item.header.id_size)
+            if code == E_BUSY:
+                feed.more = feed.declined = True
+                return OK
+            feed.documents += 1
         feed.last_etag = item.etag
     return OK if code == E_NOT_FOUND else code

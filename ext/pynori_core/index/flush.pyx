@@ -25,12 +25,15 @@ cdef struct TermChange:            # one entry comes to a term or leaves it
     uint32_t group
 
 cdef struct TermGroup:             # all changes of one term
-    uint64_t hash
     const uint8_t* data
     uint32_t size
     uint32_t field
     uint32_t end                   # of its changes in Flush.by_term
     uint32_t count
+
+cdef struct Slot:
+    uint32_t hash
+    uint32_t group                 # plus 1; 0: the slot is free
 
 cdef struct Presence:              # entries that get a field or lose it
     IdList added
@@ -46,7 +49,7 @@ cdef struct Flush:
     TermGroup* groups
     size_t group_count
     size_t group_capacity
-    uint32_t* slots                # hash table: group + 1, or 0
+    Slot* slots                    # hash table of groups
     size_t slot_mask
     Presence* presences            # by field
     uint32_t presence_count
@@ -106,7 +109,7 @@ cdef int flush_begin(Flush* flush) noexcept nogil:
     flush.by_entry = <SortItem*>malloc(flush.batch.count * sizeof(SortItem))
     flush.first_new = flush.trees.state.next_entry
     flush.slot_mask = CHANGES_FIRST - 1
-    flush.slots = <uint32_t*>calloc(CHANGES_FIRST, 4)
+    flush.slots = <Slot*>calloc(CHANGES_FIRST, sizeof(Slot))
     if flush.presences == NULL or flush.items == NULL or flush.by_entry == NULL or flush.slots == NULL:
         return E_NO_MEMORY
     return OK
@@ -532,15 +535,15 @@ cdef bint grow(void** memory, size_t* capacity, size_t item_size) noexcept nogil
 cdef int group_find(Flush* flush, uint32_t field, const uint8_t* term, size_t size, bint copied,
                     uint32_t* place) noexcept nogil:
     """The group of a term, which is made when it is new; `copied`: the term's bytes lie in a page that may change."""
-    cdef uint64_t hash = hash64(term, size, field)
+    cdef uint32_t hash = <uint32_t>hash64(term, size, field)
     cdef size_t slot = hash & flush.slot_mask
     cdef TermGroup* group
     cdef uint8_t* copy
-    while flush.slots[slot]:
-        group = &flush.groups[flush.slots[slot] - 1]
-        if (group.hash == hash and group.size == size and group.field == field
+    while flush.slots[slot].group:
+        group = &flush.groups[flush.slots[slot].group - 1]
+        if (flush.slots[slot].hash == hash and group.size == size and group.field == field
                 and memcmp(group.data, term, size) == 0):
-            place[0] = flush.slots[slot] - 1
+            place[0] = flush.slots[slot].group - 1
             return OK
         slot = (slot + 1) & flush.slot_mask
     if flush.group_count == flush.group_capacity:
@@ -553,33 +556,33 @@ cdef int group_find(Flush* flush, uint32_t field, const uint8_t* term, size_t si
         memcpy(copy, term, size)
         term = copy
     group = &flush.groups[flush.group_count]
-    group.hash = hash
     group.data = term
     group.size = <uint32_t>size
     group.field = field
     group.count = 0
     place[0] = <uint32_t>flush.group_count
     flush.group_count += 1
-    flush.slots[slot] = <uint32_t>flush.group_count
-    if flush.group_count * 2 > flush.slot_mask:
+    flush.slots[slot] = Slot(hash, <uint32_t>flush.group_count)
+    if flush.group_count * 4 > flush.slot_mask * 3:
         return slots_grow(flush)
     return OK
 
 
 cdef int slots_grow(Flush* flush) noexcept nogil:
     cdef size_t count = (flush.slot_mask + 1) * 4
-    cdef uint32_t* slots = <uint32_t*>calloc(count, 4)
+    cdef Slot* slots = <Slot*>calloc(count, sizeof(Slot))
     cdef size_t index, slot
     if slots == NULL:
         return E_NO_MEMORY
+    for index in range(flush.slot_mask + 1):
+        if flush.slots[index].group:
+            slot = flush.slots[index].hash & (count - 1)
+            while slots[slot].group:
+                slot = (slot + 1) & (count - 1)
+            slots[slot] = flush.slots[index]
     free(flush.slots)
     flush.slots = slots
     flush.slot_mask = count - 1
-    for index in range(flush.group_count):
-        slot = flush.groups[index].hash & flush.slot_mask
-        while slots[slot]:
-            slot = (slot + 1) & flush.slot_mask
-        slots[slot] = <uint32_t>(index + 1)
     return OK
 
 

@@ -8,7 +8,7 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy
 
 from pynori_core.base cimport (
-    E_NO_MEMORY, OK, ErrorDetail, load16, output_append, output_clear, output_init, output_release,
+    E_BUSY, E_NO_MEMORY, OK, ErrorDetail, load16, output_append, output_clear, output_init, output_release,
 )
 from pynori_core.encoding cimport FieldValue
 from pynori_core.expressions cimport Reference, document_input, evaluation_close, evaluation_open, program_run
@@ -25,7 +25,8 @@ cdef class ExpressionFeed(FeedProgram):
         cdef Py_ssize_t index
         if not program.is_map:
             raise ValueError("only a map gives entries")
-        if program.has_marks:
+        self.declines = isinstance(numbers, NamedFields)
+        if program.has_marks and not self.declines:
             raise ValueError("a map that marks values (spatial, boosted, dynamic fields) cannot be fed natively")
         self.program = program
         output_init(&self.references, REFERENCE_BYTES_MAX)
@@ -33,8 +34,12 @@ cdef class ExpressionFeed(FeedProgram):
         if self.numbers == NULL or evaluation_open(&self.evaluation, &program.code) != OK:
             raise MemoryError
         self.opened = True
-        for index in range(len(program.fields)):
-            self.numbers[index] = numbers[program.fields[index]]
+        if self.declines:
+            self.named = numbers
+            self.evaluation.tells_lists = True
+        else:
+            for index in range(len(program.fields)):
+                self.numbers[index] = numbers[program.fields[index]]
         self.evaluate = expression_evaluate
         self.state = <void*>self
 
@@ -87,6 +92,7 @@ cdef int forward_end(void* context) noexcept nogil:
 cdef int expression_evaluate(void* state, const FeedDocument* document, const FieldSink* sink,
                              ErrorDetail* error) noexcept nogil:
     cdef Evaluation* evaluation = &(<ExpressionFeed>state).evaluation
+    cdef Naming* naming
     cdef FieldSink own
     cdef FieldValue given
     cdef int code
@@ -95,9 +101,17 @@ cdef int expression_evaluate(void* state, const FeedDocument* document, const Fi
     own.context = state
     own.emit = forward_value
     own.end_entry = forward_end
+    if (<ExpressionFeed>state).declines:
+        naming = &(<ExpressionFeed>state).named.naming
+        naming.evaluation = evaluation
+        naming.feed = <Feed*>sink.context
+        named_begin_entry(naming)
+        own = FieldSink(naming, named_emit, named_end_entry)
     document_input(&given, &document.root, document.item.id, document.item.header.id_size,
                    document.item.header.last_modified)
     code = program_run(evaluation, &given, NULL, document.snapshot, &own)
+    if code == E_BUSY:
+        return code
     if (<ExpressionFeed>state).program.loads and not note_references(&(<ExpressionFeed>state).references, evaluation,
                                                                      document):
         return E_NO_MEMORY

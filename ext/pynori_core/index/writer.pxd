@@ -18,6 +18,8 @@ cdef class Fed:
     cdef readonly uint64_t entries
     cdef readonly uint64_t deleted
     cdef readonly bint more
+    cdef readonly bint declined
+    cdef readonly uint64_t size_bytes
     cdef readonly list errors
     cdef readonly uint64_t failed
 

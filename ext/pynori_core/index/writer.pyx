@@ -211,7 +211,7 @@ cdef class IndexWriter:
         feed.state = program.state
         feed.bytes_max = bytes_max
         try:
-            feed_analyzers(self, &feed)
+            feed_analyzers(self, &feed, program.declines)
             return feed_run(self, documents, collection, since_etag, documents_max, &feed)
         finally:
             free(feed.analyzers)
@@ -370,8 +370,8 @@ def analyze_text(analyzer, str text not None):
     return found
 
 
-cdef int feed_analyzers(IndexWriter writer, Feed* feed) except -1:
-    """Analyzers by field for the native path; every text field needs one."""
+cdef int feed_analyzers(IndexWriter writer, Feed* feed, bint declines) except -1:
+    """Analyzers by field for the native path; every text field needs one, unless the program declines."""
     cdef uint32_t count = writer.trees.fields.count
     cdef uint32_t number
     cdef bint needed = False
@@ -389,6 +389,8 @@ cdef int feed_analyzers(IndexWriter writer, Feed* feed) except -1:
             continue
         analyzer = writer.analyzers.get(number)
         if not isinstance(analyzer, TextAnalyzer):
+            if declines:
+                continue
             raise ValueError(f"the text field {number} has no TextAnalyzer, without which it cannot be fed")
         feed.analyzers[number] = (<TextAnalyzer>analyzer).analyze
         feed.analyzer_states[number] = (<TextAnalyzer>analyzer).state
@@ -424,10 +426,13 @@ cdef Fed feed_run(IndexWriter writer, DocumentSnapshot documents, str collection
         if code != OK:
             batch_clear(&writer.batch)
             raise snapshot_exception(&view, code) if view.txn.error.code != OK else MemoryError("a batch is too large")
+        size_bytes = batch_bytes(&writer.batch)
         writer.flush()
         fed = fed_of(feed.last_etag, feed.documents, writer.counts.entries - before.entries,
                      writer.counts.deleted - before.deleted, feed.more)
         fed.failed = feed.failed
+        fed.declined = feed.declined
+        fed.size_bytes = size_bytes
         fed.errors = feed_errors(&feed.errors)
     finally:
         documents.leave()
