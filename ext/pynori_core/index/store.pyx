@@ -25,6 +25,7 @@ cdef class IndexStore:
         cdef int code
         store.env = Environment.create(directory, scratch_bytes_max=scratch_bytes_max,
                                        checkpoint_bytes=checkpoint_bytes)
+        store.env.env.journal.allocates_only = True
         txn = store.env.write()
         code = trees_create(&txn.memory, &trees)
         trees_release(&trees)
@@ -39,6 +40,7 @@ cdef class IndexStore:
         cdef IndexStore store = IndexStore.__new__(IndexStore)
         store.env = Environment.open(directory, read_only=read_only, scratch_bytes_max=scratch_bytes_max,
                                      checkpoint_bytes=checkpoint_bytes)
+        store.env.env.journal.allocates_only = True
         try:
             store.read().close()
         except BaseException:

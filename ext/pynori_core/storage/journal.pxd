@@ -38,6 +38,7 @@ cdef struct Journal:
     uint64_t syncs                         # counted
     uint64_t bytes_written                 # counted, padding included
     uint8_t* marker                        # a sector for records without a payload
+    bint allocates_only                    # for few, large commits: a large new file is not written before its records
 
 cdef uint64_t journal_bytes_max() noexcept nogil       # JOURNAL_BYTES_MAX, unless a test has set less
 

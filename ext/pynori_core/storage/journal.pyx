@@ -111,7 +111,7 @@ cdef int fill_new(Journal* journal, const char* name, uint64_t size_bytes) noexc
     if result != 0:
         return result
     result = journal.disk.allocate(file, size_bytes)
-    if result == 0 and journal.disk.lasting:
+    if result == 0 and journal.disk.lasting and not (journal.allocates_only and size_bytes > ZERO_STEP_BYTES):
         result = write_zeros(file, size_bytes)
     if result == 0:
         result = journal.disk.sync(file, DISK_SYNC_FULL)
