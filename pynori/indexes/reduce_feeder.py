@@ -202,7 +202,7 @@ def _plain_fields(entries: EntryWriter, names: Iterable[str]) -> list[tuple[byte
     for name in names:
         try:
             number = entries.plain_number(name)
-        except ValueError:  # such as a name that is too long; each group reports it
+        except (PynoriError, ValueError):  # such as a name that is too long; each group reports it
             return []
         if number is None:
             return []

@@ -141,7 +141,7 @@ class StaticMapFeeder:
         program = self._maps.native(collection)
         if program is None or self._definition.keeps_empty or self._definition.may_embed:
             return None
-        fields = {name: self._definition.options_of(name) for name in program.fields}
+        fields = {name: self._options_of(name) for name in program.fields}
         if any(options.spatial is not None for options in fields.values()):
             return None
         if program.has_marks or any(options.is_stored or not options.is_indexed for options in fields.values()):

@@ -26,6 +26,7 @@ from pynori_core.tools import check_index, check_transaction
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
+from pynori.documents.database import DatabaseOptions
 from pynori.indexes.auto import AutoField, AutoGroup, AutoIndexDefinition
 from pynori.indexes.batch import run_batch, settled
 from pynori.indexes.definition import IndexDefinition
@@ -114,6 +115,7 @@ class Documents:
 
     id = "crashing"
     value_changes = 0
+    options = DatabaseOptions()
 
     def __init__(self, log: list[list[Operation]]) -> None:
         self.log: list[list[Operation]] = []
