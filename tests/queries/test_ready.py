@@ -9,7 +9,9 @@ import random
 
 import pytest
 
+from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.queries import ready_plan
+from tests.http.test_time_rules import NOON
 
 VALUES = [None, True, False, 0, 7, 7.5, -3, 2**70, "7", "true", "ada", "Ada", "É", 'a"},', "", "2024-05-01", "00:00:07"]
 ODD = ["*", "NULL", [7], [1, 2], {"a": 1}, "users/3", "USERS/4", "orders/1", "red", "red blue", "gr*", '"red blue"']
@@ -86,6 +88,38 @@ def test_both_ways_answer_alike(desk):
                     assert found | TIMES == general | TIMES, (text, parameters)
                     answered += 1
             assert answered >= 5, text
+
+    desk(test)
+
+
+def test_plans_follow_what_documents_carry(desk):
+    """After an attachment, counters, entries and archiving, which change metadata or indexes but no property."""
+    count = {"Documents": [{"DocumentId": "a", "Operations": [{"Type": "Increment", "CounterName": "c", "Delta": 2}]}]}
+    appends = [{"Timestamp": f"2024-05-0{day}T00:00:00.0000000Z", "Values": [day]} for day in (1, 2)]
+    changes = [
+        ("POST", "counters", count),
+        ("POST", "timeseries?docId=a", {"Name": "Heat", "Appends": appends[:1]}),
+        ("PUT", "attachments?id=a&name=photo", b"bytes"),
+        ("POST", "counters", count),
+        ("POST", "timeseries?docId=a", {"Name": "Heat", "Appends": appends[1:]}),
+        ("PATCH", "docs?id=a", {"Patch": {"Script": "archived.archiveAt(this, '2030-01-01')"}}),
+    ]
+    sources = ["Users", "Users where id() = 'a'", "Users where Value > 0", "index Counts where Value > 0"]
+    sources.append("index Heat order by Value desc")
+    texts = [f"from {source}{select}" for source in sources for select in ("", " select Value, Home.Town")]
+
+    async def test(desk):
+        await desk.put("a", "Users", Value=1)
+        await desk.define("Counts", "from c in counters.Users select new { c.Value, Home_Town = c.Name }")
+        await desk.define("Heat", "from s in timeSeries.Users from e in s.Entries select new { e.Value, s.DocumentId }")
+        await desk.ask("from Users where Value > 0")
+        for number, (method, path, body) in enumerate(changes):
+            assert (await desk.api.call(method, f"/databases/db/{path}", body)).status < 300
+            database = desk.api.server.databases.find("db").database
+            assert await Sweeper(database, ARCHIVAL).sweep(NOON, 1) == (method == "PATCH")
+            await settled(desk)
+            for text in texts if number else ():  # an index without entries has no plan
+                assert ready(desk, text) | TIMES == await desk.ask(text, flags="metadataOnly=false") | TIMES, text
 
     desk(test)
 
