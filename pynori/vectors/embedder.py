@@ -1,6 +1,6 @@
 """Turns texts into vectors by the user's function. Its calls block, and belong in a thread.
 
-A ValueError of the function refuses a text for good. Any other failure is taken to pass, so an index tries again.
+A ValueError refuses a text for good, if the function accepts a plain one. After any other failure an index tries again.
 """
 
 from __future__ import annotations
@@ -11,8 +11,10 @@ from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager, nullcontext
 from typing import Any
 
+from pynori_core.base import xxh3_64_of
+
 from pynori.errors import OperationFailed
-from pynori.limits import EMBEDDING_CALL_TEXTS_MAX, EMBEDDING_QUESTIONS_KEPT
+from pynori.limits import EMBEDDING_CALL_TEXTS_MAX, EMBEDDING_QUESTIONS_KEPT, EMBEDDING_UNWRITTEN_KEPT
 from pynori.runtime import jobs
 from pynori.vectors.values import SINGLE, Vector, read_vector
 
@@ -22,6 +24,7 @@ NO_EMBEDDER = (
     "Texts need a model that turns them into vectors: start the server with --embedding-url, or give "
     "pynori.open() the argument embed"
 )
+_PLAIN_TEXT = "This is a test."
 
 
 class Embedder:
@@ -32,29 +35,60 @@ class Embedder:
         self._embed = embed
         self._turn: AbstractContextManager[Any] = nullcontext() if parallel else threading.Lock()
         self._questions: OrderedDict[str, Vector] = OrderedDict()
-        self._questions_lock = threading.Lock()
+        self._unwritten: OrderedDict[int, Vector] = OrderedDict()  # by the hash of their text
+        self._lock = threading.Lock()  # of both
 
     def vectors(self, texts: Sequence[str]) -> dict[str, Vector | ValueError]:
-        """The vector of each text, or why it was refused. Raises: OperationFailed."""
-        found: dict[str, Vector | ValueError] = {}
-        for start in range(0, len(texts), EMBEDDING_CALL_TEXTS_MAX):
-            part = texts[start : start + EMBEDDING_CALL_TEXTS_MAX]
-            try:
-                found.update(zip(part, self._call(part), strict=True))
-            except ValueError as error:
-                half = len(part) // 2
-                found |= self.vectors(part[:half]) | self.vectors(part[half:]) if half else {part[0]: error}
+        """The vector of each text, or why it was refused. Raises: OperationFailed.
+
+        Vectors that were made before a failure wait for the next try. Else a rate limit would stop each try at the
+        same text, and the user would pay for the texts before it again and again.
+        """
+        with self._lock:
+            found: dict[str, Vector | ValueError] = {
+                text: vector for text in texts if (vector := self._unwritten.pop(_hash(text), None))
+            }
+        missing = [text for text in texts if text not in found]
+        try:
+            for start in range(0, len(missing), EMBEDDING_CALL_TEXTS_MAX):
+                self._add(missing[start : start + EMBEDDING_CALL_TEXTS_MAX], found)
+        except OperationFailed:
+            with self._lock:
+                self._unwritten.update((_hash(text), each) for text, each in found.items() if isinstance(each, Vector))
+                while len(self._unwritten) > EMBEDDING_UNWRITTEN_KEPT:
+                    self._unwritten.popitem(last=False)
+            raise
         return found
 
     def question(self, text: str) -> Vector:
         """The vector of a query's text, which is kept for its next pages. Raises: ValueError, OperationFailed."""
         vector = self._questions.get(text) or self._call([text])[0]
         if len(text) <= len(vector.data):  # so the memory is bounded
-            with self._questions_lock:
+            with self._lock:
                 self._questions[text] = vector
                 if len(self._questions) > EMBEDDING_QUESTIONS_KEPT:
                     self._questions.popitem(last=False)
         return vector
+
+    def _add(self, texts: Sequence[str], found: dict[str, Vector | ValueError]) -> None:
+        """Embed texts, and halve them until those that are refused stand alone."""
+        try:
+            found.update(zip(texts, self._call(texts), strict=True))
+        except ValueError as error:
+            if half := len(texts) // 2:
+                self._add(texts[:half], found)
+                self._add(texts[half:], found)
+            else:
+                self._check_model()
+                found[texts[0]] = error
+
+    def _check_model(self) -> None:
+        """Services refuse a wrong key or a missing model name as they refuse a text. Raises: OperationFailed."""
+        try:
+            self._call([_PLAIN_TEXT])
+        except ValueError as error:
+            why = error.__cause__ or error
+            raise OperationFailed(f"The embedding model refuses even the text '{_PLAIN_TEXT}': {why}") from error
 
     def _call(self, texts: Sequence[str]) -> list[Vector]:
         jobs.check()
@@ -72,6 +106,10 @@ class Embedder:
         if len(made) != len(texts):
             raise OperationFailed(f"The embedding model returned {len(made)} vectors for {len(texts)} texts")
         return [read_vector(each, SINGLE) for each in made]
+
+
+def _hash(text: str) -> int:
+    return xxh3_64_of(text.encode())
 
 
 def embedder_for(embedder: Embedder | None, model: str) -> Embedder:

@@ -29,7 +29,7 @@ def letter_counts(texts: list[str]) -> list[list[int]]:
 
 
 class Service(ThreadingHTTPServer):
-    """Answers as /v1/embeddings does, last text first. It refuses texts of more than 1,000 characters."""
+    """Answers as /v1/embeddings does, last text first. It refuses texts of more than `length_max` characters."""
 
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), Handler)
@@ -37,6 +37,7 @@ class Service(ThreadingHTTPServer):
         self.embed: Embed = letter_counts
         self.authorization: str | None = None
         self.outages = 0
+        self.length_max = 1_000
         self.texts: list[str] = []
 
 
@@ -55,7 +56,7 @@ class Handler(BaseHTTPRequestHandler):
         if self.server.outages:
             self.server.outages -= 1
             return 503, "busy"
-        if max(map(len, texts)) > 1_000:
+        if max(map(len, texts)) > self.server.length_max:
             return 400, "too long"
         self.server.texts += texts
         made = [{"index": n, "embedding": list(map(float, it))} for n, it in enumerate(self.server.embed(texts))]
@@ -136,6 +137,31 @@ def test_a_failing_function_is_named_and_loses_nothing(tmp_path: Path) -> None:
         assert len(list(db.query("from Notes where Text = 'tea'"))) == 1
     with pynori.open(tmp_path / "db", embed=letter_counts) as db:
         assert [each["Text"] for each in db.query(NEAREST, text="eat")] == ["tea"]
+
+
+def test_a_rate_limit_costs_no_text_twice() -> None:
+    """Every second call fails, and the tries of a batch still come to an end."""
+    texts, calls = ["a" * count for count in range(1, 101)], []
+
+    def limited(part: list[str]) -> list[list[int]]:
+        calls.append(part)
+        if len(calls) % 2 == 0:
+            raise ConnectionError("too many requests")
+        return letter_counts(part)
+
+    embedder = Embedder(limited)
+    for _ in range(3):
+        with pytest.raises(OperationFailed):
+            embedder.vectors(texts)
+    assert embedder.vectors(texts) == Embedder(letter_counts).vectors(texts)
+    assert [text for part in calls[::2] for text in part] == texts
+
+
+def test_a_service_that_refuses_everything_leaves_no_document_out(service: Service) -> None:
+    """Status 400 for a plain text is a failure, after which an index tries again."""
+    service.length_max = 0
+    with pytest.raises(OperationFailed, match=r"refuses even.*too long"):
+        Embedder(EmbeddingService(service.url)).vectors(["tea", "milk"])
 
 
 def test_the_key_is_sent_and_never_quoted(service: Service, tmp_path: Path) -> None:
