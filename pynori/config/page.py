@@ -201,7 +201,8 @@ def page() -> str:
     for option in OPTIONS:
         lines += [f"## `{option.name}`", "", textwrap.fill(option.sentence, 118), "", f"- {option.values}"]
         lines.append("- Command line: " + ", ".join(f"`--{spelling}`" for spelling in option.spellings))
-        lines.append("- Environment: " + ", ".join(f"`{variable_of(spelling)}`" for spelling in option.spellings))
+        variables = dict.fromkeys(map(variable_of, option.spellings))
+        lines.append("- Environment: " + ", ".join(f"`{variable}`" for variable in variables))
         lines += ["- Settings file: " + ", ".join(f"`{spelling}`" for spelling in option.spellings), ""]
     lines.append(LIMITS_HEAD)
     for title, rows in LIMITS.items():
