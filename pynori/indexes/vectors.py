@@ -6,11 +6,13 @@ their ids. Texts go to the embedder together then, and only those whose hash has
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 import msgspec
 from pynori_core.base import xxh3_64_of
+from pynori_core.scoring import count_with_field
 
 from pynori.indexes.feeding import FeedResult
 from pynori.indexes.fields import VectorFieldOptions
@@ -73,7 +75,9 @@ class VectorWriter:
         Raises: OperationFailed when texts cannot be embedded now.
         """
         changed = {id: list(self._changed(id, entries)) for id, entries in self._waiting.items()}
-        embedded = self._embed([value for values in changed.values() for _, value in values])
+        new, had_fields = [value for values in changed.values() for _, value in values], bool(self._lists)
+        self._drop_replaced_fields(new)
+        embedded = self._embed(new)
         for id, values in changed.items():
             try:
                 for entry, value in values:
@@ -85,7 +89,7 @@ class VectorWriter:
                 result.refuse(id, action, str(error))
         for each in self._lists.values():
             each.finish()
-        if self._lists:
+        if self._lists or had_fields:
             fields = {name: each.field for name, each in self._lists.items()}
             self._writer.set_meta(FIELDS_KEY, msgspec.json.encode(fields))
         self._waiting, self._lists = {}, {}  # the feeder keeps this object until its next commit
@@ -103,6 +107,12 @@ class VectorWriter:
             for value in values:
                 if value.name not in self._lists or not self._lists[value.name].holds(entry, value.term):
                     yield entry, value
+
+    def _drop_replaced_fields(self, new: list[_Value]) -> None:
+        """A field that keeps none of its vectors begins anew, so its dimensions and its model may change."""
+        for (name, number), count in Counter((each.name, each.number) for each in new).items():
+            if name in self._lists and count == count_with_field(self._writer, number):
+                self._lists.pop(name).drop()
 
     def _embed(self, values: list[_Value]) -> dict[str, Vector | ValueError]:
         texts = dict.fromkeys(each for value in values for each in value.items if isinstance(each, str))

@@ -59,6 +59,14 @@ class ListWriter:
             left -= field.lists[field.swept]
             self._sweep(field.swept)
 
+    def drop(self) -> None:
+        """Delete the field's records, lists and centres."""
+        for number in range(len(self.field.lists)):
+            for sketch in self._read(number):
+                self._writer.set_meta(self.field.record_key(SKETCH_HEAD.unpack_from(sketch)[0]), None)
+            self._write(number, [])
+        self._writer.set_meta(self.field.centres_key, None)
+
     def _place(self) -> None:
         lists = self.field.lists
         stored = self._writer.meta(self.field.centres_key)

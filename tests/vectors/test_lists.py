@@ -94,6 +94,21 @@ def test_a_snapshot_keeps_its_vectors() -> None:
             assert (search(after, vector), sum(field.lists), after.meta(field.record_key(1))) == ({}, 0, None)
 
 
+@pytest.mark.parametrize("deleted_before", [0, 20, 300])
+def test_dimensions_go_with_the_last_vector(deleted_before: int) -> None:
+    """It makes no difference which commit deletes the old vectors, and nothing of them stays."""
+    ids, longer = [f"d/{n}" for n in range(300)], np.ones(40)
+    with IndexStore.create(None) as store:
+        commit(store, {id: np.array([1, n]) for n, id in enumerate(ids)})
+        commit(store, dict.fromkeys(ids[:deleted_before]))
+        commit(store, dict.fromkeys(ids) | {"d/299": longer})
+        with store.read() as index:
+            field = vector_fields(index)["V"]
+            assert search(index, longer) == {"d/299": 1}
+            assert sum(index.meta(field.record_key(entry)) is not None for entry in range(400)) == 1
+            assert (field.lists, index.meta(field.block_key(1, 0))) == ([1], None)
+
+
 def test_a_large_search_reads_the_nearest_lists(monkeypatch: pytest.MonkeyPatch) -> None:
     """A tenth of the lists holds nearly all of the best, and an exact search finds the others too."""
     monkeypatch.setattr(limits, "VECTOR_EXACT_ENTRIES_MAX", 300)
