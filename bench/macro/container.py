@@ -20,7 +20,7 @@ from pathlib import Path
 
 from neighbours import NOISES, NOISY_CLIENTS, Request
 from queries import Pynori
-from steps import measured, send, steps
+from steps import measured, steps
 
 CONTAINER_MB = 1_024
 UPLOADS = 50
@@ -40,7 +40,7 @@ def status_of(url: str, request: Request) -> int:
 def at_once(server: Pynori, requests: list[Request]) -> None:
     with ThreadPoolExecutor(len(requests)) as threads:
         statuses = list(threads.map(partial(status_of, server.url), requests))
-    assert min(statuses) < 300 and all(each < 500 or each == 503 for each in statuses), statuses
+    assert min(statuses) < 300 and all(each < 300 or each == 503 for each in statuses), statuses
 
 
 def document(megabytes: int) -> bytes:
@@ -57,7 +57,7 @@ def run(server: Pynori, documents: int) -> int:
         "all noises of `ci/load` at once": partial(at_once, server, [*NOISES.values()] * NOISY_CLIENTS),
         "patches of 10 MB": partial(at_once, server, [patch] * NOISY_CLIENTS),
         f"{UPLOADS} uploads of 60 MB": partial(at_once, server, [("PUT", "docs?id=huge", document(60))] * UPLOADS),
-        "a multi-get of 1.2 GB": partial(send, server, "multi_get", loads),
+        "a multi-get of 1.2 GB": partial(at_once, server, [("POST", "multi_get", loads)]),
     }
     highest = 0
     for name, step in heavy.items():

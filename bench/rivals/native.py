@@ -1,8 +1,8 @@
 """The engine against RocksDB, LMDB (their C interfaces) and the bare disk: no Python on either side.
 
-Every write is durable before its caller goes on, but in RocksDB's `load`, which never syncs.
-`load` makes documents of JSON text in our case and stores ready bytes
-in the peers'. `merged64` is 64 callers with one document each, who share commits; it stands beside a peer's ready write
+Every write is durable before its caller goes on, but in RocksDB's `load`, which never syncs. `load` makes
+documents of JSON text in our case and stores ready bytes in the peers'.
+`merged64` is 64 callers with one document each, who share commits; it stands beside a peer's ready write
 batch of 64 and, as `callers64`, beside 64 threads of RocksDB that leave the sharing to it. `batch64` is one caller with
 64 documents in one user transaction. `reads_fresh` are those of documents that were
 changed since the last checkpoint. `scan` goes through all documents in the order of their last change, `scan_ids` in
