@@ -232,4 +232,4 @@ def value_of(name: str) -> str:
         return (f"{value:,} bytes" if value % limits.KIB else size) + (" a second" if "_PER_SECOND" in name else "")
     if "_MS" in name:
         return f"{value // 60_000} minutes" if value > 60_000 else f"{value / 1_000:g} s"
-    return f"{value}%" if "_PERCENT" in name else f"{value:,}"
+    return f"{value}%" if "PERCENT" in name.split("_") else f"{value:,}"

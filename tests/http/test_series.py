@@ -137,6 +137,10 @@ def test_wrong_writes_are_named(with_room) -> None:
             ("x", {"Appends": [entry(0, 1, tag="é" * 128)]}, "SERIES_TAG_SIZE_BYTES_MAX"),
             ("x", {"Appends": [{"Timestamp": "01/02/2020", "Values": [1]}]}, "'01/02/2020'"),
             ("x", {"Appends": [{"Timestamp": 1577836800, "Values": [1]}]}, "[0].Timestamp"),
+            *(
+                ("Heat", {"Deletes": [{"From": text}]}, f"'{text}' is not a time")
+                for text in ("1701011200000", "2020-01-01+02:00", "2020-01-01T01.30", "2020-01-01T01:30.5")
+            ),
             ("x", {"appends": [entry(0, 1)]}, "appends"),
             ("Heat", {"Deletes": [{"from": at(100)}]}, "from"),
         ]:

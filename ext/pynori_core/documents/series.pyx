@@ -10,6 +10,7 @@ from pynori_core.base cimport (
 
 cdef enum:
     SERIES_SUFFIX_SIZE = LANE_SIZE + 8
+    SERIES_EXPIRY_CHANGE = 4           # ends the name of the change that says how far entries have expired
 
 
 cdef bint series_name_valid(const uint8_t* name, size_t size) noexcept nogil:
@@ -45,7 +46,7 @@ cdef bint series_change_valid(const uint8_t* name, size_t name_size, const uint8
     if size == 0:
         return series_name_valid(name, name_size)
     return series_row(name, name_size, body, size, &row) and series_spelling_valid(&row, name, name_size) \
-        and row.start <= SERIES_DELETE and row.size == 0
+        and (row.start <= SERIES_DELETE or row.start == SERIES_EXPIRY_CHANGE) and row.size == 0
 
 
 cdef bint segment_valid(const uint8_t* name, size_t name_size, const uint8_t* body, size_t size) noexcept nogil:

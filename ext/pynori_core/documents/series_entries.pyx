@@ -22,9 +22,18 @@ cdef object NAIVE_ORIGIN = datetime(1, 1, 1)
 cdef object UTC_ORIGIN = datetime(1, 1, 1, tzinfo=UTC)
 
 
+cdef bint has_time_separators(str text) except -1:
+    """parse_moment alone takes any character for the T. It finds a time in 1701011200000 and in 2026-01-01+02:00."""
+    cdef Py_ssize_t size = len(text)
+    return size >= 10 and text[4] == "-" and text[7] == "-" and (size == 10 or text[10] in "Tt ") \
+        and (size <= 13 or text[13] == ":") and (size <= 16 or text[16] not in ".,")
+
+
 cdef int64_t series_time_of(object given) except -1:
     cdef int64_t time
     if isinstance(given, str):
+        if not has_time_separators(given):
+            raise ValueError(f"{given[:40]!r} is not a time like 2026-12-31T23:59:59.999Z")
         moment = parse_moment(given)
         span = moment - (NAIVE_ORIGIN if moment.tzinfo is None else UTC_ORIGIN)
         time = (<int64_t>span.days * 86400 + <int64_t>span.seconds) * 1000 + <int64_t>span.microseconds // 1000

@@ -2,8 +2,8 @@
 
 A command is: whether it may create the series (u8), the name (size u16, text), and operations, each behind its number
 (u8). An append or an increment has packed entries in the order of their times (size u32, bytes); a deletion has a range
-(two i64); a copy has a range, and the id and name of its source. A write moves the pages that readers stand on, so new
-segments are collected first and written afterwards.
+(two i64), and so has a note of expiry; a copy has a range, and the id and name of its source. A write moves the pages
+that readers stand on, so new segments are collected first and written afterwards.
 """
 
 from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint32_t
@@ -28,6 +28,7 @@ from pynori_core.encoding cimport (
 cdef enum:
     SERIES_TRANSFER_SIZE = 1048576     # bytes of packed entries that a copy holds at a time
     SERIES_REST_STEPS = 16384          # a gap of so many usual steps ends a segment, where there are other lanes
+    SERIES_NOTE_EXPIRY = 4             # the operation behind SERIES_COPY; it also ends the name of its change
 
 cdef struct SeriesBytes:
     const uint8_t* at
@@ -100,6 +101,15 @@ cdef void series_collect(SeriesWrite* write, int64_t start, SeriesHeader* header
         output_append(rows, header, sizeof(SeriesHeader))
         output_append(rows, write.spelling, write.spelling_size)
         output_append(rows, write.encoder.bits, bits_size)
+
+
+cdef void series_collect_change(SeriesWrite* write, int operation, int64_t low, int64_t high) noexcept nogil:
+    """An empty range makes no row."""
+    cdef SeriesHeader header
+    memset(&header, 0, sizeof(SeriesHeader))
+    header.first, header.last = low, high
+    if low <= high:
+        series_collect(write, operation, &header, 0)
 
 
 cdef void series_end_segment(SeriesWrite* write) noexcept nogil:
@@ -355,6 +365,9 @@ cdef int series_operate(SeriesWrite* write, SeriesBytes* rest, CommandFailure* f
         return E_INVALID
     if operation == SERIES_DELETE:
         return series_delete(write, low, high)
+    if operation == SERIES_NOTE_EXPIRY:
+        series_collect_change(write, operation, low, high)
+        return series_store(write, ITEM_SERIES, write.writer.tables.database_id)
     if operation != SERIES_COPY or not series_take_text(rest, &id) or not series_take_text(rest, &name):
         return E_INVALID
     series_init(&source, &write.writer.tables, id.at, id.size, name.at, name.size)
@@ -364,13 +377,9 @@ cdef int series_operate(SeriesWrite* write, SeriesBytes* rest, CommandFailure* f
 
 cdef int series_announce(SeriesWrite* write) noexcept nogil:
     """Write what has changed, for those who watch."""
-    cdef SeriesHeader header
     cdef int operation
-    memset(&header, 0, sizeof(SeriesHeader))
     for operation in range(SERIES_DELETE, -1, -1):
-        header.first, header.last = write.changed[operation][0], write.changed[operation][1]
-        if header.first <= header.last:
-            series_collect(write, operation, &header, 0)
+        series_collect_change(write, operation, write.changed[operation][0], write.changed[operation][1])
     return series_store(write, ITEM_SERIES, write.writer.tables.database_id)
 
 

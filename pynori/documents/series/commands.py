@@ -15,7 +15,7 @@ from pynori.documents.series.times import TIME_MAX, time_of
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import ID_SIZE_BYTES_MAX, SERIES_NAME_SIZE_BYTES_MAX, SERIES_VALUES_MAX
 
-APPEND, DELETE, INCREMENT, COPY = range(4)
+APPEND, DELETE, INCREMENT, COPY, NOTE_EXPIRY = range(5)
 ROLLUP_SEPARATOR: Final = "@"  # between the name of a series and that of a policy
 SENT_SIZE_BYTES_MIN: Final = 4_096  # less JSON is not worth giving up the GIL
 ROLLUP_WIDTH: Final = 6  # a rollup has first, last, least, greatest, sum and count of each value
@@ -71,6 +71,11 @@ class SeriesChange:
     def delete(self, low: int = 0, high: int = TIME_MAX) -> Self:
         """Delete the entries of a range, both ends included."""
         self._parts.append(struct.pack("<Bqq", DELETE, low, high))
+        return self
+
+    def note_expiry(self, last: int) -> Self:
+        """Note the latest time that retention has ever deleted."""
+        self._parts.append(struct.pack("<Bqq", NOTE_EXPIRY, 0, last))
         return self
 
     def copy(self, id: str, name: str, low: int = 0, high: int = TIME_MAX) -> Self:

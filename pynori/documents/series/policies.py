@@ -116,7 +116,10 @@ class PolicyRound:
         levels = levels_in(snapshot)
         series = levels.series(level)
         expired = levels.expired(level, levels.raw.appended_at() > self._began_at)
-        expiry = None if expired is None else SeriesChange(series.id, series.name).delete(*expired)
+        expiry = None
+        if expired is not None:
+            last = max(expired[1], series.expired_until() - 1)
+            expiry = SeriesChange(series.id, series.name).delete(*expired).note_expiry(last)
         if level + 1 == len(levels.chain):
             return expiry, []
         return expiry, [(levels.rolled_until(level + 1), TIME_MAX), *filter(None, [expired])]

@@ -13,7 +13,7 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot, StreamItem, format_ticks, measure_series, read_series
 
 from pynori.documents.kinds import Kind
-from pynori.documents.series.commands import APPEND, ROLLUP_SEPARATOR
+from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR
 from pynori.documents.series.rows import Header, RowName
 from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, time_text
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
@@ -126,13 +126,27 @@ class Series:
 
     def appended_at(self) -> int:
         """The etag of the last append."""
-        changes = self.snapshot.extensions(Kind.SERIES, self.id, lower(self.name).encode() + b"\0", bodies=False)
-        return max((each.etag for each in changes if RowName.of(each.name).start == APPEND), default=0)
+        return max((each.etag for each in self._changes(APPEND)), default=0)
+
+    def expired_until(self) -> int:
+        """The time before which retention has deleted entries, by whichever policy of the past."""
+        return max((Header.of(each.body).last + 1 for each in self._changes(NOTE_EXPIRY)), default=0)
+
+    def _changes(self, operation: int) -> list[StreamItem]:
+        """The last change of this kind in each lane."""
+        prefix = self._prefix()
+        rows = [] if prefix is None else self.snapshot.extensions(Kind.SERIES, self.id, prefix)
+        return [each for each in rows if RowName.of(each.name).start == operation]
+
+    def _prefix(self) -> bytes | None:
+        """How the names of its rows begin; None: no series can have its name."""
+        if len(self.name.encode()) > 2 * SERIES_NAME_SIZE_BYTES_MAX or "\0" in self.name:
+            return None
+        return lower(self.name).encode() + b"\0"
 
     def tails(self) -> Iterator[StreamItem]:
         """The last segment of each lane."""
-        prefix = lower(self.name).encode() + b"\0"
-        if len(self.name.encode()) > 2 * SERIES_NAME_SIZE_BYTES_MAX or "\0" in self.name:
+        if (prefix := self._prefix()) is None:
             return
         before = None
         while found := self.snapshot.extensions(Kind.SEGMENT, self.id, prefix, first=before, descending=True, count=1):

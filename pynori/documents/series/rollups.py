@@ -45,6 +45,21 @@ class Levels:
         time = retention.period.shift(self.now, -1)
         return max(0, self.frame(level, time)[0]) if level else time
 
+    def whole_from(self, level: int) -> int:
+        """The time from which a level has all its entries. Earlier policies may have kept less than these."""
+        series = self.series(level)
+        time = max(self.kept_from(level), series.expired_until())
+        if level and level + 1 < len(self.chain):
+            # A policy that was added later begins with what was left of its source.
+            first, older = series.first(), self.series(level + 1).first()
+            if older is not None and (first is None or self.frame(level + 1, older)[1] <= first):
+                time = max(time, min(self.lost_until(level), TIME_MAX if first is None else first + 1))
+        return time
+
+    def lost_until(self, level: int) -> int:
+        """The time before which a rollup may be all that is left of entries."""
+        return max(self.kept_from(level - 1), *(self.series(each).expired_until() for each in range(level)))
+
     def rolled_until(self, level: int) -> int:
         """The end of the last frame that a rollup has, or has had: later levels tell of those that have expired."""
         last = self.series(level).last()
@@ -57,10 +72,10 @@ class Levels:
         low = max(self.frame(level, low)[0], min(map(self.kept_from, range(level, len(self.chain)))))
         high = min(self.frame(level, high)[1], self.frame(level, self.now)[0]) - 1
         source, target = self.series(level - 1), self.series(level)
-        kept_from = self.kept_from(level - 1)
-        if low < kept_from:
-            first = source.first(low, kept_from - 1)
-            low = max(low, self.frame(level, kept_from if first is None else first)[0])
+        lost_until = self.lost_until(level)
+        if low < lost_until:
+            first = source.first(low, lost_until - 1)
+            low = max(low, self.frame(level, lost_until if first is None else first)[0])
         # A step compares a bounded number of frames of either side.
         stored = target.extent(low, high, SERIES_CHUNK_ENTRIES)
         until = self.frame(level, stored.last)[1] - 1 if stored.entries == SERIES_CHUNK_ENTRIES else high
@@ -69,7 +84,7 @@ class Levels:
         if len(frames) == SERIES_CHUNK_ENTRIES:
             until = frames[-1].end - 1
         wanted = {max(0, each.start): _rolled(each.groups[None]) for each in frames if each.groups}
-        change = _difference(target, wanted, low, until, kept_from)
+        change = _difference(target, wanted, low, until, lost_until)
         return change, until + 1 if until < high else None
 
     def expired(self, level: int, is_written: bool) -> tuple[int, int] | None:
@@ -91,12 +106,12 @@ class Levels:
         parts: list[tuple[Series, int, int]] = []
         level, high = 0, TIME_MAX
         for older in range(1, len(self.chain)):
-            series, kept_from = self.series(level), self.kept_from(level)
-            if self.kept_from(older) >= kept_from:
+            series, whole_from = self.series(level), self.whole_from(level)
+            if self.whole_from(older) >= whole_from:
                 continue
-            first = series.first(kept_from, high)
-            whole_from = self.ceiling(older, kept_from) if since < kept_from else 0
-            low = max(self.frame(older, high + 1 if first is None else first)[0], whole_from)
+            first = series.first(whole_from, high)
+            earliest = self.ceiling(older, whole_from) if since < whole_from else 0
+            low = max(self.frame(older, high + 1 if first is None else first)[0], earliest)
             low = min(low, self.rolled_until(older))
             parts = [*((each, max(start, low), end) for each, start, end in parts), (series, low, high)]
             level, high = older, low - 1
@@ -118,23 +133,23 @@ def _rolled(folds: list[Fold]) -> tuple[float, ...]:
 
 
 def _difference(
-    target: Series, wanted: dict[int, tuple[float, ...]], low: int, high: int, kept_from: int
+    target: Series, wanted: dict[int, tuple[float, ...]], low: int, high: int, lost_until: int
 ) -> SeriesChange | None:
     """The change from what a rollup has in a range to what it should have.
 
-    Before `kept_from` the source may have lost its entries. There a frame never gives way to one of fewer entries.
+    Before `lost_until` the source may have lost its entries. There a frame never gives way to one of fewer entries.
     """
     gaps: list[list[int]] = []
     is_in_gap = False
     for chunk in target.chunks(low, high):
         for time, shown in zip(chunk.times, chunk.values(), strict=True):
             values, new = tuple(map(float, shown)), wanted.get(time)
-            is_gone = new is None and time >= kept_from
+            is_gone = new is None and time >= lost_until
             if is_gone and is_in_gap:
                 gaps[-1][1] = time
             elif is_gone:
                 gaps.append([time, time])
-            elif new is not None and (new == values or (time < kept_from and _count(new) < _count(values))):
+            elif new is not None and (new == values or (time < lost_until and _count(new) < _count(values))):
                 del wanted[time]
             is_in_gap = is_gone
     if not gaps and not wanted:

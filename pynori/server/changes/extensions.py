@@ -8,7 +8,7 @@ from typing import Any
 
 from pynori.documents.counters import Counter
 from pynori.documents.database import StreamItem
-from pynori.documents.series.commands import DELETE
+from pynori.documents.series.commands import APPEND, DELETE
 from pynori.documents.series.rows import Header, RowName
 from pynori.documents.series.times import Range
 
@@ -35,10 +35,10 @@ def counter_change(item: StreamItem) -> dict[str, Any]:
 
 def series_change(item: StreamItem) -> dict[str, Any] | None:
     """Such a row is deleted only with its document."""
-    if item.deleted:
+    kind = {APPEND: "Put", DELETE: "Delete"}.get(RowName.of(item.name).start)
+    if item.deleted or kind is None:
         return None
     header = Header.of(item.body)
-    kind = "Delete" if RowName.of(item.name).start == DELETE else "Put"
     return {"Type": kind, "Name": header.series, **Range.between(header.first, header.last).ends()}
 
 

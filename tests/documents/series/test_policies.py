@@ -9,6 +9,7 @@ from pynori.documents.database import Database
 from pynori.documents.series import rollups
 from pynori.documents.series.aggregation import frames_of
 from pynori.documents.series.commands import Entry, SeriesChange
+from pynori.documents.series.configuration import Configuration
 from pynori.documents.series.policies import PolicyRound
 from pynori.documents.series.reads import Series
 from pynori.documents.series.times import DAY_MS, TIME_MAX, time_of
@@ -52,6 +53,14 @@ def rolled(model: dict[int, int], period_ms: int, clock: int) -> dict[int, tuple
     return {time: (all[0], all[-1], min(all), max(all), sum(all), len(all)) for time, all in frames.items()}
 
 
+def counted(database: Database, configuration: Configuration, clock: int, since: int = 0) -> int:
+    """The entries that a query counts."""
+    with closing(database.snapshot()) as snapshot:
+        levels = rollups.Levels(Series(snapshot, "r", "Heat"), configuration.policies_of("Rooms").chain, clock)
+        frames = frames_of(rollups.chunks_of(levels.parts(since), since, TIME_MAX), None)
+        return sum(each.groups[None][0].count for each in frames)
+
+
 def test_rollups_follow_changes(monkeypatch) -> None:
     """Late entries, overwrites and deletions reach each level in one round, also when the other node takes over."""
     monkeypatch.setattr(rollups, "SERIES_CHUNK_ENTRIES", 7)
@@ -80,13 +89,6 @@ def test_rollups_follow_changes(monkeypatch) -> None:
 def test_retention_loses_nothing_of_the_sums(raw_kept: int, hours_kept: int) -> None:
     """While entries expire, a query counts each once; a straggler spoils no rollup; a quiet series is left alone."""
     configuration = configuration_of(configured(raw_kept, policy("Hour", 1, hours_kept), policy("Day", 24)))
-    chain = configuration.policies_of("Rooms").chain
-
-    def counted(database: Database, clock: int, since: int = 0) -> int:
-        with closing(database.snapshot()) as snapshot:
-            parts = rollups.Levels(Series(snapshot, "r", "Heat"), chain, clock).parts(since)
-            frames = frames_of(rollups.chunks_of(parts, since, TIME_MAX), None)
-            return sum(each.groups[None][0].count for each in frames)
 
     async def body(a: Database, b: Database) -> None:
         model, step = {}, 7 * HOUR_MS + 600_000
@@ -97,19 +99,42 @@ def test_retention_loses_nothing_of_the_sums(raw_kept: int, hours_kept: int) -> 
                 model |= new
                 await append(b, new)
                 await pull(a, b)
-            assert counted(a, clock) == len(model)
+            assert counted(a, configuration, clock) == len(model)
             await PolicyRound(a, configuration, clock).run()
-            assert counted(a, clock) == len(model)
+            assert counted(a, configuration, clock) == len(model)
             assert read(a, "Heat@Day") == rolled(model, DAY_MS, clock)
             since = clock - raw_kept * HOUR_MS
             kept = {time for time in model if time >= since}
-            assert read(a, "Heat").keys() == kept and counted(a, clock, since) == len(kept)
+            assert read(a, "Heat").keys() == kept and counted(a, configuration, clock, since) == len(kept)
         await append(a, {START + 1: 1_000})
         for _ in range(3):
             etag = a.last_etag
             await PolicyRound(a, configuration, clock).run()
-            assert counted(a, clock) == len(model)
+            assert counted(a, configuration, clock) == len(model)
         assert a.last_etag == etag and read(a, "Heat") == read(a, "Heat@Hour") == {}
+
+    with_two(body)
+
+
+@pytest.mark.parametrize("later", [
+    configured(None, policy("Day", 24)), configured(999, policy("Day", 24)),
+    configured(30, policy("Hour", 1), policy("Day", 24)),
+], ids=["endless", "longer", "a policy between"])  # fmt: skip
+def test_other_policies_keep_the_rollups_of_expired_entries(later: dict) -> None:
+    """They are all that is left of those entries. Queries go on reading them, also on the node that takes over."""
+    clock, configuration = START + 9 * DAY_MS, configuration_of(later)
+    model = {time: time % 17 for time in range(START, clock, HOUR_MS // 2)}
+
+    async def body(a: Database, b: Database) -> None:
+        await a.put("r", ROOM)
+        for entries in (model, {START + 1: 5}):  # a straggler expires last
+            await append(a, entries)
+            await PolicyRound(a, configuration_of(configured(30, policy("Day", 24))), clock).run()
+        await pull(b, a)
+        for database in (a, a, b):
+            await PolicyRound(database, configuration, clock).run()
+            assert read(database, "Heat@Day") == rolled(model, DAY_MS, clock)
+            assert counted(database, configuration, clock) == len(model)
 
     with_two(body)
 
