@@ -63,7 +63,7 @@ class Pager:
         if self._skip and (skipped := series.extent(low, high, self._skip)).entries:
             self._skip -= skipped.entries
             low = skipped.last + 1
-            head["From"] = time_text(series.first(low, high) or skipped.last)
+            head["From"] = time_text(series.first(low, high) or low)
         taken = series.extent(low, high, self.left)
         self.left -= taken.entries
         last = taken.last if taken.entries else low - 1

@@ -5,9 +5,10 @@
 const { keyOf, owner, ask, order, state } = prelude;
 const FIRST = -62135596800000, LAST = 253402300799999;   // of the years 1 to 9999
 
-// A text without an offset is in UTC.
+// A text without an offset is in UTC. Date alone would take 30 February for a day of March.
 function timeOf(given, usage) {
-  const is_text = typeof given === 'string' && /^\d{4}-\d\d-\d\d(T|$)/.test(given);
+  const is_text = typeof given === 'string' && /^\d{4}-\d\d-\d\d(T|$)/.test(given)
+    && new Date(given.slice(0, 10)).getUTCDate() === Number(given.slice(8, 10));
   const time = is_text ? Date.parse(/T[\d:.]+$/.test(given) ? given + 'Z' : given)
     : given instanceof Date ? given.getTime() : NaN;
   if (!(time >= FIRST && time <= LAST))

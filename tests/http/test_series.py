@@ -76,6 +76,8 @@ def test_ranges_and_pages(with_room) -> None:
         page = await api.json("GET", f"{HEAT}&start=1&pageSize=2&includeTags=true&includeDocument=true")
         assert (page["From"], page["To"], page["Entries"]) == (at(90), at(105), shown[1:3])
         assert list(page["Includes"]) == ["rooms/1", "s/b"]
+        beyond = await api.json("GET", f"{HEAT}&start=9")
+        assert beyond["Entries"] == [] and beyond["From"] > at(240)
         late = await api.json("GET", f"{HEAT}&from=2020-01-01T03:45:00.0000001%2B02:00")
         assert late == {"From": "2020-01-01T01:45:00.0000001Z", "To": None, "Entries": shown[3:]}
         both = f"docId=rooms/1&name=Heat&from=&to={at(90)}&name=heat&from={at(91)}&to=&start=1&pageSize=2"
@@ -263,8 +265,9 @@ def test_scripts(with_room) -> None:
             "only a patch"
             in (await query(api, "from Rooms as r select { a: timeseries(r, 'x').delete() }", 500))["Message"]
         )
-        wrong = {"Patch": {"Script": "timeseries(this, 'Heat').delete(this.missing, null)"}}
-        assert "is not a Date" in (await api.json("PATCH", f"{DB}/docs?id=rooms/1", wrong, 500))["Message"]
+        for time in ("this.missing", "'2019-02-30'"):
+            wrong = {"Patch": {"Script": f"timeseries(this, 'Heat').delete({time}, null)"}}
+            assert "is not a Date" in (await api.json("PATCH", f"{DB}/docs?id=rooms/1", wrong, 500))["Message"]
 
 
 def test_watchers_hear_the_range(with_room) -> None:
@@ -301,3 +304,18 @@ def test_policies_run_by_themselves(with_room) -> None:
             **entry(240, 8, 8, 8, 8, 8, 1),
             "IsRollup": True,
         }
+
+
+def test_a_disabled_retention_hides_no_entries(with_room) -> None:
+    """They have not expired, so a query reads them and not their rollup."""
+
+    @with_room
+    async def _(api) -> None:
+        hour = {"Value": 3_600, "Unit": "Second"}
+        rooms = {"Policies": [{"Name": "Hourly", "AggregationTime": hour}]}
+        await api.json("POST", f"{DB}/admin/timeseries/config", {"Collections": {"Rooms": rooms}})
+        while (await api.call("GET", f"{HEAT}@hourly")).status == 404:
+            await asyncio.sleep(0.02)
+        rooms |= {"Disabled": True, "RawPolicy": {"RetentionTime": hour}}
+        await api.json("POST", f"{DB}/admin/timeseries/config", {"Collections": {"Rooms": rooms}})
+        assert firsts(await selected(api, "from Heat")) == firsts(ENTRIES)

@@ -13,7 +13,7 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.series.aggregation import frames_of
 from pynori.documents.series.commands import ROLLUP_SEPARATOR, ROLLUP_WIDTH
-from pynori.documents.series.configuration import Configuration, Policy
+from pynori.documents.series.configuration import CollectionPolicies, Configuration
 from pynori.documents.series.reads import Chunk, Series, shown_number
 from pynori.documents.series.rollups import Levels, chunks_of
 from pynori.documents.series.times import DAY_MS, TIME_MAX, Period, Range, offset_of, time_of, time_text
@@ -84,8 +84,8 @@ class SeriesQuery:
         names = self._configuration.value_names(head.collection, series.name)
         scope = EntryScope(self._query, series, self._values, bound, names or ())
         is_raw = ROLLUP_SEPARATOR not in series.name
-        chain = self._configuration.policies_of(head.collection).chain if is_raw else [Policy()]
-        levels = Levels(series, chain, self._now)
+        policies = self._configuration.policies_of(head.collection) if is_raw else CollectionPolicies()
+        levels = Levels(series, policies.chain, 0 if policies.disabled else self._now)  # at 0 nothing is due to expire
         part = self._range(levels, scope)
         chunks = self._prepared(chunks_of(levels.parts(part.low), part.low, part.high), scope)
         entries = results = 0
@@ -102,10 +102,13 @@ class SeriesQuery:
 
     def _source(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> Series:
         source = self._query.source
+        names_owner = isinstance(source, Path) and len(source.parts) > 1 and source.parts[0] in bound
+        if not id and not names_owner:
+            raise InvalidQuery("only a document has time series; load one, and write `from document.name`")
         if isinstance(source, Parameter):
             return Series(snapshot, id, self._values.text(source, "the name of a time series"))
         parts = source.parts
-        if len(parts) > 1 and parts[0] in bound:
+        if names_owner:
             owner, parts = bound[parts[0]], parts[1:]
             id = owner if isinstance(owner, str) else str(value_at(owner, (METADATA, "@id")) or "")
         name = ".".join(parts)
