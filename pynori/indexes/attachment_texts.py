@@ -12,6 +12,7 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.contents import Content, read_content
 from pynori.documents.script_extensions import answer
+from pynori.documents.series.reads import metadata_of
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import INDEX_ATTACHMENT_SIZE_BYTES_MAX
 
@@ -25,6 +26,12 @@ ENCODINGS: Final = {
 def attachment_text(snapshot: DocumentSnapshot, question: str) -> bytes:
     """The text as JSON. Raises: PynoriError."""
     return answer(snapshot, question, {"attachmentText": _text, "attachmentVector": _vector})
+
+
+def readable_size_bytes(snapshot: DocumentSnapshot, id: str) -> int:
+    """How much a map can read of the attachments of a document."""
+    sizes = (each["Size"] for each in metadata_of(snapshot, id).get("@attachments") or ())
+    return sum(size for size in sizes if size <= INDEX_ATTACHMENT_SIZE_BYTES_MAX)
 
 
 def _text(snapshot: DocumentSnapshot, hash: str, size_bytes: int, encoding: str) -> str:

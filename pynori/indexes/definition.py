@@ -186,6 +186,11 @@ class IndexDefinition:
         return self._setting(MISSING_AS_NULL).lower() == "true"
 
     @property
+    def reads_attachments(self) -> bool:
+        """Whether its maps may read the content of attachments."""
+        return any("loadattachment" in text.lower() for text in (*self.maps, *self.additional_sources.values()))
+
+    @property
     def keeps_empty(self) -> bool:
         """Whether the index keeps an entry without fields, so that a query for everything finds its document.
 

@@ -11,6 +11,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
 from pynori import limits
+from pynori.indexes.attachment_texts import readable_size_bytes
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -111,16 +112,22 @@ class Feeder(Protocol):
 
 
 def each_document(
-    documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int, result: FeedResult
-) -> Iterator[StoredDocument]:
-    """Documents of a collection behind an etag, up to a number. `result` notes how far it went."""
+    documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int, result: FeedResult,
+    reads_attachments: bool = False,
+) -> Iterator[StoredDocument]:  # fmt: skip
+    """Documents of a collection behind an etag, up to a number. `result` notes how far it went.
+
+    reads_attachments: it also ends when their attachments fill a batch.
+    """
+    size_bytes = 0
     with documents.of_collection_since(collection, since_etag, count=documents_max + 1) as scan:
         for document in scan:
-            if result.documents == documents_max:
+            if result.documents == documents_max or size_bytes >= limits.INDEX_BATCH_SIZE_BYTES_MAX:
                 result.more = True
                 return
             result.documents += 1
             if documents.indexes(document):
+                size_bytes += readable_size_bytes(documents, document.id) if reads_attachments else 0
                 yield document
             else:
                 result.left_out.append(document.id)

@@ -95,7 +95,7 @@ class StaticReduceFeeder:
             return result_of(fed, rows)
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
-        found = each_document(documents, collection, since_etag, count, result)
+        found = each_document(documents, collection, since_etag, count, result, self._definition.reads_attachments)
         return self.put(writer, documents, collection, found, result)
 
     def _rows_of(self, collection: str) -> ProgramRows | None:

@@ -89,7 +89,7 @@ class StaticMapFeeder:
     ) -> FeedResult:
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
-        found = each_document(documents, collection, since_etag, count, result)
+        found = each_document(documents, collection, since_etag, count, result, self._definition.reads_attachments)
         return self.put(writer, documents, collection, found, result)
 
     def feed_ids(

@@ -7,9 +7,11 @@ from typing import Any
 
 import pytest
 
+from pynori import limits
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.indexes import attachment_texts
+from pynori.indexes.maps import LinqMaps
 from tests.documents.test_replication import pull
 
 from .test_series import DB, HEAT, at, change, entry, firsts, query
@@ -129,3 +131,20 @@ def test_maps_see_names_and_attachments(with_room, monkeypatch, text: str) -> No
             assert await rows(api, f"I where {found} and Names all in ('Likes', 'Heat')", "Floor") == [(2,)]
         (error,) = (await api.json("GET", f"{DB}/indexes/errors"))["Results"][0]["Errors"]
         assert error["Document"] == "s/a" and "INDEX_ATTACHMENT_SIZE_BYTES_MAX" in error["Error"]
+
+
+@pytest.mark.parametrize("more", [{}, {"Reduce": SUMS["C#"]}], ids=["map", "reduce"])
+def test_the_size_of_attachments_ends_a_batch(with_room, monkeypatch, more: dict[str, str]) -> None:
+    """The texts of many small documents are not in memory together."""
+    run, counts = LinqMaps.run, []
+    monkeypatch.setattr(limits, "INDEX_BATCH_SIZE_BYTES_MAX", 20)
+    monkeypatch.setattr(LinqMaps, "run", lambda *given, **named: counts.append(len(given[1])) or run(*given, **named))
+
+    @with_room
+    async def _(api) -> None:
+        for id in "abcde":
+            await api.json("PUT", f"{DB}/docs?id={id}", {"@metadata": {"@collection": "Files"}}, 201)
+            await api.json("PUT", f"{DB}/attachments?id={id}&name=a", id.encode() * 10, 201)
+        text = 'from d in docs.Files select new { Key = LoadAttachment(d, "a").GetContentAsString(), Sum = 1 }'
+        await define(api, "I", text, **more)
+        assert len(await rows(api, "I")) == 5 and counts == [2, 2, 1]
