@@ -74,7 +74,7 @@ class SeriesChange:
         return self
 
     def note_expiry(self, last: int) -> Self:
-        """Note the latest time that retention has ever deleted."""
+        """Note the latest time whose entry is lost to retention."""
         self._parts.append(struct.pack("<Bqq", NOTE_EXPIRY, 0, last))
         return self
 

@@ -99,8 +99,7 @@ class PolicyRound:
 
             if changed:
                 for level, low, high in await self._read(partial(_ranges, levels, changed.get(lowered, []))):
-                    for later in range(level + 1, len(policies.chain)):
-                        await self._roll(levels, later, low, high)
+                    await self._roll(levels, level, low, high)
                 continue
             for level in range(len(policies.chain)):
                 # What expires is named first and rolled up then: no entry goes that the next level has not seen.
@@ -122,7 +121,7 @@ class PolicyRound:
             expiry = SeriesChange(series.id, series.name).delete(*expired).note_expiry(last)
         if level + 1 == len(levels.chain):
             return expiry, []
-        return expiry, [(levels.rolled_until(level + 1), TIME_MAX), *filter(None, [expired])]
+        return expiry, [(levels.written_until(level + 1), TIME_MAX), *filter(None, [expired])]
 
     async def _roll(self, levels: Callable[[DocumentSnapshot], Levels], level: int, low: int | None, high: int) -> None:
         def step(low: int, snapshot: DocumentSnapshot) -> tuple[SeriesChange | None, int | None]:
@@ -149,12 +148,17 @@ def _owners(after: str, snapshot: DocumentSnapshot) -> list[str]:
 def _ranges(
     levels_in: Callable[[DocumentSnapshot], Levels], rows: list[RowName], snapshot: DocumentSnapshot
 ) -> list[tuple[int, int, int]]:
-    """The level and the range of changed segments; neighbours are joined."""
+    """The levels to roll up for changed segments, each with a range; neighbours are joined."""
+    if not rows:
+        return []
     levels = levels_in(snapshot)
+    changed: list[tuple[int, int]] = []
     ranges: list[tuple[int, int, int]] = []
-    for level in range(len(levels.chain) - 1):
-        series = levels.series(level)
-        for low, high in sorted((row.start, series.reach(row)) for row in rows if row.series == lower(series.name)):
+    for level in range(1, len(levels.chain)):
+        source = levels.series(level - 1)
+        changed += [(row.start, source.reach(row)) for row in rows if row.series == lower(source.name)]
+        # A rollup grows without gaps, so that of a new policy begins with the old entries.
+        for low, high in sorted([*changed, (levels.written_until(level), TIME_MAX)]):
             if ranges and ranges[-1][0] == level and low <= ranges[-1][2] + 1:
                 ranges[-1] = level, ranges[-1][1], max(high, ranges[-1][2])
             else:

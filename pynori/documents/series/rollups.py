@@ -47,24 +47,23 @@ class Levels:
 
     def whole_from(self, level: int) -> int:
         """The time from which a level has all its entries. Earlier policies may have kept less than these."""
-        series = self.series(level)
-        time = max(self.kept_from(level), series.expired_until())
-        if level and level + 1 < len(self.chain):
-            # A policy that was added later begins with what was left of its source.
-            first, older = series.first(), self.series(level + 1).first()
-            if older is not None and (first is None or self.frame(level + 1, older)[1] <= first):
-                time = max(time, min(self.lost_until(level), TIME_MAX if first is None else first + 1))
-        return time
+        return max(self.kept_from(level), self.lost_until(level))
 
     def lost_until(self, level: int) -> int:
-        """The time before which a rollup may be all that is left of entries."""
-        return max(self.kept_from(level - 1), *(self.series(each).expired_until() for each in range(level)))
+        """The time before which a level lacks entries: they have expired, or their source has before it was read."""
+        of_source = self.lost_until(level - 1) if level else 0
+        return of_source if of_source and self.written_until(level) < of_source else self.series(level).expired_until()
+
+    def written_until(self, level: int) -> int:
+        """The end of the last frame that a rollup has, or has noted as expired."""
+        series = self.series(level)
+        last = series.last()
+        return self.ceiling(level, max(series.expired_until(), 0 if last is None else last + 1))
 
     def rolled_until(self, level: int) -> int:
-        """The end of the last frame that a rollup has, or has had: later levels tell of those that have expired."""
-        last = self.series(level).last()
-        expired = min(self.kept_from(level), self.rolled_until(level + 1)) if level + 1 < len(self.chain) else 0
-        return expired if last is None else max(expired, self.frame(level, last)[1])
+        """The same, or further when later levels have frames that this one does not keep."""
+        later = min(self.whole_from(level), self.rolled_until(level + 1)) if level + 1 < len(self.chain) else 0
+        return max(later, self.written_until(level))
 
     def roll(self, level: int, low: int, high: int = TIME_MAX) -> tuple[SeriesChange | None, int | None]:
         """The change that makes the frames around a range agree with the level before, and where to go on, if at all.
@@ -72,10 +71,10 @@ class Levels:
         low = max(self.frame(level, low)[0], min(map(self.kept_from, range(level, len(self.chain)))))
         high = min(self.frame(level, high)[1], self.frame(level, self.now)[0]) - 1
         source, target = self.series(level - 1), self.series(level)
-        lost_until = self.lost_until(level)
-        if low < lost_until:
-            first = source.first(low, lost_until - 1)
-            low = max(low, self.frame(level, lost_until if first is None else first)[0])
+        whole_from = self.whole_from(level - 1)
+        if low < whole_from:
+            first = source.first(low, whole_from - 1)
+            low = max(low, self.frame(level, whole_from if first is None else first)[0])
         # A step compares a bounded number of frames of either side.
         stored = target.extent(low, high, SERIES_CHUNK_ENTRIES)
         until = self.frame(level, stored.last)[1] - 1 if stored.entries == SERIES_CHUNK_ENTRIES else high
@@ -84,7 +83,9 @@ class Levels:
         if len(frames) == SERIES_CHUNK_ENTRIES:
             until = frames[-1].end - 1
         wanted = {max(0, each.start): _rolled(each.groups[None]) for each in frames if each.groups}
-        change = _difference(target, wanted, low, until, lost_until)
+        change = _difference(target, wanted, low, until, whole_from)
+        if change is not None and (lost_until := self.lost_until(level)) > target.expired_until():
+            change.note_expiry(lost_until - 1)  # the new frames would hide the gap before them
         return change, until + 1 if until < high else None
 
     def expired(self, level: int, is_written: bool) -> tuple[int, int] | None:
@@ -133,23 +134,23 @@ def _rolled(folds: list[Fold]) -> tuple[float, ...]:
 
 
 def _difference(
-    target: Series, wanted: dict[int, tuple[float, ...]], low: int, high: int, lost_until: int
+    target: Series, wanted: dict[int, tuple[float, ...]], low: int, high: int, whole_from: int
 ) -> SeriesChange | None:
     """The change from what a rollup has in a range to what it should have.
 
-    Before `lost_until` the source may have lost its entries. There a frame never gives way to one of fewer entries.
+    Before `whole_from` the source may have lost its entries. There a frame never gives way to one of fewer entries.
     """
     gaps: list[list[int]] = []
     is_in_gap = False
     for chunk in target.chunks(low, high):
         for time, shown in zip(chunk.times, chunk.values(), strict=True):
             values, new = tuple(map(float, shown)), wanted.get(time)
-            is_gone = new is None and time >= lost_until
+            is_gone = new is None and time >= whole_from
             if is_gone and is_in_gap:
                 gaps[-1][1] = time
             elif is_gone:
                 gaps.append([time, time])
-            elif new is not None and (new == values or (time < lost_until and _count(new) < _count(values))):
+            elif new is not None and (new == values or (time < whole_from and _count(new) < _count(values))):
                 del wanted[time]
             is_in_gap = is_gone
     if not gaps and not wanted:

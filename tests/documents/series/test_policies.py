@@ -139,6 +139,46 @@ def test_other_policies_keep_the_rollups_of_expired_entries(later: dict) -> None
     with_two(body)
 
 
+def test_a_new_policy_rolls_up_the_past_of_a_busy_series() -> None:
+    """Not only the segment that has changed since the last round."""
+    clock = START + 3 * DAY_MS
+    model = dict.fromkeys(range(START, clock, 60_000), 1)
+
+    async def body(a: Database, _: Database) -> None:
+        await a.put("r", ROOM)
+        await append(a, model)
+        await PolicyRound(a, configuration_of(configured(None, policy("Day", 24))), clock).run()
+        await append(a, {clock: 1})
+        await PolicyRound(a, configuration_of(configured(None, policy("Hour", 1), policy("Day", 24))), clock).run()
+        assert read(a, "Heat@Hour") == rolled(model, HOUR_MS, clock)
+        assert read(a, "Heat@Day") == rolled(model, DAY_MS, clock)
+
+    with_two(body)
+
+
+@pytest.mark.parametrize("seed", [1, 3, 5, 16])
+def test_changing_policies_lose_nothing_of_the_sums(seed: int) -> None:
+    """Retentions grow and shrink, and the policy in the middle comes and goes."""
+
+    async def body(a: Database, _: Database) -> None:
+        dice, model, step = random.Random(seed), {}, 7 * HOUR_MS + 600_000
+        await a.put("r", ROOM)
+        for number, clock in enumerate(range(START + step, START + 9 * DAY_MS, step)):
+            if number % 6 == 0:
+                raw_kept = dice.choice([24, 30, 70, None])
+                middle = dice.choice([[], *([policy("Hour", 1, kept)] for kept in (24, 60, None))])
+                configuration = configuration_of(configured(raw_kept, *middle, policy("Day", 24)))
+            new = {time: time % 17 for time in range(clock - step, clock, 600_000)}
+            model |= new
+            await append(a, new)
+            assert counted(a, configuration, clock) == len(model)
+            await PolicyRound(a, configuration, clock).run()
+            assert read(a, "Heat@Day") == rolled(model, DAY_MS, clock)
+            assert counted(a, configuration, clock) == len(model)
+
+    with_two(body)
+
+
 def test_an_import_of_expired_entries_is_rolled_up_whole() -> None:
     """Rounds between its batches cut no frame, here of months."""
     configuration = configuration_of(configured(800, policy("Month", {"Value": 1, "Unit": "Month"})))
