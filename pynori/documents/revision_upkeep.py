@@ -223,6 +223,7 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
     metadata = members_of(members["@metadata"])
     metadata.pop("@timeseries-snapshot", None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
+    batch.flags |= target.item_flags & Flag.ARCHIVED
     batch.put(target.id, msgspec.json.encode({**members, "@metadata": metadata}))
     wanted, there = listed_attachments(json, ""), listed_attachments(b"{}" if present is None else present.json, "")
     for gone in sorted(set(there) - set(wanted)):

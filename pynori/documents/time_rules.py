@@ -20,7 +20,7 @@ from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_o
 
 from pynori import limits
 from pynori.documents.database import Database
-from pynori.documents.kinds import Kind, note_command
+from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.errors import Conflict, with_our_errors
 from pynori.runtime import log
 from pynori.runtime.clock import wire_ticks
@@ -160,5 +160,6 @@ class Sweeper:
         del metadata[self._rule.moment_property]
         if self._rule is ARCHIVAL:
             metadata["@archived"] = msgspec.Raw(b"true")
+            batch.flags = Flag.ARCHIVED
         batch.put(stored.id, msgspec.json.encode({**properties, "@metadata": metadata}), stored.change_vector)
         return stored

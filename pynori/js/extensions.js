@@ -74,10 +74,11 @@ function attachments(document, name) {
 
 const archived = Object.freeze({
   archiveAt(document, moment) {
-    if (typeof moment !== 'string' && !(moment instanceof Date))
-      throw new TypeError("archived.archiveAt(doc, moment): 'moment' must be a string or a Date");
+    if (typeof moment !== 'string' && !(moment instanceof Date && !isNaN(moment)))
+      throw new TypeError("archived.archiveAt(doc, moment): 'moment' must be a string or a valid Date");
     const metadata = getMetadata(document);
-    if (metadata['@archived'] !== true) metadata['@archive-at'] = moment;
+    const isArchived = metadata['@archived'] === true && metadata['@flags']?.includes('Archived');
+    if (!isArchived) metadata['@archive-at'] = moment;
   },
   unarchive(document) {
     delete getMetadata(document)['@archived'];

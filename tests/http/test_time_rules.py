@@ -141,10 +141,45 @@ def test_a_configuration_switches_its_rule_on(run, open_api) -> None:
             await api.json("GET", f"{DB}/expiration/config", None, 404)
             refused = await api.json("POST", f"{DB}/admin/expiration/config", {"DeleteFrequencyInSec": "often"}, 400)
             assert "DeleteFrequencyInSec" in refused["Message"]
+            refused = await api.json("POST", f"{DB}/admin/expiration/config", {"disabled": True}, 400)
+            assert "no field 'disabled'" in refused["Message"]
             await api.json("POST", f"{DB}/admin/refresh/config", {"RefreshFrequencyInSec": 1, "Disabled": True})
             await api.json("POST", f"{DB}/admin/expiration/config", {"DeleteFrequencyInSec": 1})
             assert (await api.json("GET", f"{DB}/expiration/config"))["DeleteFrequencyInSec"] == 1
             await until(lambda: not (database.get("a") or database.value_of("rvn-atomic/a")))
             assert "@refresh" in await metadata(api, "b")
+
+    run(main())
+
+
+def test_only_a_sweep_archives(run, open_api) -> None:
+    """An application's own `@archived` hides nothing. The flag of a sweep outlasts saves, and a revert restores it."""
+
+    async def main() -> None:
+        async with open_api() as api:
+            database = api.server.databases.find("db").database
+            await api.json("POST", f"{DB}/admin/revisions/config", {"Default": {}})
+
+            async def patch(script: str, status: int = 200) -> None:
+                await api.json("PATCH", f"{DB}/docs?id=a", {"Patch": {"Script": script}}, status)
+
+            async def is_indexed() -> bool:
+                query = {"Query": "from Notes where n = 1", "WaitForNonStaleResults": True}
+                return bool((await api.json("POST", f"{DB}/queries", query))["Results"])
+
+            await put(api, "a", "@archived", True)
+            await patch("archived.archiveAt(this, new Date('soon'))", 500)
+            await patch("archived.archiveAt(this, '2030-01-01')")
+            assert await is_indexed() and (await metadata(api, "a"))["@archived"]
+            assert await Sweeper(database, ARCHIVAL).sweep(NOON, 100) == 1
+            archived = {"IdToChangeVector": {"a": database.get("a").change_vector}}
+            for mode in ("SingleNode", "ClusterWide"):
+                command = {"Type": "PUT", "Id": "a", "Document": {"n": 1, "@metadata": await metadata(api, "a")}}
+                await api.json("POST", f"{DB}/bulk_docs", {"Commands": [command], "TransactionMode": mode}, 201)
+                assert not await is_indexed()
+            await patch("archived.unarchive(this)")
+            assert await is_indexed()
+            await api.call("POST", f"{DB}/revisions/revert/docs", archived)
+            assert not await is_indexed()
 
     run(main())

@@ -6,6 +6,7 @@ import asyncio
 import json
 import random
 from contextlib import closing
+from datetime import UTC, datetime
 from itertools import permutations
 from pathlib import Path
 from typing import Any
@@ -17,6 +18,7 @@ from pynori.documents.attachments import copy_attachment, delete_attachment, fin
 from pynori.documents.contents import read_content
 from pynori.documents.counters import CounterAction, counter_command, counters_of
 from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.documents.uploads import Uploads
 from pynori.errors import InvalidArgument
 from pynori.replication import messages
@@ -158,3 +160,21 @@ def test_one_member_sweeps_for_all(tmp_path: Path) -> None:
         assert sorted(database(node).position("due/expiration") > 0 for node in nodes) == [False, True]
 
     run(tmp_path, steps)
+
+
+def test_an_archived_version_stays_archived_when_it_wins_a_conflict() -> None:
+    """On both instances, whichever version each had first."""
+
+    async def main() -> None:
+        one, two = [await Database.create(None, "db", DatabaseOptions(node_tag=tag)) for tag in "AB"]
+        await one.put("d", b'{"n":1,"@metadata":{"@archive-at":"2020-01-01"}}')
+        await Sweeper(one, ARCHIVAL).sweep(datetime(2021, 1, 1, tzinfo=UTC), 1)
+        await two.put("d", b'{"n":2}')
+        winner, vectors = one.get("d").json, [each.get("d").change_vector for each in (one, two)]
+        await replicate(one, two)
+        await replicate(two, one)
+        for each in (one, two):
+            assert "Archived" in (await each.resolve("d", winner, vectors)).flags
+            await each.close()
+
+    asyncio.run(main())

@@ -16,7 +16,7 @@ from pynori_core.base cimport (
 )
 from pynori_core.encoding cimport (
     BUILDER_DOCUMENT, JSON_DOCUMENT, JSON_FINITE, BlittableValue, builder_collection, builder_copy, builder_init,
-    builder_release, document_view, due_date_wrong, json_parse, BLITTABLE_TRUE,
+    builder_release, document_view, due_date_wrong, json_parse,
 )
 
 cdef enum:
@@ -129,7 +129,6 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     cdef uint8_t key[ID_KEY_SIZE_MAX]
     cdef uint8_t collection_key[ID_KEY_SIZE_MAX]
     cdef char made[GUID_TEXT_SIZE]
-    cdef BlittableValue archived
     cdef uint64_t spelling = 0
     cdef const uint8_t* id = parts.id
     cdef size_t id_size = parts.id_size
@@ -169,9 +168,6 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
         return E_INVALID
     header.exact = <uint16_t>parts.exact
     header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED) | (ITEM_FROM_INDEX if parts.from_index else 0)
-    if parts.body_size and parts.kind in (COMMAND_PUT, COMMAND_RESOLVE) \
-            and metadata_get(parts.body, parts.body_size, "@archived", &archived) and archived.type == BLITTABLE_TRUE:
-        header.flags |= ITEM_ARCHIVED
     record_write(records, &header, expected_entries, source_entries, id, key, parts.collection, collection_key,
                  <const uint8_t*>parts.expected, parts.order, parts.order_size, parts.body)
     if records.failure != OK:

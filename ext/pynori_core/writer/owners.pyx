@@ -51,6 +51,8 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
     cdef int code = rule_of(writer, collection, &rule)
     owner_name(&owner, subject.id, subject.id_size, collection)
     owner.exists = subject.body_size != 0
+    if code == OK and origin in (MADE_HERE, MADE_ANYWHERE):
+        code = document_stay_archived(writer, subject)
     if code == OK and subject.body_size and listed and not subject.relisted:
         code = document_list(writer, &owner, subject)
     if code == OK:

@@ -520,7 +520,7 @@ cdef int version_resolve(Writer* writer, const Command* command, Output* results
             code = collection_add(writer, command, &outcome.collection)
     if code != OK:
         return code
-    subject_take(&subject, &outcome, ITEM_RESOLVED | command.header.flags)
+    subject_take(&subject, &outcome, ITEM_RESOLVED)
     code = document_write(writer, &subject, outcome.collection, vector_count, MADE_ANYWHERE)
     if code == OK:
         code = result_append(writer, command, &subject, outcome.collection, vector_count, results)

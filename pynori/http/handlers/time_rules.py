@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from pynori.documents.time_rules import TIME_RULES, TimeRule
+from pynori.errors import InvalidArgument
 from pynori.http.handlers.databases import setting
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
@@ -19,7 +20,11 @@ def get(request: Request) -> Response:
 async def post(request: Request) -> Response:
     """Switch this time rule on or off, and set how often it runs."""
     rule, state = rule_of(request), request.server.state
-    configuration = checked_configuration(rule, request.json_object())
+    given = request.json_object()
+    configuration = checked_configuration(rule, given)
+    if unknown := given.keys() - configuration.keys():  # a misspelt `Disabled` must not switch the rule on
+        fields = ", ".join(configuration)
+        raise InvalidArgument(f"the configuration has no field '{min(unknown)[:40]}'; its fields are {fields}")
     await state.records.update(request.database_name, setting(**{rule.record_field: configuration}))
     return json_response({"RaftCommandIndex": state.raft_index})
 
