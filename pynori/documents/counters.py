@@ -127,13 +127,14 @@ def check_included(count: int) -> None:
 
 def counter_command(id: str, operations: Iterable[CounterOperation]) -> ExtensionCommand:
     """The command that runs operations on the counters of one document. Raises: InvalidArgument, LimitExceeded."""
-    parts = []
+    parts, grows = [], False
     for action, name, number in operations:
+        grows |= action in (CounterAction.INCREMENT, CounterAction.PUT)
         spelt = b"" if action is CounterAction.GET_ALL else checked_name(name, "a counter", id)
         if not VALUE_MIN <= number <= VALUE_MAX:
             raise InvalidArgument(f"the number for counter '{name}' of document '{id}' does not fit 64 bits")
         parts.append(_OPERATION.pack(action, len(spelt), number) + spelt)
-    return ExtensionCommand(Kind.COUNTER, id, b"".join(parts), refuses_first=len(parts) == 1)
+    return ExtensionCommand(Kind.COUNTER, id, b"".join(parts), refuses_first=len(parts) == 1, grows=grows)
 
 
 def operations_of(command: ExtensionCommand) -> Iterator[CounterOperation]:

@@ -107,7 +107,8 @@ class Patcher:
         if command.expected_change_vector is not None:
             actual = "" if found is None else found.change_vector
             if actual != command.expected_change_vector:
-                if command.skip_on_mismatch:
+                # A request before this one may leave the vector as it is. The error makes this one run again behind it.
+                if command.skip_on_mismatch and not (actual is None and view.saw_unwritten):
                     return PatchResult(command.id, SKIPPED)
                 raise mismatch(command.id, command.expected_change_vector, actual)
         if found is None and command.create is not None:

@@ -100,9 +100,10 @@ class PreparedView:
         """Note a change of what a document carries; returns the check that has to stand before it.
 
         The command may give the document a new change vector, so no later write can state the one that was read.
+        Patches of the same request still see that one, which the check guards.
         """
         found, expected = self.find(command.id), self.expected(command.id)
-        self._changed[key(command.id)] = None if found is None else replace(found, change_vector=None)
+        self._changed[key(command.id)] = found
         self._extensions.setdefault(key(command.id), []).append(command)
         return None if expected is None else CheckCommand(command.id, expected)
 
@@ -129,6 +130,8 @@ class PreparedView:
         self._changed.update(above._changed)
         for found_by, commands in above._extensions.items():
             self._extensions.setdefault(found_by, []).extend(commands)
+            if (found := self._changed[found_by]) is not None:
+                self._changed[found_by] = replace(found, change_vector=None)
 
     def _is_changed(self, found_by: bytes) -> bool:
         return found_by in self._changed or (self._below is not None and self._below._is_changed(found_by))

@@ -44,6 +44,10 @@ class DocumentOperations(msgspec.Struct, rename="pascal"):
         ]
         return counter_command(self.document_id, operations)
 
+    def listing_count(self) -> int:
+        """How often the operations ask for all counters."""
+        return sum(each.type == "GetAll" for each in self.operations)
+
     def details(self, result: CommandResult, with_shares: bool = False) -> Iterator[dict[str, Any] | None]:
         """The counters that were incremented or asked for; None for a missing one."""
         counters = answered_counters(result)
@@ -69,6 +73,8 @@ class ChangeCounters(Extending, tag="Counters"):
         return self.counters
 
     def extension(self) -> ExtensionCommand:
+        if self.sent().listing_count():  # nothing would bound the answer of the batch
+            raise InvalidArgument("a Counters command takes no 'GetAll'; send it to /counters")
         return self.sent().command()
 
     def tally_count(self) -> int:

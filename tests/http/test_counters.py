@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from pynori.documents.counters import CounterAction, counter_command
+from pynori.documents.patch import PatchCommand, PatchScript
 from tests.http.test_attachments import DB, batch, metadata
 from tests.http.test_changes import watching
 
@@ -165,5 +167,49 @@ def test_notifications(posts) -> None:
             assert heard == [("Put", "b", "New", 3), ("Increment", "a", "Likes", 6)]
             await change(api, "a", ("Delete", "likes"))
             assert await client.values(1, "Type", "CollectionName") == [("Delete", "Posts")]
+
+    posts(steps)
+
+
+def test_an_increment_does_not_fail_a_patch_that_expects_a_change_vector(posts) -> None:
+    """Neither in its batch nor just before it. A new counter of another request does change the vector."""
+
+    async def steps(api: Any) -> None:
+        database = api.server.databases.find("db").database
+        guarded = {"Type": "PATCH", "Id": "a", "Patch": {"Script": "this.n = 1"}}
+        guarded["ChangeVector"] = database.get("a").change_vector
+        like = {"Type": "Counters", "Counters": operations("a", ("Increment", "likes"))}
+        await batch(api, like, guarded)
+        await batch(api, like, guarded, status=409)
+        for name, status in (("likes", "Patched"), ("new", "Skipped")):
+            vector = database.get("a").change_vector
+            second = PatchCommand("a", PatchScript("this.n++"), expected_change_vector=vector, skip_on_mismatch=True)
+            first = counter_command("a", [(CounterAction.INCREMENT, name, 1)])
+            _, (result,) = await asyncio.gather(database.prepare([first]), database.prepare([second]))
+            assert result.status == status
+
+    posts(steps)
+
+
+def test_a_small_request_gets_no_huge_answer(posts) -> None:
+    """`GetAll` is bounded, with the counters that are stored and those that the request makes."""
+
+    async def steps(api: Any) -> None:
+        made, listings = [("Increment", f"c{number}") for number in range(600)], [("GetAll",)] * 600
+        assert "INCLUDED_COUNTERS_MAX" in (await change(api, "a", *made, *listings, status=400))["Message"]
+        await change(api, "a", *made)
+        await change(api, "a", *listings, status=400)
+        await batch(api, {"Type": "Counters", "Counters": operations("a", ("GetAll",))}, status=400)
+
+    posts(steps)
+
+
+def test_a_full_disk_refuses_no_read_and_no_deletion(posts) -> None:
+    """Neither needs room."""
+
+    async def steps(api: Any) -> None:
+        api.server.databases.find("db").database.growth_refused = "the disk is full"
+        assert totals((await change(api, "a", ("Get", "likes"), ("Delete", "likes")))["Counters"]) == [5]
+        assert await values(api, "a") == {}
 
     posts(steps)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Sequence
 from contextlib import closing
 from typing import Any
@@ -9,8 +10,10 @@ from typing import Any
 import msgspec
 from pynori_core.documents import DocumentSnapshot
 
-from pynori.documents.counters import counter_details, included_counters
-from pynori.documents.database import CommandResult
+from pynori.documents.counters import check_included, counter_details, included_counters
+from pynori.documents.database import CommandResult, Database
+from pynori.documents.kinds import Kind
+from pynori.documents.view import key
 from pynori.errors import LimitExceeded
 from pynori.http.counter_commands import DocumentOperations
 from pynori.http.request import Request
@@ -38,6 +41,8 @@ def post(request: Request) -> Reply:
     sent = request.decoded(CounterBatch)
     if sum(len(each.operations) for each in sent.documents) > BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the request holds more operations than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
+    if any(each.listing_count() for each in sent.documents):
+        check_listings(database, sent.documents)
 
     def answer(results: Sequence[CommandResult]) -> Response:
         details: list[dict[str, Any] | None] = []
@@ -46,6 +51,19 @@ def post(request: Request) -> Reply:
         return json_response({"Counters": details})
 
     return Deferred(database.extend(*(each.command() for each in sent.documents)), answer)
+
+
+def check_listings(database: Database, documents: Sequence[DocumentOperations]) -> None:
+    """Refuse operations whose `GetAll` could list more counters than one answer may hold. Raises: LimitExceeded."""
+    made = Counter[bytes]()  # by the key of a document: the request has made at most so many counters
+    count = 0
+    with closing(database.snapshot()) as snapshot:
+        for each in documents:
+            id = each.document_id
+            made[key(id)] += sum(operation.type in ("Increment", "Put") for operation in each.operations)
+            if listings := each.listing_count():
+                count += listings * (snapshot.extension_count(Kind.COUNTER, id) + made[key(id)])
+                check_included(count)
 
 
 def included(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> dict[str, Any]:
