@@ -58,16 +58,20 @@ class MassPatch:
         self._pause = 0  # parts for which no batch is tried, since the last try was in vain
 
     def prepare(self, ids: Sequence[str]) -> PatchedPart:
-        """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents. Blocks."""
+        """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents, read or made. Blocks."""
         try:
             documents = self._read(ids)
         except EngineError:
             return PatchedPart(ids)
-        batch = None
         if self._pause:
             self._pause -= 1
-        elif (batch := self._batch(tuple(filter(None, documents)))) is None:
+            return PatchedPart(ids[: len(documents)])
+        found, texts = tuple(filter(None, documents)), list[bytes]()
+        batch = self._batch(found, texts)
+        if batch is None:
             self._pause = SCRIPT_MANY_PAUSE_BATCHES
+        elif len(texts) < len(found):
+            del documents[documents.index(found[len(texts)]) :]
         return PatchedPart(ids[: len(documents)], documents, batch)
 
     def _read(self, ids: Sequence[str]) -> list[StoredDocument | None]:
@@ -81,8 +85,9 @@ class MassPatch:
                     break
         return documents
 
-    def _batch(self, documents: tuple[StoredDocument, ...]) -> Batch | None:
-        texts = [b""] * len(documents) if self._script.paths else self._plain.run([each.json for each in documents])
+    def _batch(self, documents: tuple[StoredDocument, ...], texts: list[bytes]) -> Batch | None:
+        """texts: gets the new JSON of the first documents, as many as the batch stands for."""
+        texts += [b""] * len(documents) if self._script.paths else self._plain.run([each.json for each in documents])
         view = PreparedView(self._database)
         if not self._complete(documents, texts, view):
             return None
@@ -97,14 +102,19 @@ class MassPatch:
         return batch if put_changed(batch, documents, tuple(texts)) else None
 
     def _complete(self, documents: Sequence[StoredDocument], texts: list[bytes], view: PreparedView) -> bool:
-        """Make the calls whose texts are empty. They go in growing groups, so that a failing script ends soon."""
+        """Make the calls whose texts are empty. They go in growing groups, so that a failing script ends soon.
+
+        When the texts have grown too large, those from the next empty one on are dropped.
+        """
         database, script = self._database, self._script
         new_ids = NewIds(1, database.node_tag, guid())
         left = [place for place, text in enumerate(texts) if not text]
         count = 1
         while left:
+            if left[0] and sum(map(len, texts)) > PREPARE_GROUP_SIZE_BYTES_MAX:
+                del texts[left[0] :]
+                break
             group, left = left[:count], left[count:]
-            count = min(4 * count, 2 * SCRIPT_SHORT_CALLS_MAX)
             inputs = [
                 document_input(documents[place].json, documents[place].id, script.arguments, (), script.paths, new_ids)
                 for place in group
@@ -115,4 +125,6 @@ class MassPatch:
                 if isinstance(outcome, JavaScriptError) or outcome.writes:
                     return False
                 texts[place] = bytes(outcome.document)
+            fitting = 1 + PREPARE_GROUP_SIZE_BYTES_MAX // max(len(texts[place]) for place in group)
+            count = min(4 * count, 2 * SCRIPT_SHORT_CALLS_MAX, fitting)
         return True

@@ -17,6 +17,7 @@ from pynori.js.scripts import Scripts
 from pynori.limits import (
     SCRIPT_MANY_PAUSE_BATCHES,
     SCRIPT_MANY_SIZE_BYTES,
+    SCRIPT_PART_SIZE_BYTES,
     SCRIPT_SHORT_CALLS_MAX,
     SCRIPT_SHORT_INPUT_SIZE_MAX,
 )
@@ -57,10 +58,15 @@ class PlainCalls:
         if self._steps is None:
             return [b""] * len(documents)
         results = []
+        room_bytes = SCRIPT_PART_SIZE_BYTES  # by which the results may be larger than the documents
         for part in _parts(documents):
             jobs.check()
-            results += self._steps.run(b"\n".join(part), self._arguments).split(b"\n")
-        return results
+            made = self._steps.run(lines := b"\n".join(part), self._arguments)
+            results += made.split(b"\n")
+            room_bytes -= len(made) - len(lines)
+            if room_bytes < 0:
+                break
+        return results + [b""] * (len(documents) - len(results))
 
     def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
         parts = list(_parts(documents))

@@ -590,21 +590,24 @@ function run(text, fetches) {
   return parts.join('');   // one flat string: sums of long strings are ropes, which Python cannot take
 }
 
+const MANY_GROWTH = 8;   // no further call is made once the results are so many times the documents
+
 // Lines in: an `x` for each document that is to be exact, the arguments, the documents. Lines out: an empty one, then the
 // results, up to the first call that is not plain (many.py). Such a call throws, or looks for something in `call`.
 function run_many(text) {
   const [marks, args, ...documents] = text.split('\n'), results = [''];
   const exactly = marks && exactness();
-  let is_plain = true;
+  let is_plain = true, room = MANY_GROWTH * text.length;
   const refuse = () => { is_plain = false; throw new Error('the call is not plain'); };
   call = { __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false };
   try {
-    for (let place = 0; place < documents.length; place++) {
+    for (let place = 0; place < documents.length && room > 0; place++) {
       exact = marks[place] === 'x' ? { ...exactly, texts: new Map(), integers: new Map() } : null;
       const self = read(documents[place]);
       const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside: [] });
       if (!is_plain) break;
       results[place + 1] = answer.slice(answer.indexOf(':') + 1);
+      room -= answer.length;
       call.ids.clear();
     }
   } catch {

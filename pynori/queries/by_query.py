@@ -1,7 +1,7 @@
 """Deletes or patches the documents that a query finds, as a long operation.
 
 The query runs once. Its ids are worked off in batches, and each batch is a transaction of its own, so other writes pass
-in between. A document that is gone by then, or that a batch cannot write, stands in the details and stops nothing.
+in between. A document that is gone by then stands in the details; one that cannot be written ends the operation.
 Memory holds some ids, one batch, and the details if the client asked for them.
 """
 
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any, Protocol
 
 from pynori.documents.mass_patch import MassPatch, PatchedPart
 from pynori.documents.patch import PatchCommand, PatchResult, PatchScript
-from pynori.errors import Conflict, InvalidQuery, JavaScriptParseError, OperationFailed, QuerySyntaxError
+from pynori.errors import Conflict, InvalidQuery, JavaScriptParseError, LimitExceeded, OperationFailed, QuerySyntaxError
 from pynori.limits import BY_QUERY_AHEAD_SIZE_BYTES, BY_QUERY_BATCH, BY_QUERY_DETAILS_MAX
 from pynori.queries.json_text import decode, encode
 from pynori.queries.service import Prepared
@@ -171,7 +171,12 @@ def patching(
             with suppress(Conflict):  # another write came between
                 written = await database.submit(part.batch)
                 return part.results(written) if details else ()
-        return await database.patches.submit([PatchCommand(id, script) for id in part.ids], job)
+        try:
+            return await database.patches.submit([PatchCommand(id, script) for id in part.ids], job)
+        except LimitExceeded:
+            if not (half := len(part.ids) // 2):
+                raise
+        return [*await write(PatchedPart(part.ids[:half]), job), *await write(PatchedPart(part.ids[half:]), job)]
 
     async def work(ids: list[str], job: jobs.Job | None) -> list[dict[str, Any]]:
         results: list[object] = []

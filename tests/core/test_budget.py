@@ -65,6 +65,17 @@ def test_a_load_does_not_keep_its_pages_in_memory(tmp_path: Path) -> None:
         check_grown(env, pages)
 
 
+def test_journals_stay_small_while_checkpoints_free_them(tmp_path: Path) -> None:
+    noise = random.Random(1).randbytes
+    with Env.create(tmp_path / "a") as env:
+        for _ in range(36):
+            with env.write() as txn:
+                for _ in range(128):
+                    txn.patch(txn.allocate(type=PLAIN), 64, noise(8_000))
+            env.checkpoint()
+        assert max(each.stat().st_size for each in (tmp_path / "a").glob("journal.*")) < 16 * MIB
+
+
 def test_writers_share_the_budget(tmp_path: Path, outside_bytes: int) -> None:
     """Three environments write five times the budget, and pass it by no more than a chunk and a transaction each."""
     with contextlib.ExitStack() as stack:

@@ -8,7 +8,7 @@ import uvloop
 
 from pynori.documents import mass_patch
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.errors import JavaScriptError
+from pynori.errors import JavaScriptError, LimitExceeded
 from pynori.js.scripts import Scripts
 from pynori.queries.by_query import patching
 from pynori.queries.threads import QueryThreads
@@ -75,6 +75,28 @@ def test_a_write_in_between_is_not_lost(options: Any, written: str, expected: in
 
         await patching(database, parse("from A update { this.n += load('other').n }"), {}, Overtaken())(IDS[:9])
         assert database.get("a/0").body["n"] == expected
+        await database.close()
+
+    uvloop.run(main())
+
+
+@pytest.mark.parametrize("besides", ["", "del('none')"])
+def test_documents_may_grow_beyond_one_batch(options: Any, monkeypatch: pytest.MonkeyPatch, besides: str) -> None:
+    monkeypatch.setattr(mass_patch, "PREPARE_GROUP_SIZE_BYTES_MAX", 100_000)
+
+    async def main() -> None:
+        database = await filled(options)
+        submit = database.submit
+
+        def submit_small(batch: Any) -> Any:
+            if batch.size_bytes > 700_000:
+                raise LimitExceeded("BATCH_SIZE_BYTES_MAX")
+            return submit(batch)
+
+        monkeypatch.setattr(database, "submit", submit_small)
+        query = parse(f"from A update {{ this.n++; this.b = 'x'.repeat(5000); {besides} }}")
+        assert len(await patching(database, query, {}, QueryThreads())(IDS)) == len(IDS)
+        assert [database.get(id).body["n"] for id in IDS[:-1]] == list(range(2, 201))
         await database.close()
 
     uvloop.run(main())

@@ -395,7 +395,11 @@ def _first(count: int, terms: Iterable[tuple[str, int, Scalar]], sort: TermSort)
     }
     key = by_count.get(sort, itemgetter(0))  # values are compared as text, also numbers: "10" comes before "9"
     reverse = sort is TermSort.VALUE_DESCENDING
-    runs = [sorted(step, key=key, reverse=reverse)[:count] for step in gil.in_steps(terms)]
+    runs: list[list[tuple[str, int, Scalar]]] = []
+    for step in gil.in_steps(terms):
+        runs.append(sorted(step, key=key, reverse=reverse)[:count])
+        if sum(map(len, runs)) > 2 * count:
+            runs = [list(islice(heapq.merge(*runs, key=key, reverse=reverse), count))]
     first = list(islice(heapq.merge(*runs, key=key, reverse=reverse), count))
     for run in runs:
         run.clear()
