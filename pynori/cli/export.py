@@ -54,7 +54,8 @@ def command(database: str, collection: str | None, output: Path | None, url: str
 
     try:
         with server_at(url) as client:
-            read = _everything if not documents_only and _carries(client, database) else _documents
+            statistics = client.get_json(database_path(database, "/stats"))
+            read = _everything if not documents_only and _carries(statistics) else _documents
             lines = map(counted, read(client, database, collection))
             if output is None:
                 count = write_lines(sys.stdout.buffer, lines)
@@ -70,10 +71,11 @@ def command(database: str, collection: str | None, output: Path | None, url: str
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename or output or 'standard output'}: {error.strerror}")
     say(f"{count - carried} documents exported" + (f", and {carried} lines of what they carry" if carried else ""))
+    if conflicts := statistics.get("CountOfDocumentsConflicts"):
+        say(f"Warning: an export leaves out documents in conflict, and this database has {conflicts}.")
 
 
-def _carries(client: HttpClient, database: str) -> bool:
-    statistics = client.get_json(database_path(database, "/stats"))
+def _carries(statistics: dict[str, object]) -> bool:
     kinds = ("RevisionDocuments", "Attachments", "CounterEntries", "TimeSeriesSegments")
     return any(statistics.get(f"CountOf{kind}") for kind in kinds)
 

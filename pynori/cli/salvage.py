@@ -53,7 +53,7 @@ def salvage(environment: Path, target: Path) -> bool:
     """Write what is left of one environment. Returns whether nothing is lost."""
     from pynori_core.tools import Salvage
 
-    from pynori.documents.export.writing import salvaged_lines
+    from pynori.documents.export.writing import salvage_doubts, salvaged_lines
 
     possible = count = 0
     with Salvage(environment) as wreck:
@@ -67,6 +67,7 @@ def salvage(environment: Path, target: Path) -> bool:
                 lines.append(f"document {id}, etag {etag}, may have been changed or deleted later")
             if judgement == "conflict":
                 lines.append(f"document {id}, etag {etag}, is one of several versions in conflict")
+        lines += salvage_doubts(wreck)
         documents = (json for _, _, json, _ in wreck.documents())
         carried = write(target, chain(documents, map(msgspec.json.encode, salvaged_lines(wreck)))) - count
         outdated = write(beside(target, "outdated.jsonl"), (json for _, _, json, _ in wreck.documents(outdated=True)))

@@ -38,6 +38,8 @@ class Flag(IntFlag):
     CONFLICTED = 2048
     FORCED = 4096
     FROM_OLD = 8192
+    INTERIM = 16384  # of a command: the version that it writes gets no revision
+    CREATION = 32768
 
 
 @dataclass(slots=True)

@@ -17,10 +17,11 @@ from pynori_core.documents import Batch, DocumentSnapshot, StreamItem, key_of
 
 from pynori import limits
 from pynori.documents.attachments import delete_attachment, listed_attachments, put_attachment
-from pynori.documents.counters import CounterAction, counter_command, counters_of
+from pynori.documents.counters import Counter, CounterAction, counter_command
 from pynori.documents.database import Database
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.revisions import (
+    NO_LIMIT,
     RevisionRules,
     changed_count,
     delete_revisions,
@@ -30,6 +31,7 @@ from pynori.documents.revisions import (
     is_in_bin,
     json_of,
     members_of,
+    moment_ticks,
     revised_ids,
     ticks_of,
 )
@@ -168,7 +170,7 @@ async def revert_all(
             if reason := _why_left(snapshot, rules, newest, target, last_etag):
                 tally.warn(newest.id, f"The document was left as it is: {reason}.")
                 continue
-            _add_revert(batch, snapshot, newest.id, target)
+            _add_revert(batch, snapshot, newest.id, target, moment)
             batches[newest.id] = batch
             size_bytes += batch.size_bytes
         return batches
@@ -200,13 +202,12 @@ def _why_left(
         return "it has changed since the revert began"
     if target is None:
         oldest = snapshot.extensions(Kind.REVISION, newest.id, count=1, bodies=False)
-        began_late = not oldest or oldest[0].item_flags & (Flag.FROM_OLD | Flag.FORCED | Flag.CONFLICTED)
-        if began_late or snapshot.extension_count(Kind.REVISION, newest.id) >= rule.keep_count:
+        if not oldest or not oldest[0].item_flags & Flag.CREATION:
             return "it has no revision of that time, and may be older than its revisions"
     return ""
 
 
-def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: StreamItem | None) -> None:
+def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: StreamItem | None, moment: int = 0) -> None:
     """The commands that bring back content, attachments and counters; for None or a deletion, that delete."""
     batch.flags = Flag.REVERTED
     present = snapshot.get(id)
@@ -223,14 +224,31 @@ def _add_revert(batch: Batch, snapshot: DocumentSnapshot, id: str, target: Strea
     metadata = members_of(members["@metadata"])
     metadata.pop("@timeseries-snapshot", None)
     counters = msgspec.json.decode(metadata.pop("@counters-snapshot", b"{}"), type=dict[str, int])
-    batch.flags |= target.item_flags & Flag.ARCHIVED
+    carried: list[ExtensionCommand] = []
+    if not target.item_flags & Flag.CONFLICTED:  # a version of a conflict does not say what the document carried
+        carried += _attachment_changes(id, b"{}" if present is None else present.json, json)
+        carried += _counter_changes(id, snapshot.extensions(Kind.COUNTER, id) if present else [], counters, moment)
+    if carried:
+        # They need a document, and only the last put may make a revision: more would push the history out.
+        batch.flags = Flag.INTERIM
+        batch.put(target.id, msgspec.json.encode({"@metadata": metadata}))
+        for command in carried:
+            command.add(batch)
+    batch.flags = Flag.REVERTED | target.item_flags & Flag.ARCHIVED
     batch.put(target.id, msgspec.json.encode({**members, "@metadata": metadata}))
-    wanted, there = listed_attachments(json, ""), listed_attachments(b"{}" if present is None else present.json, "")
-    for gone in sorted(set(there) - set(wanted)):
-        delete_attachment(id, gone.name).add(batch)
-    for each in sorted(set(wanted) - set(there)):
-        put_attachment(id, each.name, each.content_type, Upload(each.content, b"")).add(batch)
-    changes = [(CounterAction.DELETE, each.name, 0) for each in counters_of(snapshot, id) if each.name not in counters]
-    changes += [(CounterAction.PUT, name, value) for name, value in counters.items()]
-    if changes:
-        counter_command(id, changes).add(batch)
+
+
+def _attachment_changes(id: str, present_json: bytes, wanted_json: bytes) -> list[ExtensionCommand]:
+    there, wanted = set(listed_attachments(present_json, "")), set(listed_attachments(wanted_json, ""))
+    return [delete_attachment(id, each.name) for each in sorted(there - wanted)] + [
+        put_attachment(id, each.name, each.content_type, Upload(each.content, b"")) for each in sorted(wanted - there)
+    ]
+
+
+def _counter_changes(id: str, rows: list[StreamItem], wanted: dict[str, int], moment: int) -> list[ExtensionCommand]:
+    """Increments make no revision, so a counter that has not changed since the moment keeps its value."""
+    changed_at = {Counter.of(row).name: moment_ticks(row.last_modified, "a counter's time") for row in rows}
+    changes = [(CounterAction.DELETE, name, 0) for name in changed_at if name not in wanted]
+    changes += [(CounterAction.PUT, name, value) for name, value in wanted.items()]
+    changes = [each for each in changes if changed_at.get(each[1], NO_LIMIT) > moment]
+    return [counter_command(id, changes)] if changes else []

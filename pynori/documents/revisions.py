@@ -13,7 +13,7 @@ from enum import IntEnum
 from typing import Any
 
 import msgspec
-from pynori_core.documents import CommandResult, DocumentSnapshot, StreamItem, format_ticks, key_of
+from pynori_core.documents import CommandResult, DocumentSnapshot, StreamItem, format_ticks, key_of, parse_vector
 
 from pynori import limits
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
@@ -119,6 +119,13 @@ def history(snapshot: DocumentSnapshot, id: str, start: int = 0, before: int = N
     ):
         yield from heads
         first, start, count = heads[-1].name, 1, min(4 * count, limits.REVISIONS_STEP)
+
+
+def was_deleted(snapshot: DocumentSnapshot, id: str, ticks: int, change_vector: str) -> bool:
+    """Whether a deletion has the place of the revision with this time and change vector."""
+    total = sum(etag for _, etag, _ in parse_vector(change_vector)) & NO_LIMIT
+    rows = snapshot.extensions(Kind.REVISION, id, struct.pack(">QQ", ticks, total), deletions=True, bodies=False)
+    return any(row.deleted for row in rows)
 
 
 def json_of(snapshot: DocumentSnapshot, head: StreamItem, metadata_only: bool = False) -> bytes:

@@ -26,6 +26,7 @@ class Recorder:
         self.lose_answers = 0
         self.refused_ids: set[str] = set()
         self.last_hilo = 0
+        self.conflicts = 0
         recorder = self
 
         class Handler(BaseHTTPRequestHandler):
@@ -51,6 +52,8 @@ class Recorder:
                     recorder.last_hilo += 4
                     range = {"Low": low, "High": low + 3, "LastSize": 4, "ServerTag": "A", "LastRangeAt": "x"}
                     self.answer(200, {"Prefix": "people/", **range})
+                elif path.endswith("/stats"):
+                    self.answer(200, {"CountOfDocumentsConflicts": recorder.conflicts})
                 elif path.endswith("/operations/state"):
                     self.answer(200, {"Status": "Faulted", "Result": {"Type": "X", "Message": "refused by the server"}})
                 else:
@@ -226,6 +229,13 @@ def test_errors_have_their_codes(recorder: Recorder, tmp_path: Path) -> None:
     words[1] = str(broken)
     result = run(recorder, *words, "--database", "shop")
     assert result.exit_code == 1 and "line 2" in result.output and set(recorder.documents) == {"people/1"}
+
+
+def test_export_warns_of_conflicts(recorder: Recorder) -> None:
+    """Documents in conflict are in no stream."""
+    assert "conflict" not in run(recorder, "export", "--database", "shop").output
+    recorder.conflicts = 2
+    assert "in conflict, and this database has 2" in run(recorder, "export", "--database", "shop").output
 
 
 def test_export_and_import_again(recorder: Recorder, tmp_path: Path) -> None:

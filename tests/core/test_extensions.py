@@ -15,6 +15,7 @@ from pynori_core.writer import DocumentWriter
 
 from pynori.documents.extension_check import check_extensions
 from pynori.documents.kinds import Kind
+from pynori.documents.revision_upkeep import _add_revert
 from pynori.documents.revisions import RevisionRule, RevisionRules, delete_revisions, history, pairs_since
 from pynori.limits import CHANNEL_FRAME_SIZE_BYTES_MAX
 from tests.core.carrying import any_command, batch_with, increment, one_of_each, rows_of, values_of
@@ -116,6 +117,21 @@ def test_losers_of_conflicts_are_kept(a: Instance, b: Instance) -> None:
     meet(a, b)
     assert values(a) == values(b)
     assert values(b)["REVISION x"] == [resolved, *reversed(versions)] and loser in values(b)["REVISION y"]
+
+
+def test_a_revert_to_a_loser_keeps_what_the_document_carries(a: Instance, b: Instance) -> None:
+    """The revision of a version in conflict lists nothing, though both sides had attachments and counters."""
+    a.put("x")
+    a.run(*one_of_each("x"))
+    meet(a, b)
+    versions = [a.put("x", n=1), b.put("x", n=2)]
+    meet(a, b)
+    a.resolve("x", {"n": 3}, versions)
+    batch = Batch()
+    with closing(DocumentSnapshot(a.store)) as snapshot:
+        _add_revert(batch, snapshot, "x", snapshot.revision(versions[0], True))
+    a.writer.execute(batch)
+    assert (a.get("x")["n"], values(a)["COUNTER x"], len(values(a)["ATTACHMENT x"])) == (1, {"Likes": 3}, 1)
 
 
 def test_with_revisions_each_transaction_arrives_whole(a: Instance, b: Instance) -> None:

@@ -15,6 +15,8 @@ from pynori_core.storage import Env
 from pynori_core.tools import Salvage
 from pynori_core.writer import DocumentWriter
 
+from pynori.cli.salvage import salvage as salvage_to_files
+from tests.core.carrying import batch_with, one_of_each
 from tests.damage.sample import DATA, HEADER_PAGES, PAGE_SIZE, Builder, Files, Sample, read_files, write_files
 
 IDS = 300
@@ -186,6 +188,25 @@ def test_an_untouched_database_comes_out_whole(sample: Sample, place: Path) -> N
     assert {id: body for id, (body, _) in found.items()} == newest
     assert not losses and not outdated and {judgement for _, judgement in found.values()} == {"current"}
     shutil.rmtree(place / "db")
+
+
+def test_doubtful_extensions_are_named(tmp_path: Path) -> None:
+    """Without index and sets, nothing tells whether a row is the newest."""
+    builder = Builder(tmp_path / "db", random.Random(1))
+    builder.put(("x", "Users", 50))
+    builder.writer.execute(batch_with(*one_of_each("x")))
+    builder.store.checkpoint()
+    builder.close()
+    assert salvage_to_files(tmp_path / "db", tmp_path / "whole")
+    with Env.open(str(tmp_path / "db"), read_only=True) as env, env.read() as txn:
+        trees = {txn.tree(name).id for name in (b"items.sets", b"items.id")}
+    data = read_files(tmp_path / "db")[DATA]
+    leaves = [page for page in range(len(data) // PAGE_SIZE) if data[page * PAGE_SIZE + 28] == LEAF]
+    pages = {page for page in leaves if data[page * PAGE_SIZE + 30] in trees}
+    write_files(tmp_path / "wreck", destroyed({DATA: data}, pages, builder.dice))
+    assert not salvage_to_files(tmp_path / "wreck", tmp_path / "out")
+    for name in ("attachment File", "counter Likes", "time series Heat"):
+        assert f"{name} of document x may have been changed" in (tmp_path / "out.lost.txt").read_text()
 
 
 def test_the_journal_alone(sample: Sample, place: Path) -> None:

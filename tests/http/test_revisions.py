@@ -42,6 +42,17 @@ class Shop:
     async def delete(self, id: str) -> None:
         await self.batch({"Type": "DELETE", "Id": id})
 
+    async def attach(self, id: str, names: str) -> None:
+        for name in names:
+            await self.ask("PUT", f"/attachments?id={id}&name={name}", name.encode(), 201)
+
+    async def increment(self, id: str, name: str, delta: int) -> None:
+        operations = {"DocumentId": id, "Operations": [{"Type": "Increment", "CounterName": name, "Delta": delta}]}
+        await self.ask("POST", "/counters", {"Documents": [operations]})
+
+    async def now(self) -> str:
+        return (await self.put("clock", 0, collection="Clocks"))["@last-modified"]
+
     async def history(self, query: str) -> list[Any]:
         """The values, None for a deletion."""
         return [each.get("n") for each in (await self.ask("GET", f"/revisions?id={query}"))["Results"]]
@@ -188,8 +199,7 @@ def test_a_revert_brings_back_attachments_and_counters(in_shop) -> None:
         await shop.configure(Users={})
         await shop.put("a", 1)
         await shop.ask("PUT", "/attachments?id=a&name=f", b"kept", 201)
-        operations = {"DocumentId": "a", "Operations": [{"Type": "Increment", "CounterName": "c", "Delta": 4}]}
-        await shop.ask("POST", "/counters", {"Documents": [operations]})
+        await shop.increment("a", "c", 4)
         vector = (await shop.put("a", 2))["@change-vector"]
         await shop.delete("a")
         await shop.api.server.databases.find("db").database.contents.sweep()
@@ -198,6 +208,85 @@ def test_a_revert_brings_back_attachments_and_counters(in_shop) -> None:
         assert (await shop.get("a"))["n"] == 2 and "@counters-snapshot" not in (await shop.get("a"))["@metadata"]
         assert (await shop.api.call("GET", f"{DB}/attachments?id=a&name=f")).body == b"kept"
         assert (await shop.ask("GET", "/counters?docId=a"))["Counters"][0]["TotalValue"] == 4
+
+    in_shop(steps)
+
+
+def test_a_revert_deletes_only_what_is_known_to_be_younger(in_shop) -> None:
+    """Earlier limits or a request have taken the old revisions, which the present rule does not show."""
+
+    async def steps(shop: Shop) -> None:
+        await shop.configure(Users={KEEP: 2})
+        for id in "abc":
+            await shop.put(id, 1)
+        moment = await shop.now()
+        await shop.delete("c")
+        for id, *values in (("a", 2, 3), ("b", 2), ("c", 2, 3)):
+            await shop.put(id, *values)
+        await shop.ask("DELETE", "/admin/revisions", {"DocumentIds": ["b"], "To": moment})
+        await shop.configure(Users={})
+        done = await shop.operation("/revisions/revert", Time=moment)
+        assert (done["RevertedDocuments"], sorted(done["Warnings"])) == (0, ["a", "b", "c"])
+
+    in_shop(steps)
+
+
+def test_a_version_without_a_revision_is_kept_behind_older_ones(in_shop) -> None:
+    """Puts that change nothing still make none, also when a counter has moved."""
+
+    async def steps(shop: Shop) -> None:
+        await shop.put("a", 1)
+        await shop.increment("a", "c", 1)
+        await shop.batch({"Type": "ForceRevisionCreation", "Id": "a"})
+        await shop.put("a", 2)
+        await shop.configure(Users={})
+        await shop.put("a", 3, 3)
+        await shop.increment("a", "c", 1)
+        await shop.put("a", 3, 4)
+        assert await shop.history("a") == [4, 3, 2, 1]
+
+    in_shop(steps)
+
+
+def test_a_revert_makes_one_revision(in_shop) -> None:
+    """It has the attachments and counters that came back; a counter that has not moved since keeps its value."""
+
+    async def steps(shop: Shop) -> None:
+        await shop.configure(Users={KEEP: 9})
+        await shop.put("a", 1)
+        await shop.attach("a", "xy")
+        for name in ("still", "moved", "still"):
+            await shop.increment("a", name, 1)
+        moment = await shop.now()
+        await shop.put("a", 2)
+        await shop.attach("a", "vw")
+        await shop.increment("a", "moved", 5)
+        before = await shop.history("a")
+        await shop.operation("/revisions/revert", Time=moment)
+        assert await shop.history("a") == [1, *before]
+        metadata = (await shop.ask("GET", "/revisions?id=a"))["Results"][0]["@metadata"]
+        assert metadata["@counters-snapshot"] == {"moved": 1, "still": 2} and "Reverted" in metadata["@flags"]
+        assert [each["Name"] for each in metadata["@attachments"]] == ["x", "y"]
+
+    in_shop(steps)
+
+
+def test_an_import_keeps_the_history_or_says_why_not(in_shop) -> None:
+    """Attachments push no revision out of a copy with limits, and deleted revisions do not count as stored."""
+
+    async def steps(shop: Shop) -> None:
+        await shop.put("a", 1)
+        await shop.attach("a", "wxyz")
+        await shop.configure(Users={"PurgeOnDelete": True})
+        await shop.put("a", 2, 3)
+        lines = (await shop.api.call("GET", f"{DB}/export")).body
+        await shop.api.json("PUT", "/admin/databases", {"DatabaseName": "copy"}, 201)
+        await shop.api.json("POST", "/databases/copy/admin/revisions/config", {"Default": {KEEP: 4}})
+        await shop.api.json("POST", "/databases/copy/import", lines)
+        copied = await shop.api.json("GET", "/databases/copy/revisions?id=a")
+        assert [each["n"] for each in copied["Results"]] == [3, 3, 2, 1]
+        await shop.delete("a")
+        assert (await shop.ask("POST", "/import", lines))["Rejected"] == 3
 
     in_shop(steps)
 

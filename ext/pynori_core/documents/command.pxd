@@ -130,7 +130,7 @@ cdef struct CommandParts:              # what a record is made of; texts are val
     size_t source_size
     bint exact                         # `source` is the new vector; `order` is an AgreedOrder
     bint from_index
-    uint16_t flags                     # ITEM_ARCHIVED, ITEM_REVERTED
+    uint16_t flags                     # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM
     const uint8_t* collection          # of a put; as command_collection says
     size_t collection_size
     const uint8_t* order               # what precedes the body: AgreedOrder, ResolveOrder with its vectors, or NULL
@@ -179,7 +179,7 @@ cdef class Batch:
     cdef Output records                # taken over by the merger
     cdef readonly Py_ssize_t count
     cdef public bint from_index        # puts and deletes from now on are an index's results, and stay on this instance
-    cdef public uint16_t flags         # ITEM_ARCHIVED, ITEM_REVERTED: of puts and deletes from now on
+    cdef public uint16_t flags         # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM: of the commands from now on
     cdef size_t body_bytes
     cdef bint handed_over
     cdef int add(self, int kind, str id, str expected, str source, const AgreedOrder* agreed, const uint8_t* body,

@@ -167,7 +167,9 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
         error_set(error, E_INVALID, b"what is exact must have a source change vector")
         return E_INVALID
     header.exact = <uint16_t>parts.exact
-    header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED) | (ITEM_FROM_INDEX if parts.from_index else 0)
+    header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED | ITEM_INTERIM)
+    if parts.from_index:
+        header.flags |= ITEM_FROM_INDEX
     record_write(records, &header, expected_entries, source_entries, id, key, parts.collection, collection_key,
                  <const uint8_t*>parts.expected, parts.order, parts.order_size, parts.body)
     if records.failure != OK:
@@ -449,6 +451,8 @@ cdef class Batch:
         parts.id_size = <size_t>size
         parts.order = <const uint8_t*><const char*>order
         parts.order_size = <size_t>len(order)
+        if kind == COMMAND_EXTEND:
+            parts.flags = self.flags
         if builder != NULL:
             command_collection(builder, &parts.collection, &parts.collection_size)
             parts.body = builder.data

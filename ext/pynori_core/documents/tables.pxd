@@ -41,7 +41,8 @@ cdef enum ItemFlag:                    # part of the format, of rows and of fram
     ITEM_CONFLICTED = 2048             # of a version in conflict
     ITEM_FORCED = 4096
     ITEM_FROM_OLD = 8192               # of a version that was written without one
-    ITEM_INTERIM = 16384               # in frames alone: a version that a later item replaces
+    ITEM_INTERIM = 16384               # never stored; in a frame or a command: a later version follows this one
+    ITEM_CREATION = 32768              # of a revision: nothing was known of its id before
 
 cdef enum:
     ITEM_FLAGS_PLAIN = 3               # those of a frame of version 1

@@ -317,10 +317,15 @@ cdef class Salvage:
             yield etag, item.id[:item.header.id_size].decode("utf-8", "replace"), document_json(&item), judgement
             del kept
 
-    def extensions(self, uint8_t kind):
-        """(id, name, body) of the extensions of a kind that are not known to be gone, by key; a revision as JSON."""
+    def extensions(self, uint8_t kind, bint doubtful=False):
+        """(id, name, body) of the extensions of a kind that are not known to be gone, by key; a revision as JSON.
+
+        doubtful: only those that may have been changed or deleted later.
+        """
         start = bytes([KEY_OF_EXTENSION, kind])
         for key in sorted([key for key in self.rows if key.startswith(start)]):
+            if doubtful and self.judge(key, self.rows[key][0]) != "possible":
+                continue
             if (found := self.extension_at(key)) is not None:
                 yield found
 

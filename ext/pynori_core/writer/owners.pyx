@@ -14,11 +14,11 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LISTS, COVER_REVISED, COVER_SPELLING, ITEM_ARCHIVED, ITEM_ATTACHMENT, ITEM_CONFLICTED,
-    ITEM_COUNTER, ITEM_FLAGS_LISTS, ITEM_FROM_INDEX, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS, ITEM_HAS_REVISIONS,
-    ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, KINDS, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, Command,
-    CommandFailure, ExtensionOrder, ExtensionWalk, Item, ResultHeader, VectorEntry, VersionOrder, builder_borrow,
-    builder_return, conflict_read, document_relist, extension_next, extension_resume, extensions_alive, item_decode,
-    item_vector, key_order, sole_kind, vector_etag,
+    ITEM_COUNTER, ITEM_CREATION, ITEM_FLAGS_LISTS, ITEM_FROM_INDEX, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS,
+    ITEM_HAS_REVISIONS, ITEM_INTERIM, ITEM_KINDS, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, KINDS,
+    TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, Command, CommandFailure, ExtensionOrder, ExtensionWalk, Item,
+    ResultHeader, VectorEntry, VersionOrder, builder_borrow, builder_return, conflict_read, document_relist,
+    extension_next, extension_resume, extensions_alive, item_decode, item_vector, key_order, sole_kind, vector_etag,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_count, blittable_property, blittable_root, builder_array_begin,
@@ -28,6 +28,7 @@ from pynori_core.trees cimport Value
 
 cdef enum Origin:                      # of a version that is written
     MADE_HERE
+    MADE_UNREVISED                     # here, for other lists; neither it nor the version before gets a revision
     MADE_ANYWHERE                      # by the cluster or a resolution: each instance makes the same
     ARRIVED                            # from another instance
     RELISTED                           # it is here already, and gets other lists
@@ -71,8 +72,10 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
     """Decide whether the new version gets a revision, and keep what it replaces where that needs one."""
     cdef bint brings_own = origin == ARRIVED and subject.flags & ITEM_HAS_REVISIONS
     cdef bint purges = subject.body_size == 0 and rule.enabled and rule.purge_on_delete
+    cdef bint interim = subject.flags & ITEM_INTERIM
     cdef Item old
     cdef int code = OK
+    subject.flags &= ~<uint32_t>ITEM_INTERIM
     if subject.flags & ITEM_FROM_INDEX or origin == RELISTED:
         return OK
     if subject.conflicted and origin != ARRIVED:
@@ -85,10 +88,13 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
             # Revisions are ordered by time, whatever the clocks of the nodes say.
             subject.last_modified = max64(subject.last_modified, old.header.last_modified)
         if code == OK and subject.exists and revises[0] and writer.former.size == 0:
-            if not subject.cover.flags & COVER_REVISED:
-                code = former_keep_row(writer, &old, ITEM_FROM_OLD)
-            elif key_order(old.body, old.body_size, subject.body, subject.body_size) == 0:
-                revises[0] = False
+            code = revisions_end_with(writer, owner, &old) if subject.cover.flags & COVER_REVISED else E_NOT_FOUND
+            if code == OK:
+                revises[0] = key_order(old.body, old.body_size, subject.body, subject.body_size) != 0
+            elif code == E_NOT_FOUND:      # a version of this very transaction was never committed
+                code = OK if old.header.user_txn == writer.user_txn else former_keep_row(writer, &old, ITEM_FROM_OLD)
+    if interim:
+        revises[0] = False
     if code == OK and not (revises[0] or brings_own or writer.former.size):
         if subject.exists and not subject.cover.flags & COVER_REVISED:
             return OK
@@ -129,6 +135,8 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     memcpy(vector, writer.vector, <size_t>count * sizeof(VectorEntry))
     if origin == ARRIVED:
         version.flags |= ITEM_FROM_OLD     # who has the version may lack this revision, and has to get it
+    elif revises and not subject.found and revisions_any(writer, owner) == E_NOT_FOUND:
+        version.flags |= ITEM_CREATION
     code = formers_write(writer, owner)
     if code == OK and revises:
         code = revision_make(writer, owner, &version)
@@ -209,11 +217,6 @@ cdef int body_relist(const uint8_t** body, size_t* size, const BlittableValue* l
     return code
 
 
-cdef int owner_close(Writer* writer, Owner* owner) noexcept nogil:
-    """A document whose lists have changed here gets a new version."""
-    return owner_relist(writer, owner, MADE_HERE, False) if owner.relist else OK
-
-
 cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised) noexcept nogil:
     """Write the document again if its lists or flags are out of date. revised: in any case, for a revision follows."""
     cdef Subject subject
@@ -249,10 +252,13 @@ cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised)
         count = item_vector(&writer.tables, &item, writer.vector)
     else:
         subject.flags &= ITEM_FLAGS_LISTS | ITEM_HAS_REVISIONS | ITEM_FROM_INDEX | ITEM_ARCHIVED
+        if subject.flags & ITEM_HAS_REVISIONS:
+            subject.last_modified = max64(subject.last_modified, item.header.last_modified)
         count = vector_own(writer, &subject, NULL, 0)
     if count < 0 or writer.listed.failure != OK:
         return -count if count < 0 else writer.listed.failure
-    return document_write_extended(writer, &subject, subject.cover.collection, count, RELISTED if revised else origin)
+    return document_write_extended(writer, &subject, subject.cover.collection, count,
+                                   RELISTED if origin == MADE_UNREVISED else origin)
 
 
 # ---- the end of a document
@@ -355,8 +361,8 @@ cdef int extension_execute(Writer* writer, const Command* command, Output* resul
     if code == OK:
         code = HOOKS[order.kind].execute(writer, &owner, command.body + sizeof(ExtensionOrder),
                                          command.header.body_size - sizeof(ExtensionOrder), failure)
-    if code == OK:
-        code = owner_close(writer, &owner)
+    if code == OK and owner.relist:
+        code = owner_relist(writer, &owner, MADE_UNREVISED if command.header.flags & ITEM_INTERIM else MADE_HERE, False)
     return code if code != OK else extension_result(writer, command, &owner, results)
 
 

@@ -60,7 +60,7 @@ cdef int revisions_force(Writer* writer, Owner* owner, bint keeps_vector, uint64
     if code != E_NOT_FOUND and (code != OK or revision.body_size):
         return code
     if not keeps_vector and (code == OK or not item.header.flags & ITEM_HAS_REVISIONS):
-        code = owner_relist(writer, owner, MADE_HERE, True)
+        code = owner_relist(writer, owner, MADE_UNREVISED, True)
         if code == OK:
             code = owner_row(writer, owner, &item)
         if code != OK:

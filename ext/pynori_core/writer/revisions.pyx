@@ -12,11 +12,11 @@ from libc.string cimport memcmp, memcpy, memset, strlen
 from pynori_core.base cimport E_NOT_FOUND, E_NO_MEMORY, OK, min64, output_append, output_clear, unlikely
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
-    ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES, ITEM_IS_REVISION, ITEM_KEY_SIZE_MAX,
-    ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE, TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX,
-    CollectionRecord, ExtensionWalk, Item, VectorEntry, builder_borrow, builder_return, collection_read,
-    document_relist, extension_find, extension_next, extension_resume, extensions_alive, identifier_key, item_vector,
-    key_order, metadata_get, revision_name,
+    ITEM_FLAGS_LISTS, ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES, ITEM_IS_REVISION,
+    ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE, TABLES_FORMAT_EXTENDED,
+    VECTOR_ENTRIES_MAX, CollectionRecord, ExtensionWalk, Item, VectorEntry, builder_borrow, builder_return,
+    collection_read, document_relist, extension_find, extension_next, extension_resume, extensions_alive,
+    identifier_key, item_vector, key_order, metadata_get, revision_name,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_root, builder_begin, builder_copy, builder_finish, builder_name,
@@ -250,6 +250,44 @@ cdef int revisions_any(Writer* writer, Owner* owner) noexcept nogil:
     owner_walk(writer, owner, ITEM_REVISION, &walk)
     walk.keys_only = walk.backwards = True
     return extension_next(&walk)
+
+
+cdef int revisions_end_with(Writer* writer, Owner* owner, const Item* document) noexcept nogil:
+    """OK if the newest revision is of this version, or of one with its content and attachments; else E_NOT_FOUND."""
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef uint8_t name[REVISION_NAME_SIZE]
+    cdef ExtensionWalk walk
+    cdef int code
+    revision_name(document.header.last_modified, vector, item_vector(&writer.tables, document, vector), name)
+    owner_walk(writer, owner, ITEM_REVISION, &walk)
+    walk.backwards = True
+    code = extension_next(&walk)
+    if code != OK or key_order(walk.item.name, walk.item.name_size, name, REVISION_NAME_SIZE) == 0:
+        return code
+    if (walk.item.header.flags ^ document.header.flags) & (ITEM_DELETE_REVISION | ITEM_CONFLICTED | ITEM_FLAGS_LISTS):
+        return E_NOT_FOUND
+    return revision_matches(writer, owner, &walk.item, document)
+
+
+cdef int revision_matches(Writer* writer, Owner* owner, const Item* revision, const Item* document) noexcept nogil:
+    """OK if they differ in no more than counters and time series; else E_NOT_FOUND."""
+    cdef Arrival version = Arrival(ITEM_REVISION, NULL, 0, revision.body, revision.body_size, NULL, 0, 0, 0)
+    cdef Builder* left = builder_borrow()
+    cdef Builder* right = builder_borrow()
+    cdef int code = E_NO_MEMORY
+    if left != NULL and right != NULL:
+        code = revision_with_snapshots(writer, owner, &version, left)
+    if code == OK:
+        version.body = document.body
+        version.body_size = document.body_size
+        code = revision_with_snapshots(writer, owner, &version, right)
+    if code == OK and key_order(left.data, left.size, right.data, right.size) != 0:
+        code = E_NOT_FOUND
+    if right != NULL:
+        builder_return(right)
+    if left != NULL:
+        builder_return(left)
+    return code
 
 
 # ---- removing

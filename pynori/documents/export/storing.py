@@ -19,7 +19,7 @@ from pynori.documents.database import Database
 from pynori.documents.export.frames import add_row
 from pynori.documents.export.lines import AnyLine, AttachmentLine, ContentLine, CounterLine, RevisionLine, SeriesLine
 from pynori.documents.kinds import Flag, Kind
-from pynori.documents.revisions import NAME_SIZE, members_of, moment_ticks
+from pynori.documents.revisions import NAME_SIZE, members_of, moment_ticks, was_deleted
 from pynori.documents.series.commands import Entry, SeriesChange, is_incremental
 from pynori.documents.series.times import time_of
 from pynori.documents.uploads import Upload, Uploads
@@ -75,7 +75,7 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
                         if line.last:
                             await uploads.finish()
                         continue
-                    waiting.append((position, *_batch_of(line)))
+                    waiting.append((position, *_batch_of(database, line)))
                 except _REFUSING as error:
                     refuse(position, error)
                 if uploads.size_bytes:  # its last line is missing, which must not spoil the next content
@@ -103,9 +103,12 @@ async def _numbered_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[tuple[i
 
 
 @with_our_errors
-def _batch_of(line: AttachmentLine | CounterLine | SeriesLine | RevisionLine) -> tuple[Batch, list[Content]]:
+def _batch_of(
+    database: Database, line: AttachmentLine | CounterLine | SeriesLine | RevisionLine
+) -> tuple[Batch, list[Content]]:
     """The transaction of a line, and the contents that it names."""
     batch, contents = Batch(), []
+    batch.flags = Flag.INTERIM  # a revision for each line would push the imported ones out
     try:
         if isinstance(line, AttachmentLine):
             contents = [Content(line.hash, line.size)]
@@ -115,7 +118,7 @@ def _batch_of(line: AttachmentLine | CounterLine | SeriesLine | RevisionLine) ->
         elif isinstance(line, SeriesLine):
             _add_series(batch, line)
         else:
-            contents = _add_revision(batch, bytes(line.document))
+            contents = _add_revision(database, batch, bytes(line.document))
     except struct.error:
         raise InvalidArgument("a number or a text of the line is out of range") from None
     return batch, contents
@@ -132,10 +135,14 @@ def _add_series(batch: Batch, line: SeriesLine) -> None:
     change.command().add(batch)
 
 
-def _add_revision(batch: Batch, json: bytes) -> list[Content]:
+def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content]:
     """It keeps its time and change vector. As one of an old version it goes to all instances, and replaces nothing."""
     members = members_of(json)
     told = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
+    ticks = moment_ticks(told.last_modified, "'@last-modified'")
+    with closing(database.snapshot()) as snapshot:
+        if was_deleted(snapshot, told.id, ticks, told.change_vector):
+            raise InvalidArgument("this revision was deleted in this database; import it into another one")
     metadata = members_of(members["@metadata"])
     for name in ("@id", "@change-vector", "@last-modified", "@flags"):
         del metadata[name]
@@ -146,7 +153,6 @@ def _add_revision(batch: Batch, json: bytes) -> list[Content]:
     add_row(
         batch, Kind.REVISION, told.id, bytes(NAME_SIZE), codec.document(), told.change_vector,
         collection=told.collection if told.collection and isinstance(told.collection, str) else "@empty",
-        ticks=moment_ticks(told.last_modified, "'@last-modified'"),
-        flags=flags | Flag.HAS_ATTACHMENTS if contents else flags,
+        ticks=ticks, flags=flags | Flag.HAS_ATTACHMENTS if contents else flags,
     )  # fmt: skip
     return contents

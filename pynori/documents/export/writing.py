@@ -95,6 +95,18 @@ def salvaged_lines(wreck: Salvage) -> Iterator[Line]:
         yield from _salvaged_series(segments)
 
 
+def salvage_doubts(wreck: Salvage) -> Iterator[str]:
+    """A sentence for each attachment, counter and time series of `salvaged_lines` that may not be the newest."""
+    names: dict[Kind, Callable[[bytes], str]] = {
+        Kind.ATTACHMENT: lambda body: f"attachment {Attachment.of(body, '').name}",
+        Kind.COUNTER: lambda body: f"counter {Counter(body).name}",
+        Kind.SEGMENT: lambda body: f"time series {Header.of(body).series}",
+    }
+    for kind, name_of in names.items():
+        for id, name in dict.fromkeys((id, name_of(body)) for id, _, body in wreck.extensions(kind, doubtful=True)):
+            yield f"{name} of document {id} may have been changed or deleted later"
+
+
 def _salvaged_series(segments: Iterable[tuple[str, bytes, bytes]]) -> Iterator[Line]:
     """The segments of one document are read together, in a database of their own in memory."""
     found: dict[bytes, tuple[str, str]] = {}
