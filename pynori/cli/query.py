@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import csv
 import io
-import sys
 import unicodedata
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,7 @@ from pynori.cli.explain import parameters_of
 from pynori.cli.files import using, whole_file
 from pynori.cli.place import database_at
 from pynori.cli.server import URL
-from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
 from pynori.runtime.address import with_scheme
 from pynori.runtime.log import one_line
 
@@ -89,10 +88,7 @@ def _print_csv(columns: dict[str, list[Any]]) -> None:
     text = io.StringIO()
     rows = (tuple(columns), *zip(*columns.values(), strict=True))
     csv.writer(text).writerows(map(_csv_cell, row) for row in rows)
-    if sys.stdout.isatty():
-        show(*text.getvalue().removesuffix("\r\n").split("\r\n"))
-    else:
-        click.echo(text.getvalue().encode(), nl=False)
+    show_csv(text.getvalue())
 
 
 def _csv_cell(value: Any) -> str:

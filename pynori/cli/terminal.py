@@ -28,6 +28,14 @@ def show(*lines: str) -> None:
         click.echo(one_line(line))
 
 
+def show_csv(text: str) -> None:
+    """Write CSV to stdout: as it is into a file or a pipe, and row by row to a terminal."""
+    if sys.stdout.isatty():
+        show(*text.removesuffix("\r\n").split("\r\n"))
+    else:
+        click.echo(text.encode(), nl=False)
+
+
 def say(text: str) -> None:
     """Write a text to stderr; it may have several lines."""
     for line in text.split("\n"):
