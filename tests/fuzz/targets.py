@@ -41,6 +41,7 @@ from pynori_core.tools import Salvage, check
 from pynori_core.writer import DocumentWriter
 
 from pynori.config import Settings
+from pynori.documents.database import DatabaseOptions
 from pynori.errors import PynoriError
 from pynori.http.listener import Listener, ListenerLimits
 from pynori.http.protocol import Connection
@@ -291,7 +292,8 @@ def linq(data: bytes) -> None:
         definition = IndexDefinition.from_json(given)
         if definition.type.startswith("JavaScript"):
             return
-        feeder = make_feeder(definition, SimpleNamespace(id="", scripts=None, value_of=lambda key: None))
+        database = SimpleNamespace(id="", scripts=None, options=DatabaseOptions(), value_of=lambda key: None)
+        feeder = make_feeder(definition, database)
     except PynoriError:
         return
     _, snapshot = folks()
