@@ -7,6 +7,7 @@ sees.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping, Sequence
 from typing import TYPE_CHECKING, Any
 
@@ -137,9 +138,15 @@ class Expression:
         self._scripts = scripts
 
     def run(self, rows: Sequence[Row], further: Sequence[bytes] = ()) -> list[bytes]:
-        """The JSON that it gives for each row. further: as in QueryScripts.run."""
+        """The JSON that it gives for each row. further: as in QueryScripts.run.
+
+        A projection, which has none, reads the fields that it names from the index where that stores them.
+        """
         if not rows:
             return []
+        if not further and any(row.kept for row in rows):
+            words = frozenset(re.findall(r"\w+", " ".join(self._program.sources)))
+            rows = [row.with_kept(words) for row in rows]
         if self._plain is None or rows[0].is_group:
             return self._scripts.run(self._program, self._arguments, rows, further)
         results = self._plain.run([row.json or b"{}" for row in rows])

@@ -138,3 +138,15 @@ def test_the_same_script_leaves_nothing_for_another_database(desk: Run, query: s
             assert (await desk.api.json("POST", f"/databases/{name}/queries", body))["Results"][0]["Seen"] == name
 
     desk(test)
+
+
+def test_a_projection_reads_the_fields_that_the_index_stores(desk: Run) -> None:
+    async def test(desk: Desk) -> None:
+        await desk.put("users/1", "Users", Name="ada", Age=2)
+        stored = {"__all_fields": {"Storage": "Yes"}}
+        await desk.define("Ages", "from u in docs.Users select new { Twice = u.Age * 2, Age = 3 }", Fields=stored)
+        text, waits = "from index Ages as u select { All: [u.Twice, u.Age, u.Name] }", {"WaitForNonStaleResults": True}
+        assert await desk.results(text, **waits) == [{"All": [4, 3, "ada"]}]
+        assert await desk.results(text, ProjectionBehavior="FromDocument") == [{"All": [None, 2, "ada"]}]
+
+    desk(test)

@@ -7,10 +7,10 @@ whole query sees.
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
-from pynori.queries.json_text import METADATA, RawObject, cut, decode, fields_of
+from pynori.queries.json_text import METADATA, RawObject, cut, decode, encode, fields_of
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, SnapshotScan, StoredDocument
@@ -83,6 +83,15 @@ class Row:
             self._kept = fields_of(self.kept) if self.kept is not None else {}
         found = self._kept.get(name)
         return None if found is None else bytes(found)
+
+    def with_kept(self, names: Collection[str]) -> Row:
+        """The row with a document in which these fields are as the index keeps them."""
+        kept = {name: value for name, value in fields_of(self.kept or b"{}").items() if name in names}
+        if not kept:
+            return self
+        row = Row(self._snapshot, self.id, json=encode(kept | self.fields | kept))  # the metadata stays last
+        row.loaded = self.loaded
+        return row
 
     def values_at(self, path: str) -> list[Any]:
         """The values at a path. An array gives its items."""
