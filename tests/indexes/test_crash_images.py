@@ -3,9 +3,15 @@
 A finding names the image; `python -m tests.core.crash_explorer replay indexes 'PATH'` builds it again.
 """
 
-import pytest
+import random
 
-from tests.core.crash_explorer import Finding, Node, Totals, root
+import pytest
+from pynori_core.index import IndexStore
+from pynori_core.storage import SimDisk
+
+from pynori.limits import MIB
+from tests.core.crash_explorer import GARBAGE, NONE, RANDOM, Finding, Node, Totals, root
+from tests.core.crash_history import NEVER
 from tests.core.crash_jobs import run_jobs
 from tests.indexes.crash_world import IndexWorld
 
@@ -42,3 +48,19 @@ def test_an_index_that_does_not_catch_up_is_a_finding(seed: int, monkeypatch: py
         for life in range(20):
             last = sorted(node.states)[2]
             Node("indexes", node.disk, {last: node.states[last]}, last, "blind").live(str(life), Totals())
+
+
+def test_crashes_around_a_journal_that_is_only_allocated() -> None:
+    """A large commit and the one behind it are whole or absent after each crash, and whole once acknowledged."""
+    disk, values = SimDisk(), [b"before", random.Random(1).randbytes(2 * MIB), b"after"]
+    acknowledged_at = []
+    with IndexStore.create(disk, checkpoint_bytes=NEVER) as store:
+        for value in values:
+            with store.write() as writer:
+                writer.set_meta("value", value)
+            acknowledged_at.append(disk.calls)
+    for point in range(acknowledged_at[0], acknowledged_at[-1] + 1):
+        last = sum(each <= point for each in acknowledged_at) - 1
+        for mode in (NONE, RANDOM, GARBAGE):
+            with IndexStore.open(disk.crash(point, mode, seed=point)) as store, store.read() as snapshot:
+                assert snapshot.meta("value") in values[last : last + 2], (point, mode)

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 from pynori_core.documents import DocumentSnapshot
-from pynori_core.index import IndexStore
+from pynori_core.index import ExpressionFeed, IndexStore, NamedFields
 from pynori_core.reduce import GroupPaths, ReduceStore
 from pynori_core.storage import Env
 from pynori_core.tools import check_index
@@ -91,6 +91,22 @@ def test_stored_and_created_fields(fields: str, options: dict[str, Any]) -> None
             assert feeder.feed_ids(writer, snapshot, "Orders", ids).errors == errors
         snapshot.close()
         assert content(native) == content(interpreted)
+
+
+def test_a_full_table_of_names_still_learns_numbers() -> None:
+    """A declared field gets its number later than its name, however many names came between."""
+    definition = IndexDefinition.from_json({"Name": "Orders", "Maps": ["from o in docs.Orders select new { o.A }"]})
+    program, named = LinqMaps(definition, lambda key: None).native("Orders"), NamedFields()
+    assert program is not None
+    for name in ("A", *map(str, range(5_000))):
+        named.tell(name, None, False)
+    with Documents() as documents, IndexStore.create(None) as store, store.write() as writer:
+        documents.put("orders/1", {"A": 1})
+        named.tell("A", writer.field("A"), False)
+        snapshot = DocumentSnapshot(documents.store)
+        fed = writer.feed(snapshot, "Orders", 0, ExpressionFeed(program, named))
+        snapshot.close()
+    assert (fed.entries, fed.declined) == (1, False)
 
 
 def reduce_into(store: IndexStore, snapshot: DocumentSnapshot, etag: int, natively: bool) -> tuple[int, int]:

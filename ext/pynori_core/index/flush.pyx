@@ -524,8 +524,8 @@ cdef int change_note(Flush* flush, uint32_t field, const uint8_t* term, size_t s
 
 cdef bint grow(void** memory, size_t* capacity, size_t item_size) noexcept nogil:
     cdef size_t wanted = capacity[0] * 2 if capacity[0] else <size_t>CHANGES_FIRST
-    cdef void* grown = realloc(memory[0], wanted * item_size)
-    if grown == NULL or wanted >= CHANGES_MAX:
+    cdef void* grown = realloc(memory[0], wanted * item_size) if wanted < CHANGES_MAX else NULL
+    if grown == NULL:
         return False
     memory[0] = grown
     capacity[0] = wanted

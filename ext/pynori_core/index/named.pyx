@@ -15,7 +15,7 @@ from pynori_core.expressions cimport (
 )
 
 cdef enum:
-    NAME_SLOTS = 4096                  # half of them are used at most
+    NAME_SLOTS = 4096                  # half of them are used at most: twice the server's INDEX_FIELDS_MAX
     STORED_SIZE_MAX = 1048576          # of one entry
     NUMBER_DIGITS_MAX = 17             # of a number that a double holds
 
@@ -37,10 +37,15 @@ cdef class NamedFields:
 
     def tell(self, str name not None, number, bint stored):
         cdef bytes encoded = name.encode("utf-8", "surrogatepass")
-        if len(self.names) < NAME_SLOTS // 2:
+        cdef NamedField* field = named_find(&self.naming, encoded, len(encoded))
+        if field.name == NULL:
+            if len(self.names) == NAME_SLOTS // 2:
+                return
             self.names.append(encoded)
-            named_find(&self.naming, encoded, len(encoded))[0] = NamedField(
-                encoded, len(encoded), -1 if number is None else number, stored, 0)
+            field.name = encoded
+            field.name_size = len(encoded)
+        field.number = -1 if number is None else number
+        field.stored = stored
 
 
 cdef NamedField* named_find(Naming* naming, const uint8_t* name, size_t size) noexcept nogil:
