@@ -13,6 +13,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori import limits
@@ -153,8 +154,23 @@ class _Batch:
             writer.commit()
             return None
 
-    def _left(self) -> int:
-        return max(1, self._settings.documents_max - self.documents)
+    def _step(self, writer: IndexWriter) -> int:
+        """How many documents the batch takes before it looks at its limits again."""
+        step = max(1, self._settings.documents_max - self.documents)
+        if self._settings.changed_bytes_max is not None:
+            # The id and the entry of a document cost as much as two fields.
+            document_bytes = (len(writer.fields()) + 2) * limits.INDEX_FIELD_CHANGE_BYTES
+            fitting = (self._settings.changed_bytes_max - writer.changed_bytes) // document_bytes
+            step = min(step, max(fitting, limits.INDEX_STEP_DOCUMENTS_MIN))
+        return step if self.is_late is None else min(step, limits.INDEX_TIMED_STEP)
+
+    def _is_full(self, writer: IndexWriter) -> bool:
+        bytes_max = self._settings.changed_bytes_max
+        return self.documents > 0 and (
+            self.documents >= self._settings.documents_max
+            or (bytes_max is not None and writer.changed_bytes >= bytes_max)
+            or (self.is_late is not None and self.is_late())
+        )
 
     def _collection(self, writer: IndexWriter, collection: str) -> None:
         at = self.progress.of(collection)
@@ -165,36 +181,47 @@ class _Batch:
         if last_etag <= at.etag:
             at.document_etag = at.tombstone_etag = self._last_etag
             return
-        is_late = self.is_late is not None and self.documents > 0 and self.is_late()
-        if is_late or self.documents >= self._settings.documents_max:
+        if self._is_full(writer):
             self.more = True
             return
-        departed = self._departed(writer, collection, at.tombstone_etag)
-        gone = self._feeder.forget(writer, self._snapshot, collection, at.tombstone_etag, self._left())
+        self._in_steps(writer, partial(self._forget, writer, collection))
+        self._in_steps(writer, partial(self._feed, writer, collection))
+
+    def _in_steps(self, writer: IndexWriter, take: Callable[[int], FeedResult]) -> None:
+        """Call `take` with a number of documents until none is left or the batch is full; at least once."""
+        more_before, interpreted = self.more, 0
+        while True:
+            step = self._step(writer)
+            taken = take(step)
+            interpreted += taken.interpreted
+            feeder_is_full = taken.documents < step or interpreted >= limits.INDEX_SCRIPT_DOCUMENTS_MAX
+            if not taken.more or self._is_full(writer) or (feeder_is_full and self.is_late is None):
+                self.more = more_before or taken.more
+                return
+
+    def _forget(self, writer: IndexWriter, collection: str, count: int) -> FeedResult:
+        at = self.progress.of(collection)
+        departed = self._departed(writer, collection, at.tombstone_etag, count)
+        gone = self._feeder.forget(writer, self._snapshot, collection, at.tombstone_etag, count)
         at.tombstone_etag = min(
             gone.last_etag if gone.more else self._last_etag,
             departed.last_etag if departed.more else self._last_etag,
         )
         self._count(departed, False)
         self._count(gone, False)
-        while True:
-            # With a limit of time in steps, after each of which the clock is looked at.
-            step = self._left() if self.is_late is None else min(self._left(), limits.INDEX_TIMED_STEP)
-            fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, step)
-            for id in fed.left_out:
-                self._feeder.remove(writer, id)
-            at.document_etag = fed.last_etag if fed.more else self._last_etag
-            ends = self.is_late is None or not fed.more or self.is_late()
-            if not ends and self.documents + fed.documents < self._settings.documents_max:
-                fed.more = False  # for the batch goes on
-                self._count(fed, True)
-                continue
-            self._count(fed, True)
-            return
+        return gone if gone.more else departed
 
-    def _departed(self, writer: IndexWriter, collection: str, since_etag: int) -> FeedResult:
+    def _feed(self, writer: IndexWriter, collection: str, count: int) -> FeedResult:
+        at = self.progress.of(collection)
+        fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, count)
+        for id in fed.left_out:
+            self._feeder.remove(writer, id)
+        at.document_etag = fed.last_etag if fed.more else self._last_etag
+        self._count(fed, True)
+        return fed
+
+    def _departed(self, writer: IndexWriter, collection: str, since_etag: int, count: int) -> FeedResult:
         """Take out ids that were deleted in this collection, and made again in one that the index does not read."""
-        count = self._left()
         result = FeedResult(since_etag)
         for etag, id, now in self._snapshot.departed_since(collection, since_etag, count=count):
             result.last_etag = etag

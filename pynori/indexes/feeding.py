@@ -34,6 +34,7 @@ class FeedResult:
     outputs_max: int = 0  # the most entries that one document gave
     errors: list[tuple[str, str, str]] = field(default_factory=list)  # (document, action, message)
     left_out: list[str] = field(default_factory=list)  # ids that the index must not hold, by its rule for archived ones
+    interpreted: int = 0  # of the documents, those that went through Python
 
     @classmethod
     def of(cls, fed: Fed) -> FeedResult:
@@ -45,6 +46,7 @@ class FeedResult:
         """Add what a call did that went on where this one ended."""
         self.last_etag, self.more = later.last_etag, later.more
         self.documents += later.documents
+        self.interpreted += later.interpreted
         self.failed += later.failed
         self.outputs_max = max(self.outputs_max, later.outputs_max)
         self.errors += later.errors[: limits.INDEX_ERRORS_KEPT_MAX - len(self.errors)]
@@ -126,6 +128,7 @@ def each_document(
                 result.more = True
                 return
             result.documents += 1
+            result.interpreted += 1
             if documents.indexes(document):
                 size_bytes += readable_size_bytes(documents, document.id) if reads_attachments else 0
                 yield document

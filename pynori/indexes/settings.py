@@ -49,6 +49,7 @@ class WorkSettings:
     idle_kept_ms: int = limits.INDEX_IDLE_KEPT_MS
     always_scores: bool = False  # results have a score also where the query ranks nothing
     vector_defaults: tuple[float, int] = (0.0, limits.VECTOR_CANDIDATES_DEFAULT)  # least similarity, candidates
+    changed_bytes_max: int | None = None  # of changed pages, after which a batch reads no more; None: no limit
 
 
 def work_settings(

@@ -64,13 +64,13 @@ class StaticMapFeeder:
             return self._interpret(writer, documents, collection, since_etag, documents_max)
         assert self._entries is not None, "start comes first"
         result = FeedResult(since_etag, more=True)
-        step, interpreted, bytes_left = 1, 0, INDEX_BATCH_SIZE_BYTES_MAX
-        while result.more and result.documents < documents_max and interpreted < INDEX_DECLINED_DOCUMENTS_MAX:
+        step, bytes_left = 1, INDEX_BATCH_SIZE_BYTES_MAX
+        while result.more and result.documents < documents_max and bytes_left > 0:
             fed = writer.feed(
                 documents, collection, result.last_etag, native,
                 documents_max=documents_max - result.documents, bytes_max=bytes_left,
             )  # fmt: skip
-            bytes_left = max(1, bytes_left - fed.size_bytes)
+            bytes_left -= fed.size_bytes
             for document, loaded in native.take_references():
                 if self.references is not None:
                     self.references.note(document, followed(loaded))
@@ -79,9 +79,12 @@ class StaticMapFeeder:
                 break
             # Each change between the two costs a flush, so the interpreter takes more while the engine takes few.
             step = min(2 * step if fed.documents < 4 * step else 1, documents_max - result.documents)
+            bytes_before = writer.changed_bytes
             result.extend(self._interpret(writer, documents, collection, result.last_etag, step))
-            interpreted += step
+            bytes_left -= max(0, writer.changed_bytes - bytes_before)
             self._entries.named(native.program.fields)
+            if result.interpreted >= INDEX_DECLINED_DOCUMENTS_MAX:
+                break
         return result
 
     def _interpret(

@@ -195,7 +195,7 @@ class IndexWorker:
         before = None if self._sealed is None else self._sealed.sealed
         call = functools.partial(
             run_batch, self._database, store, feeder, index.references, at.progress, at.errors, self._clock,
-            _within_budget(index.settings), at.values_seen, before, index.definition.archived,
+            _within_budget(index), at.values_seen, before, index.definition.archived,
         )  # fmt: skip
         try:
             if index.definition.type.startswith("JavaScript") or index.definition.may_embed:
@@ -282,10 +282,16 @@ class IndexWorker:
         self._moved_on(self._index)
 
 
-def _within_budget(settings: WorkSettings) -> WorkSettings:
+def _within_budget(index: Index) -> WorkSettings:
     """Smaller batches where memory is short, for a transaction holds all its pages until it is written."""
-    documents_max = page_budget() // limits.INDEX_DOCUMENT_BUDGET_BYTES
-    return replace(settings, documents_max=documents_max) if 0 < documents_max < settings.documents_max else settings
+    settings, budget = index.settings, page_budget()
+    if budget < limits.INDEX_DOCUMENT_BUDGET_BYTES:
+        return settings
+    documents_max = min(settings.documents_max, budget // limits.INDEX_DOCUMENT_BUDGET_BYTES)
+    changed_bytes_max = budget // limits.INDEX_BATCH_BUDGET_PARTS
+    if index.definition.is_map_reduce:
+        changed_bytes_max //= limits.INDEX_REDUCE_BATCH_PARTS
+    return replace(settings, documents_max=documents_max, changed_bytes_max=changed_bytes_max)
 
 
 def _too_many(outcome: BatchOutcome) -> str:

@@ -295,6 +295,9 @@ class IndexWriter:
     """One write transaction: all of it is durable after `commit`, or nothing. Leaving the `with` block without an
     exception commits. What was put is seen by the writer's own `entries_of` and `meta` only."""
 
+    @property
+    def changed_bytes(self) -> int:
+        """The memory of the pages that it has changed, and of the entries that are not in pages yet."""
     def __enter__(self) -> Self: ...
     def __exit__(
         self, kind: type[BaseException] | None, value: BaseException | None, traceback: TracebackType | None

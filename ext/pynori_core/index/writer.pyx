@@ -16,6 +16,7 @@ from pynori_core.documents cimport (
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_OBJECT, BlittableValue, FieldSink, blittable_get, blittable_root,
 )
+from pynori_core.storage cimport PAGE_SIZE
 from pynori_core.trees cimport PUT_UPSERT, SET_ALL, tree_delete, tree_put
 from pynori_core.base import CorruptError
 
@@ -86,6 +87,11 @@ cdef class IndexWriter:
         if analyzer is not None:
             self.analyzers[number] = analyzer
         return number
+
+    @property
+    def changed_bytes(self):
+        self.live()
+        return self.txn.owner.env.writer.touched_pages * PAGE_SIZE + batch_bytes(&self.batch)
 
     def fields(self):
         self.live()
