@@ -42,7 +42,7 @@ def test_timings_and_explanation_over_http(desk: Run) -> None:
 
     async def test(desk: Any) -> None:
         await desk.put("users/1", "Users", Name="a")
-        answer = await desk.ask("from Users include timings()")
+        answer = await desk.ask("from Users select Name include timings()")
         assert answer["Timings"]["DurationInMs"] >= 0
         assert list(answer["Timings"]["Timings"]) == ["Plan", "Retrieve", "Project"]
         assert "Timings" not in await desk.ask("from Users")
