@@ -26,9 +26,9 @@ MUTANTS = {
     "acceptance leaves before the batch is durable": Mutant(
         "pynori.replication.incoming",
         (
-            ("            applied = await database.apply_batch(made)\n            receiver.done()",
+            ("            applied = await database.apply_batch(made)",
              "            self.position = batch.position\n            self._accept()\n"
-             "            applied = await database.apply_batch(made)\n            receiver.done()"),
+             "            applied = await database.apply_batch(made)"),
             ("            self._accept()\n            if applied.conflicts:", "            if applied.conflicts:"),
         ),
     ),
