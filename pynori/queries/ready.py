@@ -18,7 +18,7 @@ from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex
 from pynori.queries.ready_plan import NotReady, ReadyPlan
 from pynori.queries.request import from_body
-from pynori.queries.service import etag_seed, result_etag
+from pynori.queries.service import etag_seed
 from pynori.runtime.clock import Clock, wire_time
 
 if TYPE_CHECKING:
@@ -30,9 +30,6 @@ if TYPE_CHECKING:
     from pynori.indexes.indexes import Indexes
 
 UNANSWERED: Final = (NotReady, PynoriError, EngineError, LookupError, OverflowError, TypeError, ValueError)
-ANSWER: Final = (
-    b'{"Results":[%b],"Includes":{},"TotalResults":%d,"LongTotalResults":%d,"SkippedResults":%d,%b,"ResultEtag":%d%b}'
-)
 
 
 class Body(msgspec.Struct, rename="pascal", gc=False):
@@ -110,15 +107,13 @@ class ReadyQueries:
                     return None
                 if note is not None:
                     note(self._database.id)
-            results, total, skipped, capped = known.native.run(parameters)
+            answer = known.native.run(parameters, known.seed, known.facts)
         except UNANSWERED:
             known.rest = known.rested = min(known.rested * 2 + 1, QUERY_READY_REST_MAX)
             known.until_ms = float("-inf")
             return None
         known.rested = 0
-        etag = result_etag(known.seed, parameters)
-        limit = b"" if capped is None else b',"CappedMaxResults":%d' % capped
-        return ANSWER % (results, total, total, skipped, known.facts, etag, limit), etag
+        return answer
 
     def _remember(self, asked: Body) -> None:
         if len(self._known) >= QUERY_SHORT_TEXTS:

@@ -71,7 +71,7 @@ class ReadyPlan:
             page = _slot(query.skip), _slot(query.take), self.request.start, self.request.page_size
             fields = _selected(query, index is not None and index.is_reduced, self._plan.access is Access.INDEX)
             score_json = None if score is None else encode(score)
-            native = ReadyQuery(database.store, page, fields, score_json, QUERY_PIECES_SIZE_BYTES)
+            native = ReadyQuery(database.store, page, fields, score_json, QUERY_PIECES_SIZE_BYTES, encode)
             if index is None:
                 self._read_collection(native)
             else:
@@ -94,7 +94,7 @@ class ReadyPlan:
             where, orders = query.where, order_of(query)
             if where is not None and is_call(where, "search"):
                 _require(all(is_call(each.expression, "score") and not each.descending for each in orders))
-                native.rank_by(_search(where, names, view), encode)
+                native.rank_by(_search(where, names, view))
                 where, orders = None, ()
             shapes = [] if where is None else shapes_of(where, names)
             keys = keys_of(orders, names, snapshot)

@@ -83,7 +83,7 @@ class Prepared:
         self.request = request
         self.values = values
         seed = etag_seed(database, index, request, sorters, moved, _moment_in(request.text, values))
-        self.result_etag = result_etag(seed, request.parameters)
+        self.result_etag = xxh3_64_of(encode(request.parameters), seed) >> 1  # as ReadyQuery.run makes it
 
     @property
     def finds_groups(self) -> bool:
@@ -184,10 +184,6 @@ def etag_seed(
     """A number over everything that an answer depends on, but for the parameters."""
     seen = 0 if index is None else index.etag
     return etag_number(database.id, database.last_etag, seen, _all_but_parameters(request), moved, sorters, moment)
-
-
-def result_etag(seed: int, parameters: Mapping[str, Any]) -> int:
-    return xxh3_64_of(encode(parameters), seed) >> 1
 
 
 def _moment_in(text: str, values: Values) -> str:

@@ -50,3 +50,13 @@ cdef inline void output_byte(Output* output, uint8_t value) noexcept nogil:
     if output_reserve(output, 1):
         output.data[output.size] = value
         output.size += 1
+
+
+cdef inline void output_decimal(Output* output, unsigned long long number) noexcept nogil:
+    cdef char digits[20]
+    cdef size_t first = sizeof(digits)
+    while number or first == sizeof(digits):
+        first -= 1
+        digits[first] = c'0' + <char>(number % 10)
+        number //= 10
+    output_append(output, digits + first, sizeof(digits) - first)

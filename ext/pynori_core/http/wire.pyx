@@ -6,6 +6,8 @@ from libc.stdio cimport snprintf
 from libc.string cimport memchr, memcmp, memcpy, memset
 from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
 
+from pynori_core.base cimport Output, output_append, output_decimal
+
 import re
 
 cdef double* WIRE_BOUNDS_US = [
@@ -18,7 +20,6 @@ cdef enum:
     WRITTEN_FIXED_BYTES = 7 + 18 + 2
 cdef bytes VERSION_END = b" HTTP/1.1"
 cdef bytes QUERY_HASH = b"?queryHash="
-cdef bytes QUERY_MESSAGE = b'%bContent-Length: %d\r\nETag: "%d"\r\n\r\n%b'
 cdef object CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: ?([0-9]+)\r\n", re.IGNORECASE)
 cdef dict METHODS = {b"GET": "GET", b"PUT": "PUT", b"POST": "POST", b"DELETE": "DELETE", b"HEAD": "HEAD"}
 # Fields that must not come twice: two readers of such a request could understand it differently.
@@ -110,7 +111,7 @@ cdef class Wire:
         if body is None:
             return False
         if len(body) < self.plain_size_bytes:
-            self.transport.write(QUERY_MESSAGE % (self.moment.read_head, len(body), etag, body))
+            self.transport.write(query_message(self.moment.read_head, etag, body))
         else:
             self.answer_compressed(body, etag)
         self.requests += 1
@@ -360,6 +361,20 @@ cdef bint is_repeated_query(Repeated repeated, const unsigned char* text, Py_ssi
         if not is_plain(text[position]) and text[position] not in b"+=":
             return False
     return stands_at(text + begin, QUERY_HASH)
+
+
+cdef bytes query_message(bytes head, unsigned long long etag, bytes body):
+    cdef uint8_t room[80]
+    cdef Output fields = Output(&room[0], 0, sizeof(room), sizeof(room), 0, False)  # they fit, so it never grows
+    cdef bytes message
+    output_append(&fields, b"Content-Length: ", 16)
+    output_decimal(&fields, len(body))
+    output_append(&fields, b'\r\nETag: "', 9)
+    output_decimal(&fields, etag)
+    output_append(&fields, b'"\r\n\r\n', 5)
+    message = PyBytes_FromStringAndSize(NULL, len(head) + fields.size + len(body))
+    append(append(append(message, head, len(head)), <const char*>room, fields.size), body, len(body))
+    return message
 
 
 cdef bint write_written(object transport, bytes head, const uint8_t* id, Py_ssize_t id_size, const char* vector,

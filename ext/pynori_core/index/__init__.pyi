@@ -162,7 +162,7 @@ Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...]]
 class ReadyQuery:
     def __init__(
         self, documents: DocumentStore, page: tuple[Slot, Slot, int, int], fields: tuple[Selected, ...] | None,
-        score: bytes | None, size_bytes_max: int,
+        score: bytes | None, size_bytes_max: int, encode: Callable[[object], bytes],
     ) -> None:
         """page: skip and take of the text, start and size of the request. score: of results that nothing ranks."""
     def read_collection(self, name: str, id: Slot) -> None: ...
@@ -170,9 +170,9 @@ class ReadyQuery:
         self, index: IndexStore, txn_id: int, is_reduced: bool, conditions: tuple[tuple[object, ...], ...],
         keys: list[SortKey], time_ms: float,
     ) -> None: ...
-    def rank_by(self, search: tuple[int, int, Slot, bool], encode: Callable[[float], bytes]) -> None: ...
-    def run(self, parameters: dict[str, object]) -> tuple[bytes, int, int, int | None]:
-        """Results with commas between them, total, skipped, and how many the text's own limit leaves.
+    def rank_by(self, search: tuple[int, int, Slot, bool]) -> None: ...
+    def run(self, parameters: dict[str, object], seed: int, facts: bytes) -> tuple[bytes, int]:
+        """The answer and its etag, a hash of the parameters under `seed`. facts: further properties of the answer.
 
         Raises LookupError, OverflowError, TypeError, ValueError or EngineError for whatever is not the plain case.
         """

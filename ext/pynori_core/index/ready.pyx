@@ -1,4 +1,4 @@
-"""A query whose text is understood: from the values of its parameters to the JSON of its results in one call.
+"""A query whose text is understood: from the values of its parameters to the JSON of its answer in one call.
 
 The call keeps the interpreter's lock and holds no snapshot afterwards. It serves the plain case alone. It raises for an
 unusual value, for another commit of the index, and when time or size run out; then the caller takes the general way.
@@ -10,14 +10,19 @@ cimport cython
 from libc.stdint cimport INT32_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_byte, output_clear, output_init, output_release
+from pynori_core.base cimport (
+    E_NOT_FOUND, OK, Output, hash64, output_byte, output_clear, output_decimal, output_init, output_release,
+)
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, CollectionRecord, DocumentStore, Item, Snapshot, Text,
     Walk as DocumentWalk, collection_find, collection_read, identifier_key, item_write, monotonic_ns, snapshot_begin,
     snapshot_end, snapshot_exception, snapshot_find, store_enter_or_raise, store_keep_output, store_leave,
     store_take_output, text_of, walk_collection, walk_next,
 )
+from pynori_core.storage cimport env_begin_read, env_end_read
 from pynori_core.trees cimport Cursor, cursor_init
+
+cdef bytes ANSWER_START = b'{"Results":['
 
 
 cdef struct Answering:
@@ -38,6 +43,7 @@ cdef class ReadyQuery:
     cdef tuple fields                  # as selection_write takes them; None: whole results
     cdef bytes score                   # of results that nothing ranks; None: they have none
     cdef size_t size_bytes_max
+    cdef object encode                 # gives the JSON of a value
     # Without an index.
     cdef bytes collection              # its key
     cdef object id                     # slot; None: all of the collection
@@ -47,10 +53,11 @@ cdef class ReadyQuery:
     cdef bint is_reduced
     cdef tuple conditions, search
     cdef list keys
-    cdef object encode
+    cdef IndexSnapshot ended           # of the last call: its trees are those of the next one
 
     def __cinit__(self, DocumentStore documents not None, tuple page not None, tuple fields, bytes score,
-                  size_t size_bytes_max):
+                  size_t size_bytes_max, encode):
+        self.encode = encode
         self.documents, self.fields, self.score, self.size_bytes_max = documents, fields, score, size_bytes_max
         self.skip, self.take, self.start, self.page_size = page
 
@@ -63,15 +70,17 @@ cdef class ReadyQuery:
         """Results are entries of an index. Conditions and keys are those of `page_of`, with slots for values."""
         if len(conditions) > ALL_MAX or len(keys) > SORT_KEYS_MAX:
             raise ValueError(f"at most {ALL_MAX} conditions and {SORT_KEYS_MAX} keys")
-        self.index, self.txn_id, self.is_reduced = index, txn_id, is_reduced
+        self.index, self.txn_id, self.is_reduced, self.ended = index, txn_id, is_reduced, None
         self.conditions, self.keys, self.time_ns = conditions, keys[:], <uint64_t>(time_ms * 1e6)
 
-    def rank_by(self, tuple search not None, encode):
-        """They are the best of a search: (field, analyzer, slot, every word). encode: gives the JSON of a score."""
-        self.search, self.encode = search, encode
+    def rank_by(self, tuple search not None):
+        """They are the best of a search: (field, analyzer, slot, every word)."""
+        self.search = search
 
-    def run(self, dict parameters not None):
-        """(results with commas between them, total, skipped, how many the text's own limit leaves or None)."""
+    def run(self, dict parameters not None, uint64_t seed, bytes facts not None):
+        """The answer and its etag, a hash of the parameters under `seed`. facts: further properties of the answer."""
+        cdef bytes values = self.encode(parameters)
+        cdef uint64_t etag = hash64(<const char*>values, len(values), seed) >> 1
         cdef IndexSnapshot index = None
         cdef Answering answer
         cdef uint64_t take = count_in(self.take, parameters, INT32_MAX)
@@ -85,14 +94,16 @@ cdef class ReadyQuery:
         try:
             answer.output = store_take_output(self.documents)
             if self.index is not None:     # first: what it has seen, the documents' snapshot has too
-                index = snapshot_open(self.index.env.read(), self.index.columns)
+                index = ready_snapshot(self)
             documents_check(&answer, snapshot_begin(self.documents, &answer.documents))
+            append_bytes(answer.output, ANSWER_START)
             if index is None:
                 ready_collection(self, parameters, &answer)
             else:
                 ready_entries(self, index, parameters, &answer)
+            ending_write(&answer, take, etag, facts)
             documents_check(&answer, answer.output.failure)
-            results = answer.output.data[:answer.output.size]
+            return answer.output.data[:answer.output.size], etag
         finally:
             snapshot_end(&answer.documents)
             output_release(&answer.whole)
@@ -100,9 +111,24 @@ cdef class ReadyQuery:
                 store_keep_output(self.documents, answer.output)
             store_leave(self.documents)
             if index is not None:
-                index.close()
-        capped = min(take, answer.paging.total - min(skip, answer.paging.total)) if take < <uint64_t>INT32_MAX else None
-        return results, answer.paging.total, answer.missing, capped
+                env_end_read(&index.txn.memory)
+                self.ended = index
+
+
+cdef IndexSnapshot ready_snapshot(ReadyQuery query):
+    """A snapshot of the commit that the query was made for."""
+    cdef IndexSnapshot index = query.ended
+    cdef int code = OK
+    query.ended = None
+    if index is None:
+        index = snapshot_open(query.index.env.read(), query.index.columns)
+    else:
+        code = env_begin_read(query.index.env.enter(), &index.txn.memory)
+        query.index.env.leave()
+    if code != OK or index.txn.memory.id != query.txn_id:
+        index.close()
+        raise LookupError("the index has moved on")
+    return index
 
 
 # ---- values
@@ -189,8 +215,6 @@ cdef int ready_collection(ReadyQuery query, dict parameters, Answering* answer) 
 cdef int ready_entries(ReadyQuery query, IndexSnapshot index, dict parameters, Answering* answer) except -1:
     cdef double* scores = NULL
     cdef IdList page
-    if index.txn.memory.id != query.txn_id:
-        raise LookupError("the index has moved on")
     index.deadline_ns = monotonic_ns() + query.time_ns
     ids_init(&page)
     try:
@@ -270,7 +294,7 @@ cdef int result_write(ReadyQuery query, Answering* answer, const Item* item, Tex
     answer.read_bytes += stored.size + (item.body_size if item != NULL else 0)
     if max(answer.read_bytes, output.size) > query.size_bytes_max:
         raise ValueError("an answer that has to be streamed")
-    if output.size:
+    if output.size > <size_t>len(ANSWER_START):
         output_byte(output, c',')
     if item == NULL and query.fields is None:
         group_write(stored, output)
@@ -288,3 +312,22 @@ cdef int result_write(ReadyQuery query, Answering* answer, const Item* item, Tex
         append_bytes(output, score)
         append_bytes(output, b"}}")
     return 0
+
+
+cdef void ending_write(const Answering* answer, uint64_t take, uint64_t etag, bytes facts) noexcept:
+    """What follows the results. take: the limit of the text itself."""
+    cdef uint64_t total = answer.paging.total
+    append_number(answer.output, b'],"Includes":{},"TotalResults":', total)
+    append_number(answer.output, b',"LongTotalResults":', total)
+    append_number(answer.output, b',"SkippedResults":', answer.missing)
+    append_number(answer.output, b',"ResultEtag":', etag)
+    if take < <uint64_t>INT32_MAX:
+        append_number(answer.output, b',"CappedMaxResults":', min(take, total - min(answer.paging.skip, total)))
+    output_byte(answer.output, c',')
+    append_bytes(answer.output, facts)
+    output_byte(answer.output, c'}')
+
+
+cdef void append_number(Output* output, bytes before, uint64_t number) noexcept:
+    append_bytes(output, before)
+    output_decimal(output, number)
