@@ -31,6 +31,12 @@ def test_the_query_of_readme_has_the_answer_that_stands_there(serve, tmp_path: P
         assert code == 0 and "warn" not in talk and "error" not in talk
 
 
+def test_the_program_of_readme_needs_no_server(tmp_path: Path) -> None:
+    (program,) = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text(encoding="utf-8"), re.DOTALL)
+    done = subprocess.run([sys.executable, "-c", program], cwd=tmp_path, capture_output=True, text=True, timeout=30)
+    assert (done.returncode, done.stdout) == (0, "Chang\n"), done.stderr
+
+
 def test_a_first_program_in_python(serve, tmp_path: Path) -> None:
     """The manual's program, word for word but for the address, prints the name of the friend."""
     page = (ROOT / "docs" / "documents.md").read_text(encoding="utf-8")
