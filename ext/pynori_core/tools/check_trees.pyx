@@ -154,7 +154,7 @@ cdef class TreeChecker:
             ("leaf pages", header.leaf_pages, counts.leaf_pages), ("run pages", header.run_pages, counts.run_pages),
         ):
             if stated != counted:
-                self.report("T8", f"tree '{self.name}': header says {stated} {what}, counted {counted}")
+                self.report_page("T8", header.root, f"header says {stated} {what} under this root, counted {counted}")
         return len(self.findings) == before
 
     cdef int subtree(self, uint64_t page, int level, bytes low, bytes high, Counts counts, bint root) except -1:
