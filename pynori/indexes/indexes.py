@@ -105,7 +105,8 @@ class Indexes:
                 return found
             existing = [each.definition for each in self.automatic()]
             definition = to_build(need, [each for each in existing if isinstance(each, AutoIndexDefinition)])
-            make_feeder(definition, self._database)  # raises when there can be no such index
+            # It raises when there can be no such index. The first grouping loads modules for a tenth of a second.
+            await asyncio.get_running_loop().run_in_executor(None, make_feeder, definition, self._database)
             self._check_room([definition.name])
             await self._record.put_automatic(definition)
             await self.reconcile()
