@@ -14,7 +14,8 @@ ROOT = Path(__file__).resolve().parent.parent
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # Modules whose package has another name.
 PACKAGES = {
-    "faiss": "faiss-cpu", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng", "simdjson": "pysimdjson",
+    "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
+    "simdjson": "pysimdjson",
 }  # fmt: skip
 OF_FIXTURES = {"pytest", "ravendb"}  # whoever uses the fixtures has them
 STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
@@ -34,9 +35,9 @@ def imported(folder: Path) -> set[str]:
     return {PACKAGES.get(name, name) for name in found}
 
 
-@pytest.mark.parametrize(("folder", "extra"), [("pynori", "tables"), ("bench", "bench")])
-def test_what_is_imported_is_installed(folder: str, extra: str) -> None:
-    """The requirements of the package, with those of its extra, cover the imports of a folder."""
-    wanted = PROJECT["dependencies"] + PROJECT["optional-dependencies"].get(extra, [])
+@pytest.mark.parametrize(("folder", "extras"), [("pynori", ["cloud", "security", "tables"]), ("bench", ["bench"])])
+def test_what_is_imported_is_installed(folder: str, extras: list[str]) -> None:
+    """The requirements of the package, with those of its extras, cover the imports of a folder."""
+    wanted = PROJECT["dependencies"] + [each for extra in extras for each in PROJECT["optional-dependencies"][extra]]
     names = {re.split(r"[^\w-]", requirement, maxsplit=1)[0] for requirement in wanted}
     assert imported(ROOT / folder) - OF_FIXTURES <= names
