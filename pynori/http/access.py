@@ -1,7 +1,7 @@
 """What callers may do: permissions, and the callers who hold them.
 
-Each row of `routes.py` states the permission that it needs, and `Route.call` asks the caller for it. Nothing else
-decides who may do what.
+Each row of `routes.py` states the permission that it needs, and `Route.call` asks the caller for it. A handler asks
+with `Request.require` where the content of a request needs more.
 """
 
 from __future__ import annotations
@@ -34,6 +34,9 @@ class Caller:
     # For requests whose path names no database: READ for whoever is known. An operator needs no other permission.
     server: Permission
     databases: Mapping[str, Permission] = field(default_factory=dict)  # by the database's name in lower case
+    id: str = ""  # owns the operations that the caller begins; a renewed certificate keeps it
+    name: str = ""  # under which the certificate is registered
+    thumbprint: str = ""  # of the certificate; "": the server asks for none
 
     def holds(self, permission: Permission, database_name: str) -> bool:
         """Whether the caller has this permission for a database; "": for the server."""

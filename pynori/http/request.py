@@ -110,6 +110,11 @@ class Route:
     operation: str = ""  # under which its requests are counted; "": not at all
     by_id: bool = False  # `?id=X` alone reads or writes one document: the native half of a connection may run it
     multipart: Handler | None = None  # takes the place of `handler` for a body in parts, which it reads as a stream
+    is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
+
+    def __post_init__(self) -> None:
+        if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":
+            object.__setattr__(self, "is_audited", True)
 
     def for_fields(self, fields: dict[bytes, bytes]) -> Route:
         """The route of a request with these header fields."""
@@ -170,9 +175,7 @@ class Route:
 
     def admit(self, request: Request) -> None:
         """Raises: Forbidden when the caller lacks the route's permission for the database in the path."""
-        if not request.caller.holds(self.permission, request.database_name):
-            where = f"the database '{request.database_name}'" if request.database_name else "the server"
-            raise Forbidden(f"the caller lacks the permission '{self.permission.text}' for {where}")
+        request.require(self.permission)
 
 
 def whole(
@@ -180,6 +183,11 @@ def whole(
 ) -> Route:
     """A route whose body is read as a whole."""
     return Route(method, path, handler, permission, Body.WHOLE, REQUEST_BODY_SIZE_BYTES_MAX, operation, by_id)
+
+
+def audited(route: Route) -> Route:
+    """The route with each of its requests in the audit log."""
+    return replace(route, is_audited=True)
 
 
 def answering(error: PynoriError) -> Route:
@@ -224,6 +232,7 @@ class Request:
         "keep_alive",
         "listener",
         "method",
+        "notes",
         "path",
         "query_text",
         "route",
@@ -259,6 +268,7 @@ class Request:
         self.keep_alive = True
         self.state_fields = False  # it carries fields that concern the cluster's state
         self.unread = False  # a part of it will never be read
+        self.notes: dict[str, Any] | None = None  # for its line of the audit log; None: it gets none
         self._query: Query | None = None
 
     @property
@@ -274,6 +284,23 @@ class Request:
     @property
     def url(self) -> str:
         return f"{self.path}?{self.query_text}" if self.query_text else self.path
+
+    def may(self, permission: Permission, database_name: str = "") -> bool:
+        """Whether the caller has a permission for a database; "": for that of the path, or else for the server."""
+        return self.caller.holds(permission, database_name or self.database_name)
+
+    def require(self, permission: Permission, action: str = "this request", database_name: str = "") -> None:
+        """Raises: Forbidden unless the caller `may`. action: what needs the permission, for the message."""
+        name = database_name or self.database_name
+        if not self.caller.holds(permission, name):
+            where = f"the database '{name[:200]}'" if name and permission < Permission.OPERATOR else "the server"
+            who = f"the certificate '{self.caller.name}'" if self.caller.name else "the caller"
+            raise Forbidden(f"{who} lacks the permission '{permission.text}' for {where}, which {action} needs")
+
+    def note(self, **details: Any) -> None:
+        """Add to the request's line in the audit log what its body names. Never pass a secret."""
+        if self.notes is not None:
+            self.notes.update(details)
 
     def release(self) -> None:
         """Give a large body and its part of the budget back."""

@@ -46,6 +46,7 @@ class Operation:
         "id",
         "killed",
         "kind",
+        "owner",
         "status",
     )
 
@@ -53,6 +54,7 @@ class Operation:
         self.id = id
         self.kind = kind
         self.description = description
+        self.owner = ""  # the id of the caller who began it; "": the server itself, or it has no certificates
         self._on_change = on_change
         self._progress: dict[str, Any] | None = None
         self.killed = asyncio.Event()
@@ -144,7 +146,7 @@ class Operations(Part):
         self._last_id += 1
         return self._last_id
 
-    def start(self, id: int, kind: str, description: str) -> Operation:
+    def start(self, id: int, kind: str, description: str, owner: str = "") -> Operation:
         """Register an operation under an id that a client took before."""
         self._sweep()
         if id < 1 or id in self._running or id in self._ended:
@@ -153,6 +155,7 @@ class Operations(Part):
             raise Overloaded(f"OPERATIONS_RUNNING_MAX: {limits.OPERATIONS_RUNNING_MAX} operations are running")
         self._last_id = max(self._last_id, id)
         operation = self._running[id] = Operation(id, kind, description, self._clock, self._on_change)
+        operation.owner = owner
         return operation
 
     def state(self, id: int) -> dict[str, Any] | None:
