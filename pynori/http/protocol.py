@@ -2,8 +2,8 @@
 
 Heads and framing are read by httptools (llhttp in its strict mode); limits, bodies, order, back-pressure and closing
 are ours. Requests run one after the other, so pipelined ones see what the earlier ones did. A handler that answers at
-once costs no task; see response.py. The native half, `pynori_core.http`, collects heads and takes the short cuts
-for clients that repeat themselves.
+once costs no task; see response.py. The native half, `pynori_core.http`, collects heads. Clients that repeat
+themselves take the ways of short_cuts.py.
 
 Invariants:
 - `current` is the request whose answer is due; `queue` holds later ones, in order. current None => queue empty, unless
@@ -15,21 +15,17 @@ from __future__ import annotations
 
 import asyncio
 import logging
-import sys
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
-from functools import partial
 from typing import Any, NoReturn, Protocol
 
 import httptools
-from pynori_core.http import Moment, Wire
+from pynori_core.http import Moment
 
 from pynori.errors import BadRequest, Overloaded, PynoriError
-from pynori.http.access import ANYBODY, Caller, Permission
+from pynori.http.access import ANYBODY, Caller
 from pynori.http.body import ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.compression import answer_coding, coding_fields, compress, compress_chunks
-from pynori.http.handlers import queries
-from pynori.http.handlers.documents import put, written
 from pynori.http.head import (
     BODY_FIELDS,
     body_coding,
@@ -41,9 +37,10 @@ from pynori.http.head import (
     without_offer,
 )
 from pynori.http.intake import hand_over, may_read_on
-from pynori.http.request import Body, Request, RequestListener, Route, answering
+from pynori.http.request import Body, Request, answering
 from pynori.http.response import Answer, Deferred, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.shapes import error_response
+from pynori.http.short_cuts import ShortCutListener, ShortCuts
 from pynori.http.stream import close_chunks, gather
 from pynori.limits import (
     BUDGET_FREE_SIZE_BYTES,
@@ -61,14 +58,12 @@ STATE_FIELDS = frozenset((b"topology-etag", b"client-configuration-etag", b"know
 LONG_READS = frozenset(("query", "stream", "multi_get"))  # operations of routes
 RESET = b"RESET "
 STAND_IN = b"PATCH "  # as long, so that positions stay true
-# The route of what the native half has begun.
-COUNTED = Route("PUT", "", put, Permission.WRITE)
 JOINED_BODY_SIZE_BYTES_MAX = 64 * 1024  # larger bodies are handed over beside their head instead of copied behind it
 
 log = logging.getLogger("pynori.http")
 
 
-class ConnectionListener(RequestListener, Protocol):
+class ConnectionListener(ShortCutListener, Protocol):
     """The listener, as its connections know it."""
 
     loop: asyncio.AbstractEventLoop
@@ -93,15 +88,14 @@ class ConnectionListener(RequestListener, Protocol):
     def bare_head(self, status: int) -> bytes:
         """The same for an answer without a body."""
 
-    def freshness(self, request: Request) -> bytes:
-        """Fields that tell the client to ask for the topology or its configuration again."""
-
     def count(self, request: Request, status: int) -> None:
         """Count an answered request."""
 
 
-class Connection(Wire, asyncio.Protocol):
+class Connection(ShortCuts, asyncio.Protocol):
     """The protocol object of one accepted socket."""
+
+    listener: ConnectionListener
 
     def __init__(self, listener: ConnectionListener) -> None:
         super().__init__(listener.moment)
@@ -117,9 +111,6 @@ class Connection(Wire, asyncio.Protocol):
         self.continue_due = False  # "100 Continue" has to be sent when the earlier answers are out
         self.is_reset = False  # the head that is being parsed began with RESET
         self.head_without_offer = b""  # of a request whose offer of another protocol is passed over
-        self.known_state_fields = False  # of the field block that `Wire` remembers
-        self.write_path = ""  # of the writes that `Wire` begins
-        self.native_database = ""  # that `Wire` may read or write without a request
 
         # Requests on their way to an answer.
         self.queue = deque[Request]()
@@ -143,68 +134,6 @@ class Connection(Wire, asyncio.Protocol):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
         self.listener.opened(self)
-
-    def take(self, method: str, path: str, query: str, body: bytes) -> bool:
-        """Run a request whose field block has been accepted before. False: it has to be parsed after all."""
-        listener = self.listener
-        try:
-            route, database_name = listener.find(method, path)
-        except PynoriError as error:
-            route, database_name = answering(error), ""
-        if route.multipart is not None:
-            route = route.for_fields(self.known)
-        if route.body is Body.STREAM or len(body) > route.body_size_bytes_max:
-            return False
-        self.requests += 1
-        request = Request(listener, self.caller, method, path, query, self.known, route, database_name, body)
-        request.state_fields = self.known_state_fields
-        self.start(request)
-        if (route.by_id and query.startswith("id=")) or (route.handler is queries.post and self.current is None):
-            self.remember_way(request)
-        return True
-
-    def remember_way(self, request: Request) -> None:
-        """Let the native half run requests that differ from this one only in the body, and the id or the hash."""
-        fields = request.fields
-        if "&" in request.query_text or b"if-none-match" in fields or b"if-match" in fields:
-            return
-        state = self.listener.server.state
-        index = state.raft_index
-        if request.state_fields and (self.listener.freshness(request) or b"known-raft-index" in fields):
-            return
-        try:
-            request.route.admit(request)
-            opened = request.open_database()
-        except PynoriError:
-            return
-        prefix = f"{request.method} {request.path}?id=".encode("ascii")
-        self.native_database = request.database_name
-        watched = state if request.state_fields else None
-        if request.route.handler is queries.post:
-            answer = partial(opened.ready_queries.answer, note=self.listener.server.query_threads.shares.note)
-            plain_size_bytes = COMPRESSED_SIZE_BYTES_MIN if answer_coding(request) else sys.maxsize
-            self.remember_query(f"POST {request.path}".encode("ascii"), answer, plain_size_bytes, watched, index)
-        elif request.method == "GET":
-            self.remember_read(prefix, opened.database.bounded.answer, watched, index)
-        elif request.method == "PUT":
-            self.write_path = request.path
-            self.remember_write(prefix, opened.database.puts, watched, index)
-
-    def answer_compressed(self, body: bytes, etag: int) -> None:
-        """Send the answer to a query that the native half has run."""
-        request = self.written_request()
-        self.respond(request, queries.ready_response(request, body, etag))
-
-    def answer_write(self, id: str, change_vector: str) -> None:
-        """Answer a write that the native half began and cannot answer itself."""
-        self.respond(self.written_request(), written(id, change_vector))
-
-    def answer_write_failure(self, error: BaseException) -> None:
-        self.respond(self.written_request(), error_response(error, self.write_path))
-
-    def written_request(self) -> Request:
-        """Stands for a request that the native half began. The native half counts its duration."""
-        return Request(self.listener, self.caller, "PUT", self.write_path, "", self.known, COUNTED, "", b"")
 
     def parse(self, data: bytes) -> None:
         """Feed what has arrived to the parser."""
