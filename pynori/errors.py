@@ -66,6 +66,12 @@ class InvalidArgument(BadRequest):
     code = "invalid_argument"
 
 
+class WrongKey(InvalidArgument):
+    """Encrypted files are opened without their key or with another one, or plain files with a key."""
+
+    code = "wrong_key"
+
+
 class DocumentDoesNotFit(InvalidArgument):
     """A document or a value does not have the fields and types of its class. The message names the field."""
 

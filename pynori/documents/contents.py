@@ -14,8 +14,7 @@ import struct
 from collections import Counter
 from collections.abc import AsyncGenerator, Iterable, Iterator
 from contextlib import closing, contextmanager
-from pathlib import Path
-from typing import NamedTuple, Protocol
+from typing import IO, NamedTuple, Protocol
 
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
 
@@ -76,8 +75,7 @@ class ContentDatabase(Protocol):
 
     name: str
 
-    @property
-    def directory(self) -> Path | None: ...
+    def temporary_file(self, memory_bytes_max: int) -> IO[bytes]: ...
     @property
     def growth_refused(self) -> str | None: ...
     def snapshot(self) -> DocumentSnapshot: ...

@@ -17,7 +17,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any
+from typing import IO, Any
 from weakref import WeakSet
 
 from pynori_core.base import EngineError, WriteStart
@@ -60,6 +60,8 @@ from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, befo
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
 from pynori.runtime.rand import Rand, SystemRand
+from pynori.security.keys import Key
+from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
@@ -84,6 +86,7 @@ class DatabaseOptions:
     # Gives the JSON under a key of a database's compare-exchange values; None: there is none.
     compare_exchange: Callable[[str, str], bytes | None] = lambda name, key: None
     embedder: Embedder | None = None  # turns texts into vectors
+    key: Key | None = None  # encrypts its files
 
 
 class Database:
@@ -197,6 +200,10 @@ class Database:
     def directory(self) -> Path | None:
         """The folder of its files; None: it is in memory."""
         return self._directory
+
+    def temporary_file(self, memory_bytes_max: int) -> IO[bytes]:
+        """A file without a name beside the database, encrypted if the database is. It is in memory up to a size."""
+        return temporary_file(memory_bytes_max, self._directory, encrypted=self.options.key is not None)
 
     async def close_compacted(
         self, target: Path, before_switch: Callable[[], None], compacting: Callable[[Compaction], None]

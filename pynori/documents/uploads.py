@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import errno
-import tempfile
 from collections.abc import AsyncIterable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from typing import IO, NamedTuple
@@ -109,10 +108,7 @@ class Uploads:
         if reason := self._contents.database.growth_refused:
             raise DiskFull(reason)
         if self._file is None:
-            folder = self._contents.database.directory
-            self._file = tempfile.SpooledTemporaryFile(  # noqa: SIM115
-                limits.UPLOAD_STEP_SIZE_BYTES, dir=None if folder is None else str(folder)
-            )
+            self._file = self._contents.database.temporary_file(limits.UPLOAD_STEP_SIZE_BYTES)
         data, self._waiting = self._waiting, bytearray()
         self._file_size_bytes += len(data)
         if len(data) <= limits.STREAM_CHUNK_SIZE_BYTES:

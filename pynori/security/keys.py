@@ -1,0 +1,64 @@
+"""A secret key of 256 bits: how people write it, and the keys that are derived from it.
+
+Only derived keys encrypt, one for each purpose. No message and no `repr` shows a key.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+import hmac
+
+from pynori.errors import InvalidArgument
+from pynori.runtime.rand import SystemRand
+
+KEY_SIZE_BYTES = 32
+KEY_FORM = f"{KEY_SIZE_BYTES} bytes, or these as 44 characters of base64"
+
+
+class Key:
+    """A key. Comparisons take constant time."""
+
+    __slots__ = ("secret",)
+
+    def __init__(self, given: str | bytes, name: str = "The key") -> None:
+        """given: the bytes, or their base64 as it is typed or saved. `name` begins the message.
+
+        Raises: InvalidArgument.
+        """
+        if not isinstance(given, str | bytes):
+            raise InvalidArgument(f"{name} must be {KEY_FORM}; it is of type {type(given).__name__}")
+        self.secret = given if isinstance(given, bytes) and len(given) == KEY_SIZE_BYTES else _decode(given, name)
+
+    @classmethod
+    def generate(cls) -> Key:
+        return cls(SystemRand().random_bytes(KEY_SIZE_BYTES))
+
+    def text(self) -> str:
+        """The key in base64."""
+        return base64.b64encode(self.secret).decode("ascii")
+
+    def derive(self, purpose: str) -> bytes:
+        """The key for one purpose: BLAKE2b of its name, keyed with this key."""
+        return hashlib.blake2b(purpose.encode(), key=self.secret, digest_size=KEY_SIZE_BYTES).digest()
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, Key) and hmac.compare_digest(self.secret, other.secret)
+
+    def __hash__(self) -> int:
+        return hash(self.derive("hash"))
+
+    def __repr__(self) -> str:
+        return "Key(...)"
+
+
+def _decode(given: str | bytes, name: str) -> bytes:
+    try:
+        if isinstance(given, bytes):
+            given = given.decode("utf-16" if given[:2] in (b"\xff\xfe", b"\xfe\xff") else "utf-8")
+        secret = base64.b64decode(given.lstrip("\ufeff").strip(), validate=True)
+    except ValueError:
+        raise InvalidArgument(f"{name} must be {KEY_FORM}; it is not base64") from None
+    if len(secret) != KEY_SIZE_BYTES:
+        raise InvalidArgument(f"{name} must be {KEY_FORM}; read as base64, it has {len(secret)} bytes")
+    return secret

@@ -1,0 +1,98 @@
+"""Temporary files without a name, encrypted where they hold the data of an encrypted database.
+
+Such a file has a random key of its own, which exists in memory only. It is a row of sealed blocks of equal size.
+"""
+
+from __future__ import annotations
+
+import errno
+import io
+import os
+import tempfile
+from pathlib import Path
+from typing import IO, Any
+
+from pynori.security.keys import Key
+from pynori.security.sodium import SEAL_SIZE_BYTES, seal, unseal
+
+BLOCK_SIZE_BYTES = 65_536
+
+
+def temporary_file(memory_bytes_max: int, folder: Path | None = None, *, encrypted: bool) -> IO[bytes]:
+    """A file to write, seek and read, which stays in memory up to a size. folder: None is the system's."""
+    where = None if folder is None else str(folder)
+    file = tempfile.SpooledTemporaryFile(max(1, memory_bytes_max), dir=where)  # noqa: SIM115
+    return io.BufferedRandom(_SealedBlocks(file)) if encrypted else file
+
+
+class _SealedBlocks(io.RawIOBase):
+    """Keeps one block in the clear, and seals it when another one is needed."""
+
+    def __init__(self, file: IO[bytes]) -> None:
+        self._file = file
+        self._key = Key.generate().secret
+        self._size_bytes = self._offset = 0
+        self._block, self._number, self._changed = bytearray(BLOCK_SIZE_BYTES), 0, False
+        self._stored_count = 0  # of blocks
+
+    def readable(self) -> bool:
+        return True
+
+    def writable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
+        offset += (0, self._offset, self._size_bytes)[whence]
+        if offset < 0:
+            raise OSError(errno.EINVAL, "the place lies before the start of the file")
+        self._offset = offset
+        return offset
+
+    def truncate(self, size: int | None = None) -> int:
+        self._size_bytes = min(self._size_bytes, self._offset if size is None else size)
+        return self._size_bytes
+
+    def readinto(self, buffer: Any) -> int:
+        if self._offset >= self._size_bytes:
+            return 0
+        view, start = memoryview(buffer), self._turn_to_offset()
+        count = min(len(view), BLOCK_SIZE_BYTES - start, self._size_bytes - self._offset)
+        view[:count] = self._block[start : start + count]
+        self._offset += count
+        return count
+
+    def write(self, data: Any) -> int:
+        if self._offset > self._size_bytes:
+            raise io.UnsupportedOperation("an encrypted temporary file has no holes")
+        start = self._turn_to_offset()
+        piece = memoryview(data)[: BLOCK_SIZE_BYTES - start]
+        self._block[start : start + len(piece)], self._changed = piece, True
+        self._offset += len(piece)
+        self._size_bytes = max(self._size_bytes, self._offset)
+        return len(piece)
+
+    def close(self) -> None:
+        super().close()
+        self._file.close()
+
+    def _turn_to_offset(self) -> int:
+        """Have the block of the present offset in the clear; returns the offset in it."""
+        number, start = divmod(self._offset, BLOCK_SIZE_BYTES)
+        if number == self._number:
+            return start
+        stored_bytes = BLOCK_SIZE_BYTES + SEAL_SIZE_BYTES
+        if self._changed:
+            self._file.seek(self._number * stored_bytes)
+            self._file.write(seal(self._key, bytes(self._block), b"%d" % self._number))
+            self._stored_count, self._changed = max(self._stored_count, self._number + 1), False
+        if number < self._stored_count:
+            self._file.seek(number * stored_bytes)
+            plain = unseal(self._key, self._file.read(stored_bytes), b"%d" % number)
+            if plain is None:
+                raise OSError(errno.EIO, "an encrypted temporary file is damaged")
+            self._block[:] = plain
+        self._number = number
+        return start
