@@ -1,8 +1,9 @@
-"""Settings of all tests: servers do not care how full this machine's disk is. And an address that answers nothing."""
+"""Settings of all tests: servers do not care how full this machine's disk is. A dead address, and an S3 server."""
 
 import os
 import socket
 from collections.abc import Iterator
+from typing import Any
 
 import pytest
 
@@ -18,3 +19,11 @@ def dead_url() -> Iterator[str]:
     with socket.socket() as held:
         held.bind(("127.0.0.1", 0))
         yield f"http://127.0.0.1:{held.getsockname()[1]}"
+
+
+@pytest.fixture
+def s3_settings(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
+    """The wire's S3Settings of an empty folder on a real S3 server."""
+    from tests.backup.s3 import new_folder
+
+    return new_folder(monkeypatch)

@@ -1,0 +1,112 @@
+"""Where backups lie: a folder of this machine, or a bucket, found by the address that somebody types."""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+from collections.abc import Iterator
+from pathlib import Path
+from typing import BinaryIO, Final, cast
+
+from pynori.backup.destinations_base import Destination, Entry, Sink, checked_name
+from pynori.backup.destinations_s3 import BUCKET_PREFIX, Bucket, settings_at
+from pynori.errors import DiskFull, InvalidArgument, StorageFailed
+from pynori.runtime.folders import sync_directory
+
+__all__ = ["BUCKET_PREFIX", "Bucket", "Destination", "Entry", "Folder", "destination_at"]
+
+UNFINISHED_SUFFIX: Final = ".in-progress"
+
+
+def destination_at(address: str | Path) -> Destination:
+    """The folder, or the `s3://BUCKET/FOLDER`, that somebody has typed. Raises: InvalidArgument.
+
+    A bucket takes its keys from the environment, so a server never calls this with the text of a request.
+    """
+    text = str(address)
+    if text.lower().startswith(BUCKET_PREFIX):
+        return Bucket(settings_at(text, os.environ))
+    if "://" in text:
+        scheme = text.partition("://")[0][:20]
+        raise InvalidArgument(f"Backups lie in a folder or at {BUCKET_PREFIX}BUCKET/FOLDER, not at {scheme}://")
+    return Folder(Path(text).expanduser())
+
+
+class Folder(Destination):
+    """A folder of this machine. The first write makes it."""
+
+    def __init__(self, path: str | Path) -> None:
+        self.path = Path(path).absolute()
+
+    def __str__(self) -> str:
+        return str(self.path)
+
+    def list(self, folder: str = "") -> list[Entry]:
+        path, entries = self.path / checked_name(folder), []
+        with _failures("list", path):
+            for each in path.iterdir() if path.exists() else ():
+                with contextlib.suppress(FileNotFoundError):  # somebody has just deleted it
+                    if each.is_dir():
+                        entries.append(Entry(each.name, True))
+                    elif each.is_file() and not each.name.endswith(UNFINISHED_SUFFIX):
+                        entries.append(Entry(each.name, False, each.stat().st_size))
+        return sorted(entries)
+
+    def read(self, name: str) -> BinaryIO:
+        path = self.path / checked_name(name)
+        with _failures("read", path):
+            return path.open("rb")
+
+    @contextlib.contextmanager
+    def write(self, name: str) -> Iterator[BinaryIO]:
+        path = self.path / checked_name(name)
+        unfinished = path.with_name(path.name + UNFINISHED_SUFFIX)
+        with _failures("write", path):
+            _make_folder(path.parent)
+            unfinished.unlink(missing_ok=True)
+            file = os.fdopen(os.open(unfinished, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o640), "wb")
+        try:
+            yield cast(BinaryIO, Sink(_failures("write", path)(file.write)))
+            with _failures("write", path):
+                file.flush()
+                os.fsync(file.fileno())
+                file.close()
+                unfinished.replace(path)
+                sync_directory(path.parent)
+        except BaseException:
+            with contextlib.suppress(OSError):
+                file.close()
+            with contextlib.suppress(StorageFailed):
+                self.delete(name + UNFINISHED_SUFFIX)
+            raise
+
+    def delete(self, name: str) -> None:
+        path = self.path / checked_name(name)
+        with _failures("delete", path):
+            path.unlink(missing_ok=True)
+        if path.parent != self.path:
+            with contextlib.suppress(OSError):  # it holds more
+                path.parent.rmdir()
+
+    def delete_unfinished(self, folder: str) -> None:
+        for each in (self.path / checked_name(folder)).glob(f"*{UNFINISHED_SUFFIX}"):
+            self.delete(str(each.relative_to(self.path)))
+
+
+def _make_folder(path: Path) -> None:
+    if not path.is_dir():
+        _make_folder(path.parent)
+        path.mkdir(exist_ok=True)
+        sync_directory(path.parent)
+
+
+@contextlib.contextmanager
+def _failures(verb: str, path: Path) -> Iterator[None]:
+    try:
+        yield
+    except FileExistsError as error:
+        raise StorageFailed(f"Cannot {verb} {path}: the file {error.filename} is in the way") from error
+    except OSError as error:
+        kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageFailed
+        raise kind(f"Cannot {verb} {path}: {error.strerror}") from error

@@ -1,0 +1,88 @@
+"""The blocking interface of all places where backups lie.
+
+A name is a path below the destination, with `/` between its parts. A file appears under its name only when it is whole
+and durable. Every failure of the disk or the network is a StorageFailed that names the file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+from abc import ABC, abstractmethod
+from collections.abc import Callable
+from typing import Any, BinaryIO, NamedTuple
+
+from pynori.errors import InvalidArgument
+
+
+class Entry(NamedTuple):
+    """A file or a folder of a listing. `name` is the last part of its path."""
+
+    name: str
+    is_folder: bool
+    size_bytes: int = 0
+
+
+class Destination(ABC):
+    """A place for files. `str` gives its address, which holds no secret."""
+
+    @abstractmethod
+    def list(self, folder: str = "") -> list[Entry]:
+        """What lies directly in a folder, by name. A folder that does not exist is empty."""
+
+    @abstractmethod
+    def read(self, name: str) -> BinaryIO:
+        """A buffered stream that can seek. The caller closes it."""
+
+    @abstractmethod
+    def write(self, name: str) -> contextlib.AbstractContextManager[BinaryIO]:
+        """A stream that cannot seek. The file appears when the block ends; an exception leaves nothing."""
+
+    @abstractmethod
+    def delete(self, name: str) -> None:
+        """Delete a file, and its folder if that is empty then. A file that is absent is no error."""
+
+    def delete_unfinished(self, folder: str) -> None:  # noqa: B027
+        """Delete what a killed writer has left in a folder. Nobody may be writing there."""
+
+    def files(self, folder: str = "", depth: int = 1) -> dict[str, int]:
+        """The sizes of the files in a folder, and in `depth` levels of folders below it, by their names."""
+        sizes = {}
+        for entry in self.list(folder):
+            name = f"{folder}/{entry.name}" if folder else entry.name
+            if not entry.is_folder:
+                sizes[name] = entry.size_bytes
+            elif depth:
+                sizes.update(self.files(name, depth - 1))
+        return sizes
+
+    def address_of(self, name: str) -> str:
+        """The address of a file or a folder, for people."""
+        return f"{str(self).rstrip('/')}/{name}" if name else str(self)
+
+
+def checked_name(name: str) -> str:
+    """Raises: InvalidArgument when a name could lead out of its destination."""
+    if name and ("\0" in name or any(part in ("", ".", "..") for part in name.split("/"))):
+        raise InvalidArgument(f"{name[:200]!r} is no path below a backup's destination")
+    return name
+
+
+class Sink(io.RawIOBase):
+    """A stream that hands what is written to a function, which takes all of it or raises."""
+
+    def __init__(self, take: Callable[[memoryview], object]) -> None:
+        self._take = take
+        self._size_bytes = 0
+
+    def writable(self) -> bool:
+        return True
+
+    def write(self, data: Any) -> int:
+        with memoryview(data) as view:
+            self._take(view)
+            self._size_bytes += view.nbytes
+            return view.nbytes
+
+    def tell(self) -> int:
+        return self._size_bytes

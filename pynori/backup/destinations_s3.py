@@ -1,0 +1,271 @@
+"""A folder in a bucket of S3, or of a server that speaks its protocol, as a destination of backups.
+
+Left to itself, obstore takes keys and an endpoint from the environment, then from the machine's metadata service.
+Whoever defines a task must not act with the server's rights, so a `Bucket` always states both, and needs keys.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import io
+import queue
+import re
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from datetime import timedelta
+from functools import cached_property
+from typing import TYPE_CHECKING, Any, BinaryIO, cast
+
+import msgspec
+
+from pynori import limits
+from pynori.backup.destinations_base import Destination, Entry, Sink, checked_name
+from pynori.errors import InvalidArgument, StorageFailed
+from pynori.runtime import threads
+from pynori.runtime.address import PORTS, Address
+from pynori.runtime.extras import require_extra
+
+if TYPE_CHECKING:
+    from obstore.store import S3Credential, S3Store
+
+BUCKET_PREFIX = "s3://"
+
+
+class _Settings(msgspec.Struct, rename="pascal"):
+    bucket_name: str = ""
+    remote_folder_name: str = ""
+    aws_access_key: str = ""
+    aws_secret_key: str = ""
+    aws_session_token: str = ""
+    aws_region_name: str = "us-east-1"
+    custom_server_url: str = ""
+    force_path_style: bool = False
+    storage_class: str = "Standard"
+
+
+def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
+    """The `S3Settings` of `s3://BUCKET/FOLDER`, with the variables that AWS's tools read. Raises: InvalidArgument."""
+    bucket, _, folder = address[len(BUCKET_PREFIX) :].partition("/")
+    key, secret = environment.get("AWS_ACCESS_KEY_ID"), environment.get("AWS_SECRET_ACCESS_KEY")
+    if not key or not secret or ":" in bucket:
+        raise InvalidArgument("A bucket takes its keys from the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+    endpoint = next(filter(None, map(environment.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), "")
+    return {
+        "BucketName": bucket,
+        "RemoteFolderName": folder,
+        "AwsAccessKey": key,
+        "AwsSecretKey": secret,
+        "AwsSessionToken": environment.get("AWS_SESSION_TOKEN"),
+        "AwsRegionName": environment.get("AWS_REGION") or environment.get("AWS_DEFAULT_REGION"),
+        "CustomServerUrl": endpoint or None,
+        "ForcePathStyle": bool(endpoint),
+    }
+
+
+class Bucket(Destination):
+    """The place that the wire's `S3Settings` name. Making one only checks them. Raises: InvalidArgument."""
+
+    def __init__(self, settings: Mapping[str, Any]) -> None:
+        self._settings = _checked(settings)
+        self._folder = checked_name(self._settings.remote_folder_name.strip("/"))
+        self.endpoint, self._is_in_host = _endpoint(self._settings)
+
+    def __str__(self) -> str:
+        return f"{BUCKET_PREFIX}{self._settings.bucket_name}/{self._folder}".rstrip("/")
+
+    def list(self, folder: str = "") -> list[Entry]:
+        with self._failures("list", folder):
+            found = self._store.list_with_delimiter(self._key(folder) or None)
+        entries = [Entry(each.rpartition("/")[2], True) for each in found["common_prefixes"]]
+        # Consoles make a folder as an empty object of its name.
+        files = [each for each in found["objects"] if each["path"] != self._key(folder)]
+        return sorted(entries + [Entry(each["path"].rpartition("/")[2], False, each["size"]) for each in files])
+
+    def read(self, name: str) -> BinaryIO:
+        def fetch(start: int, end: int) -> memoryview:
+            with self._failures("read", name):
+                return memoryview(self._store.get_range(self._key(name), start=start, end=end))
+
+        with self._failures("read", name):
+            size_bytes = self._store.head(self._key(name))["size"]
+        return io.BufferedReader(_Ranges(fetch, size_bytes), limits.BUCKET_READ_SIZE_BYTES)
+
+    @contextlib.contextmanager
+    def write(self, name: str) -> Iterator[BinaryIO]:
+        def put(chunks: Iterator[bytes]) -> None:
+            with self._failures("write", name):
+                self._store.put(self._key(name), chunks, chunk_size=limits.BUCKET_PART_SIZE_BYTES, max_concurrency=1)
+
+        upload = _Upload(put)
+        try:
+            yield cast(BinaryIO, Sink(upload.add))
+        except BaseException:
+            upload.end(is_whole=False)
+            raise
+        upload.end(is_whole=True)
+
+    def delete(self, name: str) -> None:
+        with self._failures("delete", name), contextlib.suppress(FileNotFoundError):
+            self._store.delete(self._key(name))
+
+    def _key(self, name: str) -> str:
+        return f"{self._folder}/{checked_name(name)}".strip("/")
+
+    @cached_property
+    def _store(self) -> S3Store:
+        from obstore.store import S3Store
+
+        given, timeout = self._settings, timedelta(milliseconds=limits.BUCKET_TIMEOUT_MS)
+        credential: S3Credential = {
+            "access_key_id": given.aws_access_key,
+            "secret_access_key": given.aws_secret_key,
+            "token": given.aws_session_token or None,
+            "expires_at": None,
+        }
+        return S3Store(
+            given.bucket_name,
+            endpoint=str(self.endpoint),
+            aws_endpoint_url_s3=str(self.endpoint),
+            region=given.aws_region_name,
+            virtual_hosted_style_request=self._is_in_host,
+            skip_signature=False,
+            s3_express=False,
+            disable_bulk_delete=True,  # not every server has it
+            credential_provider=lambda: credential,
+            client_options={"allow_http": self.endpoint.scheme == "http", "timeout": timeout},
+            retry_config={"max_retries": limits.BUCKET_RETRIES_MAX, "retry_timeout": timeout},
+        )
+
+    @contextlib.contextmanager
+    def _failures(self, verb: str, name: str) -> Iterator[None]:
+        require_extra("cloud", "A bucket")
+        from obstore.exceptions import BaseError
+
+        try:
+            yield
+        except (BaseError, OSError, ValueError) as error:
+            # No cause is chained: a server's answer may repeat the keys.
+            raise StorageFailed(f"Cannot {verb} {self.address_of(name)} at {self.endpoint}: {_why(error)}") from None
+
+
+def _checked(given: Mapping[str, Any]) -> _Settings:
+    stated = {field: value.strip() if isinstance(value, str) else value for field, value in given.items()}
+    try:
+        settings = msgspec.convert({field: value for field, value in stated.items() if value}, _Settings)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f"S3Settings: {error}") from None
+    if not settings.aws_access_key or not settings.aws_secret_key:
+        raise InvalidArgument("S3Settings need AwsAccessKey and AwsSecretKey: a backup never uses the machine's own")
+    if not re.fullmatch(r"[!-~]+", settings.aws_access_key + settings.aws_session_token):
+        raise InvalidArgument("S3Settings: AwsAccessKey and AwsSessionToken must be ASCII without spaces")
+    for field, value in (("BucketName", settings.bucket_name), ("AwsRegionName", settings.aws_region_name)):
+        if not re.fullmatch(r"\w[\w.-]{0,254}", value, re.ASCII):
+            raise InvalidArgument(f"S3Settings: {field} must be a name of letters, digits, '.', '-' and '_'")
+    if not settings.remote_folder_name.isprintable():
+        raise InvalidArgument("S3Settings: RemoteFolderName holds a control character")
+    if settings.storage_class != "Standard":
+        raise InvalidArgument("S3Settings: the only StorageClass is Standard; a rule of the bucket can move files on")
+    return settings
+
+
+def _endpoint(settings: _Settings) -> tuple[Address, bool]:
+    """Where requests go, and whether the host names the bucket. If not, the path does."""
+    address = Address("https", f"s3.{settings.aws_region_name}.amazonaws.com", PORTS["https"])
+    if settings.custom_server_url:
+        wrong = InvalidArgument("S3Settings: CustomServerUrl must be a scheme, a host and a port, without user or path")
+        try:
+            address = Address.parse(settings.custom_server_url, exact=True)
+        except ValueError:
+            raise wrong from None  # the text may hold a password
+        if not re.fullmatch(r"[\w.:-]+", address.host, re.ASCII):
+            raise wrong
+    is_domain = re.search(r"\.[a-z][^.]*$", address.host)
+    if settings.force_path_style or not is_domain or not re.fullmatch(r"[a-z0-9-]+", settings.bucket_name):
+        return address, False
+    return replace(address, host=f"{settings.bucket_name}.{address.host}"), True
+
+
+def _why(error: Exception) -> str:
+    """The cause of a failure, without the body of the answer: the address may be that of any other service."""
+    text = str(error)
+    if status := re.search(r"status code: (\d{3}[A-Za-z ]*)", text):
+        code = re.search(r"<Code>(\w{1,60})</Code>", text)
+        return f"the server answers {status[1].strip()}" + (f" ({code[1]})" if code else "")
+    causes = {
+        "ConnectionRefused": "the connection is refused",
+        "dns error": "the host's name is not known",
+        "InvalidCertificate": "the server's certificate is not trusted",
+        "TimedOut": "the server does not answer in time",
+        "redirect": "the bucket lies in another region",
+        "error sending request": "the connection fails",
+    }
+    return next((cause for word, cause in causes.items() if word in text), "the answer is not that of an S3 server")
+
+
+class _Ranges(io.RawIOBase):
+    """An object as a stream. Each read is a request of its own, so a slow reader runs into no timeout."""
+
+    def __init__(self, fetch: Callable[[int, int], memoryview], size_bytes: int) -> None:
+        self._fetch = fetch
+        self._size_bytes = size_bytes
+        self._offset = 0
+
+    def readable(self) -> bool:
+        return True
+
+    def seekable(self) -> bool:
+        return True
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        self._offset = max(0, (0, self._offset, self._size_bytes)[whence] + offset)
+        return self._offset
+
+    def readinto(self, buffer: Any) -> int:
+        end = min(self._offset + min(len(buffer), limits.BUCKET_READ_SIZE_BYTES), self._size_bytes)
+        data = self._fetch(self._offset, end) if end > self._offset else b""
+        buffer[: len(data)] = data
+        self._offset += len(data)
+        return len(data)
+
+    def readall(self) -> bytes:
+        return b"".join(iter(lambda: self.read(limits.BUCKET_READ_SIZE_BYTES), b""))
+
+
+class _Upload:
+    """Feeds obstore's `put` in a thread. Unlike obstore's writer, `put` takes its parts back when its source fails."""
+
+    def __init__(self, put: Callable[[Iterator[bytes]], None]) -> None:
+        self._queue: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
+        self._chunks = iter(self._queue.get, None)
+        self._size_bytes = 0
+        self._is_whole = False
+        self._error: BaseException | None = None
+        self._thread = threads.start("upload", self._run, put)
+
+    def add(self, data: memoryview) -> None:
+        if self._error is not None:
+            raise self._error
+        self._size_bytes += data.nbytes
+        if self._size_bytes > limits.BUCKET_FILE_SIZE_BYTES_MAX:
+            raise StorageFailed(f"A file in a bucket holds at most {limits.BUCKET_FILE_SIZE_BYTES_MAX:,} bytes")
+        self._queue.put(bytes(data))
+
+    def end(self, is_whole: bool) -> None:
+        self._is_whole = is_whole
+        self._queue.put(None)
+        self._thread.join()
+        if is_whole and self._error is not None:
+            raise self._error
+
+    def _source(self) -> Iterator[bytes]:
+        yield from self._chunks
+        if not self._is_whole:
+            raise InterruptedError
+
+    def _run(self, put: Callable[[Iterator[bytes]], None]) -> None:
+        try:
+            put(self._source())
+        except BaseException as error:  # a panic of the library is no Exception
+            self._error = error
+        for _ in self._chunks:  # the writer must never wait for a reader that has gone
+            pass
