@@ -27,3 +27,11 @@ def s3_settings(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     from tests.backup.s3 import new_folder
 
     return new_folder(monkeypatch)
+
+
+@pytest.fixture(scope="session")
+def certificates(tmp_path_factory: pytest.TempPathFactory) -> Any:
+    """The `Certificates` of tests/secured.py."""
+    from tests.secured import Certificates
+
+    return Certificates(tmp_path_factory.mktemp("certificates"))

@@ -107,7 +107,7 @@ def test_spellings_of_the_command_line(arguments: list[str], field: str, value: 
     [
         (["--ServerUrl=nonsense:x"], ["ServerUrl", "nonsense:x", "the command line", "HOST:PORT"]),
         (["--url=http://127.0.0.1:70000"], ["ServerUrl", "70000"]),
-        (["--url=https://127.0.0.1:1"], ["ServerUrl", "https", "http://HOST:PORT"]),
+        (["--url=https://127.0.0.1:1"], ["ServerUrl", "https", "needs Security.Certificate.Path"]),
         (["--url=http://127.0.0.1:1/path"], ["ServerUrl", "/path"]),
         (["--url=http://0.0.0.0:1"], ["ServerUrl", "without TLS", "Security.UnsecuredAccessAllowed"]),
         (["--url=http://localhost.example.com:1"], ["ServerUrl", "without TLS"]),
@@ -123,7 +123,9 @@ def test_spellings_of_the_command_line(arguments: list[str], field: str, value: 
         (["--Cluster.ElectionTimoutInMs=900"], ["ElectionTimoutInMs", "did you mean Cluster.ElectionTimeoutInMs"]),
         (["--Storage.FreeSpaceWarnPercents=5"], ["FreeSpaceWarnPercents", "did you mean Storage.FreeSpaceWarnPercent"]),
         (["stray"], ["stray", "--NAME=VALUE"]),
-        (["--cert", "x.pem"], ["cert", "TLS"]),
+        (["--cert", "x.pem"], ["ServerUrl", "no TLS", "https://127.0.0.1:8080"]),
+        (["--certificate-password=x"], ["Security.Certificate.Password", "needs Security.Certificate.Path"]),
+        (["--Security.Certificate.Pasword=x"], ["did you mean Security.Certificate.Password"]),
         (["--Security.Certificate.Path=x"], ["Security.Certificate.Path", "TLS"]),
         (["--settings", "/nowhere/at.all"], ["/nowhere/at.all", "No such file"]),
     ],
@@ -210,6 +212,8 @@ def test_each_spelling_on_the_page_works(option: Option) -> None:
             ([], {variable_of(spelling): text}),
             ([], {"PYNORI_SETTINGS": json.dumps({spelling: text})}),
         ):
+            if option.field.startswith("certificate_"):
+                arguments += ["--url=https://127.0.0.1:7", *(["--cert=x"] * (option.field != "certificate_path"))]
             loaded = load(arguments, env, search=False)
             assert getattr(loaded.settings, option.field) == value
             assert loaded.origins[option.field] != "default"

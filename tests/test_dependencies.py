@@ -15,7 +15,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # Modules whose package has another name.
 PACKAGES = {
     "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
-    "simdjson": "pysimdjson",
+    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl",
 }  # fmt: skip
 OF_FIXTURES = {"pytest", "ravendb"}  # whoever uses the fixtures has them
 STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14

@@ -120,7 +120,7 @@ async def _serve(loaded: Loaded) -> None:
 def _greet(settings: Settings, url: str, node_tag: str, databases: list[str]) -> None:
     where = "in memory, lost when the server stops" if settings.run_in_memory else str(settings.data_dir.absolute())
     lines = [
-        f"Pynori {pynori.__version__}, node {node_tag}, unsecured",
+        f"Pynori {pynori.__version__}, node {node_tag}, {'secured' if settings.secured else 'unsecured'}",
         f"Data: {where}",
         f"Databases: {len(databases)}" + (f" ({', '.join(databases[:5])}{', ...' if len(databases) > 5 else ''})"),
         f"Studio: {url}/studio",
@@ -133,7 +133,7 @@ def _greet(settings: Settings, url: str, node_tag: str, databases: list[str]) ->
     with contextlib.suppress(OSError):
         show(*lines)
     host = Address.parse(settings.server_url).host
-    if not is_loopback(host):
+    if not (settings.secured or is_loopback(host)):
         log.warn("serve", f"serving {host} without TLS, as Security.UnsecuredAccessAllowed={settings.unsecured_access}")
 
 

@@ -7,12 +7,12 @@ of `Settings` and a row of `OPTIONS`; the command line, `pynori options` and the
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
 from pynori import limits
-from pynori.runtime.address import SERVER, Address, require_plain, with_scheme
+from pynori.runtime.address import SECURE, SERVER, Address, with_scheme
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +53,14 @@ class Settings:
     embedding_url: str | None = None
     embedding_model: str | None = None
     embedding_key_file: Path | None = None
+    certificate_path: Path | None = None
+    certificate_key_path: Path | None = None
+    certificate_password: str | None = field(default=None, repr=False)
+
+    @property
+    def secured(self) -> bool:
+        """Whether the server speaks TLS, and asks its callers for certificates."""
+        return self.certificate_path is not None
 
 
 # ---------------------------------------------------------------- kinds of values
@@ -107,11 +115,12 @@ def _address(scheme: str, port: int) -> Kind:
     """An address; a text may leave out the scheme and the port."""
 
     def parse(text: str) -> str:
-        address = Address.parse(with_scheme(text, scheme), scheme, port, exact=True)
-        require_plain(address)
-        return str(address)
+        text = with_scheme(text, scheme)
+        address = Address.parse(text, scheme, exact=True)
+        return str(address if address.is_secure else Address.parse(text, scheme, port))
 
-    return Kind(f"{scheme}://HOST:PORT or HOST:PORT", parse)
+    secure = f"{SECURE[scheme]}://HOST:PORT, " if scheme in SECURE else ""
+    return Kind(f"{secure}{scheme}://HOST:PORT or HOST:PORT", parse)
 
 
 def _text(text: str) -> str:
@@ -430,5 +439,28 @@ OPTIONS: tuple[Option, ...] = (
         FOLDER,
         ("embedding-key-file",),
         "The file that holds the key for the embedding service.",
+    ),
+    Option(
+        "Security.Certificate.Path",
+        "certificate_path",
+        FOLDER,
+        ("certificate", "cert"),
+        "The server's certificate with its key, as PFX or PEM. With it the server speaks only TLS, and asks each "
+        "caller for a certificate. ServerUrl must then begin with https.",
+    ),
+    Option(
+        "Security.Certificate.KeyPath",
+        "certificate_key_path",
+        FOLDER,
+        ("certificate-key",),
+        "The PEM file with the private key, when the certificate's file does not hold it.",
+    ),
+    Option(
+        "Security.Certificate.Password",
+        "certificate_password",
+        Kind("any text", str),
+        ("certificate-password",),
+        "The password of the PFX or of the key. Other users can see a command line, so set it in the environment or "
+        "the settings file.",
     ),
 )

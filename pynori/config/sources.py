@@ -8,7 +8,7 @@ such an object itself.
 A wrong value or an unknown name is a `BadSetting`: one line with the key, the value, the source and what is allowed.
 RavenDB's own settings that have no meaning here are noted and passed over, so its drivers and files work unchanged. A
 name that is nearly one of ours is no such setting, whatever its section.
-Those that ask for TLS are refused, for a server that only seems to be secure is worse than none.
+Those about certificates and keys are refused, for a server that only seems to be secure is worse than none.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from typing import Any
 import msgspec
 
 from pynori.config.file import read_settings_file
-from pynori.config.options import OPTIONS, SWITCH, Option, Settings
+from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
 from pynori.runtime.address import Address, is_loopback
 
@@ -53,7 +53,7 @@ RAVENDB_SETTINGS = frozenset(
     """.split()  # noqa: SIM905
 )
 MISSPELLED = 0.9  # how like one of our settings a name of such a section may be; RavenDB's own names are less
-# Beginnings of settings that ask for TLS or certificates, which this version does not have.
+# Beginnings of settings about certificates and keys. An unknown one is refused.
 _SECURITY = ("security.certificate", "security.auth", "security.wellknown", "security.masterkey", "cert")
 
 
@@ -143,8 +143,8 @@ def _option_of(given: _Given, notes: list[str]) -> Option | None:
     lowered = given.key.lower()
     if key.startswith(tuple(_canonical(name) for name in _SECURITY)):
         raise BadSetting(
-            f"{given.key}: '{given.value}' (from {given.source}) asks for TLS, which this version does not serve; "
-            "allowed is an unsecured server, on loopback or behind Security.UnsecuredAccessAllowed"
+            f"{given.key} (from {given.source}) is not among this version's settings for TLS and keys"
+            f"{_did_you_mean(given.key, MISSPELLED)}; see: pynori options"
         )
     is_in_section = "." in lowered and lowered.split(".")[0] in RAVENDB_SECTIONS
     is_misspelled = is_in_section and _did_you_mean(given.key, MISSPELLED)
@@ -163,17 +163,32 @@ def _did_you_mean(key: str, likeness: float = 0.75) -> str:
 
 def _check(settings: Settings, origins: Mapping[str, str]) -> None:
     """Check what no single setting can say. Raises: BadSetting."""
+    _check_tls(settings, origins)
     for name, origin, url, scheme in (
         ("ServerUrl", origins["server_url"], settings.server_url, "http"),
         ("ServerUrl.Tcp", origins["tcp_url"], settings.tcp_url, "tcp"),
     ):
-        if url is None:
+        if url is None or settings.secured:
             continue
         if not is_loopback(Address.parse(url, scheme).host) and settings.unsecured_access == "Local":
             raise BadSetting(
                 f"{name}: '{url}' (from {origin}) would serve other machines without TLS; allowed is a loopback "
-                "address, or Security.UnsecuredAccessAllowed=PrivateNetwork"
+                "address, Security.Certificate.Path, or Security.UnsecuredAccessAllowed=PrivateNetwork"
             )
+
+
+def _check_tls(settings: Settings, origins: Mapping[str, str]) -> None:
+    """Addresses and certificate must agree. Raises: BadSetting."""
+    for option in OPTIONS:
+        value, origin = getattr(settings, option.field), origins[option.field]
+        if option.field.startswith("certificate_") and value and value != option.default and not settings.secured:
+            raise BadSetting(f"{option.name} (from {origin}) needs Security.Certificate.Path")
+        if option.kind is SERVER_ADDRESS and value and Address.parse(value).is_secure != settings.secured:
+            if settings.secured:
+                cause = f"has no TLS, but Security.Certificate.Path is set; allowed is {Address.parse(value).secure()}"
+            else:
+                cause = "needs Security.Certificate.Path; for a certificate to try it with, see: pynori certificate"
+            raise BadSetting(f"{option.name}: '{value}' (from {origin}) {cause}")
 
 
 # ---------------------------------------------------------------- the sources

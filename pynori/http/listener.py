@@ -21,7 +21,7 @@ from weakref import WeakSet
 from pynori_core.http import Moment, now_us
 
 from pynori.config import Settings
-from pynori.errors import Overloaded
+from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.budget import Budget
 from pynori.http.deadlines import ListenerLimits, check_time
 from pynori.http.protocol import Connection
@@ -34,9 +34,11 @@ from pynori.limits import BUDGET_PARTS, DATABASES_MAX
 from pynori.runtime import sockets
 from pynori.runtime.address import Address
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.tls import Handshakes
 from pynori.server.memory import budget_bytes
 from pynori.server.server import Server
 
+NOT_TLS = "This server speaks only TLS: begin its address with https, and show a client certificate"
 OVERLOADED = (
     status_line(503) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n"
     b"Raven-Server-Version: %b\r\n\r\n" % SERVER_VERSION.encode("ascii")
@@ -71,6 +73,7 @@ class Listener:
         self.loop = asyncio.get_running_loop()
         self.moment = Moment()  # as of the last tick: exact enough for deadlines
         self.connections: set[Connection] = set()
+        self.handshakes: Handshakes | None = None
         self.refused = 0  # connections above the limit
         self._given_away = WeakSet[asyncio.Transport]()  # to protocols that are not HTTP
         self._requests_ended = 0  # requests of connections that are gone
@@ -86,7 +89,14 @@ class Listener:
 
     async def start(self, address: Address) -> None:
         """Listen at an address. Raises: as `sockets.listen`."""
-        self.address, self._sockets = await sockets.listen(address, lambda: Connection(self))
+        if address.is_secure and self.server.tls is not None:
+            self.handshakes = Handshakes(self.server.tls.begin_session, self._last_answer(BadRequest(NOT_TLS)))
+        self.address, self._sockets = await sockets.listen(address, lambda: Connection(self), self.handshakes)
+
+    @property
+    def secured(self) -> bool:
+        """Whether its connections have TLS."""
+        return self.handshakes is not None
 
     async def drain(self, grace_seconds: float) -> None:
         """Accept nothing more, close what is idle, let what runs finish within the grace time. Then `close`."""
@@ -113,6 +123,8 @@ class Listener:
             self._sockets.close()
         for connection in list(self.connections):
             connection.abort()
+        if self.handshakes is not None:
+            self.handshakes.close()
         for transport in self._given_away:
             transport.abort()
         self._ticker.cancel()
@@ -135,7 +147,10 @@ class Listener:
 
     def _too_many(self) -> bytes:
         count = self.limits.connections_max
-        refusal = error_response(Overloaded(f"the server has CONNECTIONS_MAX ({count}) open connections"), "")
+        return self._last_answer(Overloaded(f"the server has CONNECTIONS_MAX ({count}) open connections"))
+
+    def _last_answer(self, error: PynoriError) -> bytes:
+        refusal = error_response(error, "")
         fields = b"%bConnection: close\r\nContent-Length: %d\r\n\r\n" % (refusal.fields, len(refusal.body))
         return self.head(refusal.status, JSON) + fields + refusal.body
 
@@ -252,6 +267,8 @@ class Listener:
 
 async def listen(server: Server, address: Address, limits: ListenerLimits | None = None) -> Listener:
     """Serve the API of `server` at an address. Raises: as `sockets.listen`."""
+    if server.secured and not address.is_secure:
+        raise ValueError(f"{address} has no TLS, and the server has a certificate")
     limits = limits or ListenerLimits()
     size_bytes = limits.budget_bytes or budget_bytes(server.settings) // BUDGET_PARTS
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))

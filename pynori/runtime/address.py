@@ -52,6 +52,14 @@ class Address:
         host = f"[{self.host}]" if ":" in self.host else self.host
         return f"{host}:{self.port}"
 
+    @property
+    def is_secure(self) -> bool:
+        return self.scheme in SECURE.values()
+
+    def secure(self) -> Address:
+        """The same host and port with TLS."""
+        return Address(SECURE.get(self.scheme, self.scheme), self.host, self.port)
+
     def __str__(self) -> str:
         return f"{self.scheme}://{self.host_and_port}"
 
@@ -86,6 +94,6 @@ def is_loopback(host: str) -> bool:
 
 
 def require_plain(address: Address) -> None:
-    """Raises: ValueError, when an address asks for TLS, which this version does not speak."""
-    if address.scheme in SECURE.values():
-        raise ValueError(f"{address} asks for TLS, which this version does not speak")
+    """Raises: ValueError, when an address asks for TLS. For whoever has no certificate to serve it with."""
+    if address.is_secure:
+        raise ValueError(f"{address} asks for TLS, which needs a certificate")

@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from pynori.errors import BadRequest
 
 # The modules that each extra of pyproject.toml brings.
-EXTRAS = {"security": ("cryptography", "nacl"), "cloud": ("obstore",)}
+EXTRAS = {"security": ("cryptography", "nacl", "OpenSSL"), "cloud": ("obstore",)}
 
 
 def require_extra(extra: str, purpose: str) -> None:

@@ -15,22 +15,29 @@ import errno
 import socket
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from typing import TypeVar
 
 from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.address import Address, require_plain
 from pynori.runtime.port_owner import port_owner
+from pynori.runtime.tls import Handshakes, TlsTransport
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
 
 
-async def listen(address: Address, accept: Callable[[], asyncio.Protocol]) -> tuple[Address, asyncio.Server]:
-    """Listen at an address. `accept` makes the protocol of each connection.
+async def listen(
+    address: Address, accept: Callable[[], asyncio.Protocol], handshakes: Handshakes | None = None
+) -> tuple[Address, asyncio.Server]:
+    """Listen at an address. `accept` makes the protocol of each connection. An https address needs `handshakes`.
 
     Returns the address with the bound port, and the server, whose `close` ends the listening. A server that starts
-    again gets its address back at once. Raises: OSError, with a sentence as `strerror`; ValueError for TLS.
+    again gets its address back at once. Raises: OSError, with a sentence as `strerror`; ValueError.
     """
-    require_plain(address)
+    if handshakes is None:
+        require_plain(address)
+    else:
+        accept = partial(TlsTransport, handshakes, accept)
     loop = asyncio.get_running_loop()
     try:
         server = await loop.create_server(accept, address.host, address.port, backlog=LISTEN_BACKLOG)
@@ -41,7 +48,6 @@ async def listen(address: Address, accept: Callable[[], asyncio.Protocol]) -> tu
 
 def require_free(address: Address) -> None:
     """Check whether `listen` would succeed. Raises: as `listen`."""
-    require_plain(address)
     try:
         family, kind, protocol, _, target = socket.getaddrinfo(
             address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE

@@ -1,1 +1,1 @@
-"""Who may enter, and what others cannot read: certificates, TLS, keys and encrypted files."""
+"""Certificates, TLS and keys. Most modules need the extra `security`, so others import them at first use."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from pynori_core.base import EngineError
 
@@ -18,11 +18,12 @@ from pynori.cluster.nodes import Nodes
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.documents.database import DatabaseOptions
-from pynori.errors import from_engine
+from pynori.errors import BadRequest, CannotStart, from_engine
 from pynori.js.scripts import Scripts
 from pynori.queries.threads import QueryThreads
 from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock, SystemClock
+from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.tasks import Tasks
@@ -38,6 +39,9 @@ from pynori.server.server_metrics import server_families
 from pynori.server.supervision import Supervision, run_expiry
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
+
+if TYPE_CHECKING:
+    from pynori.security.node import NodeTls
 
 
 class Server:
@@ -69,9 +73,11 @@ class Server:
     want_stop: Callable[[], None]  # asks whoever runs the server to stop it
 
     def __init__(
-        self, settings: Settings, clock: Clock, rand: Rand, directory: DataDirectory | None, state: ClusterState
-    ) -> None:
+        self, settings: Settings, clock: Clock, rand: Rand, directory: DataDirectory | None, state: ClusterState,
+        tls: NodeTls | None = None,
+    ) -> None:  # fmt: skip
         self.settings = settings
+        self.tls = tls
         self.clock = clock
         self.rand = rand
         self.data_directory = directory
@@ -120,6 +126,7 @@ class Server:
         """
         clock = clock or SystemClock()
         rand = rand or SystemRand()
+        tls = _tls(settings)
         directory = None if settings.run_in_memory else DataDirectory.acquire(settings.data_dir)
         state = None
         try:
@@ -129,7 +136,7 @@ class Server:
             )
             if settings.node_id is not None:
                 await state.found()  # settings that name the node ask for a cluster
-            server = cls(settings, clock, rand, directory, state)
+            server = cls(settings, clock, rand, directory, state, tls)
             if on_demand and directory is not None:
                 idle_ms = settings.database_idle_seconds * 1_000
                 server.databases.loading.rules = UnloadRules(idle_ms, settings.databases_loaded_max)
@@ -158,6 +165,10 @@ class Server:
     def _free_and_total_bytes(self) -> tuple[int, int]:
         space = None if self.disk_watch is None else self.disk_watch.last
         return (0, 0) if space is None else (space.free_bytes, space.total_bytes)
+
+    @property
+    def secured(self) -> bool:
+        return self.tls is not None
 
     @property
     def node_tag(self) -> str:
@@ -196,6 +207,18 @@ class Server:
             self.scripts.close()
             if self.data_directory is not None:
                 self.data_directory.release()
+
+
+def _tls(settings: Settings) -> NodeTls | None:
+    if not settings.secured:
+        return None
+    try:
+        require_extra("security", "Security.Certificate.Path")
+    except BadRequest as error:
+        raise CannotStart(error.message) from None
+    from pynori.security.node import NodeTls
+
+    return NodeTls(settings)
 
 
 def _embedder(settings: Settings) -> Embedder | None:

@@ -18,6 +18,7 @@ from pynori.http.listener import Listener, ListenerLimits, listen
 from pynori.http.request import Route
 from pynori.http.router import Router
 from pynori.runtime.address import Address
+from pynori.security.contexts import new_context, trust
 from pynori.server.server import Server
 
 EXCHANGE_S = 5.0  # nothing in these tests takes longer unless it hangs
@@ -39,13 +40,18 @@ class Door:
         self.listener = listener
 
     async def connect(self) -> tuple[asyncio.StreamReader, asyncio.StreamWriter]:
-        return await asyncio.open_connection("127.0.0.1", self.listener.address.port)
+        context = None
+        if self.listener.secured:
+            own = self.listener.server.tls.credential
+            context = new_context(own.pem())
+            trust(context, [own.certificate.der])
+        return await asyncio.open_connection("127.0.0.1", self.listener.address.port, ssl=context)
 
     async def send(self, data: bytes, end: bool = True) -> bytes:
         """Send on a fresh connection, say that no more will come, read until the server closes."""
         reader, writer = await self.connect()
         writer.write(data)
-        if end:
+        if end and writer.can_write_eof():
             writer.write_eof()
         received = await asyncio.wait_for(reader.read(), EXCHANGE_S)
         writer.close()
@@ -150,6 +156,8 @@ class Api:
         """One request. `body`: bytes as they are, anything else as JSON. Fields: if_match for If-Match."""
         data = b"" if body is None else body if isinstance(body, bytes) else json.dumps(body).encode()
         lines = "".join(f"{name.replace('_', '-')}: {value}\r\n" for name, value in fields.items())
+        if self.server.secured:
+            lines += "Connection: close\r\n"  # asyncio's TLS cannot say that no more will come
         head = f"{method} {target} HTTP/1.1\r\nHost: node:8080\r\nContent-Length: {len(data)}\r\n{lines}\r\n"
         (answer,) = await self.door.ask(head.encode() + data)
         return answer
@@ -165,7 +173,7 @@ class Api:
 async def opened_api(limits: ListenerLimits | None = None, **settings: Any) -> AsyncIterator[Api]:
     """A server with one database named `db`; in memory, unless it gets a `data_dir`."""
     server = await Server.start(Settings(run_in_memory="data_dir" not in settings, **settings), on_demand=True)
-    listener = await listen(server, Address("http", "127.0.0.1", 0), limits=limits)
+    listener = await listen(server, Address("https" if server.secured else "http", "127.0.0.1", 0), limits=limits)
     server.announce(str(listener.address), "tcp://127.0.0.1:4711")
     try:
         api = Api(server, listener)
