@@ -775,15 +775,20 @@ cdef uint8_t* tree_reserve(Tree* tree, const void* key, size_t key_size, uint64_
 cdef uint8_t* tree_update(Tree* tree, const void* key, size_t key_size, uint64_t* value_size) noexcept nogil:
     cdef Path path
     cdef const uint8_t* leaf
-    cdef const LeafEntry* entry
-    cdef uint8_t* writable
-    cdef uint32_t start
     cdef bint found = False
     if unlikely(not key_valid(tree, key_size)):
         return NULL
     if tree_descend(tree, key, key_size, &path, &leaf, &found) != OK or not found:
         return NULL
-    entry = leaf_entry(leaf, path.slots[path.depth - 1])
+    return entry_update(tree, &path, leaf, value_size)
+
+
+cdef uint8_t* entry_update(Tree* tree, const Path* path, const uint8_t* leaf, uint64_t* value_size) noexcept nogil:
+    """As tree_update, of the entry at the path's position."""
+    cdef const LeafEntry* entry = leaf_entry(leaf, path.slots[path.depth - 1])
+    cdef uint8_t* writable
+    cdef uint32_t start
+    tree.last_page = path.pages[path.depth - 1]
     if unlikely(entry == NULL):
         tree_corrupt(tree, tree.last_page, "an entry lies outside the page")
         return NULL
@@ -839,11 +844,24 @@ cdef int pages_merge(Tree* tree, Path* path, int level) noexcept nogil:
     """From a level of the path upwards: drop what is empty, merge what is less than half full. The path becomes
     stale."""
     cdef const uint8_t* page = txn_page(tree.txn, path.pages[level])
-    cdef bint empty
-    cdef int code
     if unlikely(page == NULL):
         return txn_failure(tree.txn)
-    empty = level == path.depth - 1 and page_count(page) == 0
+    return pages_settle(tree, path, level, level == path.depth - 1 and page_count(page) == 0)
+
+
+cdef int leaf_discard(Tree* tree, Path* path, const uint8_t* leaf) noexcept nogil:
+    """Delete all entries of a leaf that is not the root and has no runs. The page is not copied."""
+    cdef TreeHeader* header = header_modify(tree)
+    if unlikely(header == NULL):
+        return txn_failure(tree.txn)
+    header.entries -= page_count(leaf)
+    return pages_settle(tree, path, path.depth - 1, True)
+
+
+cdef int pages_settle(Tree* tree, Path* path, int level, bint empty) noexcept nogil:
+    """As pages_merge. empty: the page at that level leaves the tree."""
+    cdef const uint8_t* page
+    cdef int code
     while level > 0:
         if empty:
             code = child_drop(tree, path, level, &empty)

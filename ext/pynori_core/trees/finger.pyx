@@ -9,6 +9,7 @@ from pynori_core.storage cimport LEAF_RUN, TREE_INTEGER, BranchEntry, LeafEntry,
 cdef void finger_init(Finger* finger, Tree* tree) noexcept nogil:
     finger.tree = tree
     finger.path.depth = 0
+    finger.stamp = 0
 
 
 cdef int finger_get(Finger* finger, const void* key, size_t key_size, Value* value) noexcept nogil:
@@ -47,6 +48,14 @@ cdef uint8_t* finger_reserve(Finger* finger, const void* key, size_t key_size, u
     finger.near = finger.path.slots[finger.path.depth - 1]
     place = leaf_put(tree, &finger.path, leaf, key, key_size, <uint32_t>value_size)
     return <uint8_t*>leaf_value(<LeafEntry*>place) if place != NULL else NULL
+
+
+cdef uint8_t* finger_update(Finger* finger, const void* key, size_t key_size, uint64_t* value_size) noexcept nogil:
+    """As tree_update."""
+    cdef const uint8_t* leaf = NULL
+    if finger_move(finger, <const uint8_t*>key, key_size, &leaf) != OK:
+        return NULL
+    return entry_update(finger.tree, &finger.path, leaf, value_size)
 
 
 cdef int finger_put(Finger* finger, const void* key, size_t key_size, const void* value,

@@ -38,6 +38,13 @@ cdef struct TableSchema:
     int index_count
     RowHome home                   # NULL: rows have none
 
+cdef enum TableFinger:             # what each finger of a writer is for
+    FINGER_BIRTHS                  # rows come into SET_ALL
+    FINGER_JOINS                   # rows come into other sets
+    FINGER_DEATHS                  # rows leave sets
+    FINGER_INDEX                   # the first index
+    TABLE_FINGERS
+
 cdef struct Table:
     Txn* txn
     Tree rows
@@ -45,9 +52,12 @@ cdef struct Table:
     Tree indexes[4]
     int index_count
     RowHome home
+    Finger* fingers                # NULL: every call descends
 
 cdef int table_create(Txn* txn, const TableSchema* schema, Table* table) noexcept nogil        # or opens
 cdef int table_open(Txn* txn, const TableSchema* schema, Table* table) noexcept nogil
+# Let the writes of this transaction begin where the last ones ended. `fingers`: TABLE_FINGERS that outlive their use.
+cdef void table_use_fingers(Table* table, Finger* fingers) noexcept nogil
 
 # Append a row and make it a member of SET_ALL; row_id must be greater than every one before (else NULL, `txn.error`
 # clear). The caller fills the returned bytes at once. `offset`: where its entry begins in the page; 0: in a run.

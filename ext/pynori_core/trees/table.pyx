@@ -12,7 +12,9 @@ from pynori_core.base cimport (
     E_INVALID, E_NOT_FOUND, OK, leading_zeros64, load64, load64_be, popcount64, store64, store64_be, trailing_zeros64,
     unlikely,
 )
-from pynori_core.storage cimport PAGE_SIZE, TREE_INDEX, TREE_INTEGER, TREE_ROWS, TREE_SETS, TreeHeader, txn_page
+from pynori_core.storage cimport (
+    LEAF_RUN, PAGE_SIZE, TREE_INDEX, TREE_INTEGER, TREE_ROWS, TREE_SETS, LeafEntry, TreeHeader, txn_page,
+)
 
 cdef enum:
     SET_KEY_SIZE = 16
@@ -69,16 +71,33 @@ cdef int table_open(Txn* txn, const TableSchema* schema, Table* table) noexcept 
     return table_trees(txn, schema, table, False)
 
 
+cdef void table_use_fingers(Table* table, Finger* fingers) noexcept nogil:
+    cdef int index
+    for index in range(TABLE_FINGERS):
+        finger_init(&fingers[index], &table.indexes[0] if index == FINGER_INDEX else &table.sets)
+    table.fingers = fingers
+
+
+cdef inline void fingers_keep(Table* table, uint64_t stamp) noexcept nogil:
+    """Only the tree of rows has changed since `stamp`, and no finger points there."""
+    cdef int index
+    for index in range(TABLE_FINGERS if table.fingers != NULL else 0):
+        if table.fingers[index].stamp == stamp:
+            table.fingers[index].stamp = table.txn.stamp
+
+
 # Rows
 
 cdef uint8_t* table_append(Table* table, uint64_t row_id, uint64_t size, uint64_t* page,
                            uint32_t* offset) noexcept nogil:
     cdef uint8_t key[8]
     cdef uint8_t* row
+    cdef uint64_t stamp = table.txn.stamp
     store64_be(key, row_id)
     row = tree_reserve(&table.rows, key, sizeof(key), size, PUT_INSERT | PUT_APPEND)
     if unlikely(row == NULL):
         return NULL
+    fingers_keep(table, stamp)
     page[0] = table.rows.last_page
     offset[0] = table_row_offset(table, page[0], row)
     return row if set_add(table, SET_ALL, row_id) == OK else NULL
@@ -136,7 +155,11 @@ cdef int row_unstore(Table* table, uint64_t row_id) noexcept nogil:
 
 cdef int table_find(Table* table, int index, const void* key, size_t key_size, IndexEntry* entry) noexcept nogil:
     cdef Value value
-    cdef int code = tree_get(&table.indexes[index], key, key_size, &value)
+    cdef int code
+    if table.fingers != NULL and index == 0:
+        code = finger_get(&table.fingers[<int>FINGER_INDEX], key, key_size, &value)
+    else:
+        code = tree_get(&table.indexes[index], key, key_size, &value)
     if code != OK:
         return code
     if unlikely(value.size != sizeof(IndexEntry)):
@@ -147,6 +170,8 @@ cdef int table_find(Table* table, int index, const void* key, size_t key_size, I
 
 cdef int table_index_put(Table* table, int index, const void* key, size_t key_size,
                          const IndexEntry* entry) noexcept nogil:
+    if table.fingers != NULL and index == 0:
+        return finger_put(&table.fingers[<int>FINGER_INDEX], key, key_size, entry, sizeof(IndexEntry))
     return tree_put(&table.indexes[index], key, key_size, entry, sizeof(IndexEntry), PUT_UPSERT)
 
 
@@ -187,8 +212,12 @@ cdef uint8_t* set_group(Table* table, uint64_t set_id, uint64_t group, bint crea
     cdef uint8_t key[SET_KEY_SIZE]
     cdef uint64_t size = 0
     cdef uint8_t* bitmap
+    cdef int finger = FINGER_DEATHS if not create else FINGER_BIRTHS if set_id == SET_ALL else FINGER_JOINS
     set_key(key, set_id, group)
-    bitmap = tree_update(&table.sets, key, SET_KEY_SIZE, &size)
+    if table.fingers != NULL:
+        bitmap = finger_update(&table.fingers[finger], key, SET_KEY_SIZE, &size)
+    else:
+        bitmap = tree_update(&table.sets, key, SET_KEY_SIZE, &size)
     if bitmap == NULL and create and table.txn.error.code == OK:
         size = bitmap_size(set_id)
         bitmap = tree_reserve(&table.sets, key, SET_KEY_SIZE, size, PUT_UPSERT)
@@ -482,21 +511,46 @@ cdef int homes_add(Table* table, uint64_t row_id, const Value* row, Homes* homes
     return code
 
 
-cdef int row_forget(Table* table, uint64_t row_id, Homes* homes) noexcept nogil:
-    """Delete a dead row; `homes` learns where it is named still."""
+cdef int leaf_clean(Table* table, uint64_t row_id, uint64_t* dead, Homes* homes) noexcept nogil:
+    """Delete a dead row, and those of `dead` behind it in its leaf. They leave `dead`, and `homes` learns of them."""
+    cdef uint16_t positions[SET_GROUP_ROWS]
+    cdef uint32_t count = 0
+    cdef uint32_t position
+    cdef uint64_t each
     cdef uint8_t key[8]
+    cdef const uint8_t* leaf = NULL
+    cdef const LeafEntry* entry
+    cdef bint found = False
+    cdef bint has_runs = False
     cdef Value row
-    cdef int code = OK
+    cdef Path path
+    cdef int code
     store64_be(key, row_id)
-    if table.home != NULL:
-        code = tree_get(&table.rows, key, sizeof(key), &row)
-        if code == OK:
-            code = homes_add(table, row_id, &row, homes)
-    if code == OK:
-        code = tree_delete(&table.rows, key, sizeof(key))
-    if unlikely(code == E_NOT_FOUND):
-        return tree_corrupt(&table.rows, table.rows.last_page, "a stored row is not there")
-    return code
+    code = tree_descend(&table.rows, key, sizeof(key), &path, &leaf, &found)
+    if code != OK or not found:
+        return code or tree_corrupt(&table.rows, table.rows.last_page, "a stored row is not there")
+    for position in range(path.slots[path.depth - 1], page_count(leaf)):
+        entry = leaf_entry(leaf, position)
+        if unlikely(entry == NULL or entry.key_size != sizeof(key)):
+            return tree_corrupt(&table.rows, table.rows.last_page, "an entry lies outside the page")
+        each = load64_be(leaf_key(entry))
+        if count and (each >> SET_GROUP_SHIFT != row_id >> SET_GROUP_SHIFT or not bit_test(<uint8_t*>dead, each)):
+            continue
+        bit_clear(<uint8_t*>dead, each)
+        positions[count] = <uint16_t>position
+        count += 1
+        has_runs |= entry.flags & LEAF_RUN
+        if table.home != NULL:
+            code = tree_value(&table.rows, leaf, position, &row) or homes_add(table, each, &row, homes)
+            if code != OK:
+                return code
+    if count == page_count(leaf) and path.depth > 1 and not has_runs:
+        return leaf_discard(&table.rows, &path, leaf)
+    while count and code == OK:        # from the last one on, so that the others keep their positions
+        count -= 1
+        path.slots[path.depth - 1] = positions[count]
+        code = leaf_delete(&table.rows, &path, leaf)
+    return code or pages_merge(&table.rows, &path, path.depth - 1)
 
 
 cdef int group_clean(Table* table, uint64_t group, uint64_t* dead) noexcept nogil:
@@ -512,7 +566,7 @@ cdef int group_clean(Table* table, uint64_t group, uint64_t* dead) noexcept nogi
     memcpy(deleted, dead, BITMAP_SIZE)
     position = members_take(deleted, False)
     while position >= 0:
-        code = row_forget(table, start + <uint64_t>position, &homes)
+        code = leaf_clean(table, start + <uint64_t>position, deleted, &homes)
         if code != OK:
             return code
         position = members_take(deleted, False)

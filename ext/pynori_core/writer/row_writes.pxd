@@ -12,7 +12,7 @@ from libc.stdint cimport uint8_t, uint16_t, uint32_t, uint64_t
 from pynori_core.base cimport Output
 from pynori_core.documents cimport CollectionRecord, Command, Cover, DatabaseState, DocumentTables, Item, VectorEntry
 from pynori_core.storage cimport Txn
-from pynori_core.trees cimport IndexEntry
+from pynori_core.trees cimport Finger, IndexEntry
 
 cdef enum:
     WRITER_COLLECTIONS = 32            # remembered during a transaction; the oldest makes room
@@ -40,6 +40,7 @@ cdef struct WriterCollection:
 
 cdef struct Writer:
     DocumentTables tables
+    Finger fingers[4]                  # of the table of items (TABLE_FINGERS)
     DatabaseState state
     uint64_t now                       # ticks, of the whole transaction
     uint64_t user_txn                  # number of the user transaction being executed

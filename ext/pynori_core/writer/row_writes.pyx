@@ -19,7 +19,7 @@ from pynori_core.documents cimport (
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
-    table_row, tree_get64,
+    table_row, table_use_fingers, tree_get64,
 )
 
 cdef enum:
@@ -64,6 +64,7 @@ cdef void writer_destroy(Writer* writer) noexcept nogil:
 
 cdef int writer_begin(Writer* writer, Txn* txn, const DocumentTables* known) noexcept nogil:
     tables_bind(known, txn, &writer.tables)
+    table_use_fingers(&writer.tables.items, writer.fingers)
     writer.now = timestamp_now()
     return writer_reload(writer)
 
