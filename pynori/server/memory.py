@@ -9,8 +9,9 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Iterator
 
-from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
+from pynori_core.documents import release_quiet_texts, text_hits
 from pynori_core.storage import page_budget, page_memory, release_quiet_memory, set_page_budget
 
 from pynori import limits
@@ -38,6 +39,7 @@ class MemoryBudget:
                 await asyncio.sleep(limits.MEMORY_POLL_MS / 1_000)
                 if page_memory() > page_budget() // 2:
                     break
+            release_quiet_texts()
             await asyncio.to_thread(release_quiet_memory)
 
     def families(self) -> Iterator[Metric]:
@@ -48,3 +50,4 @@ class MemoryBudget:
             ("private", "Resident memory of the process without mapped files.", resources.private_bytes()),
         ):
             yield GaugeMetricFamily(f"pynori_memory_{name}_bytes", sentence, value=value)
+        yield CounterMetricFamily("pynori_json_cache_hits", "Reads that found a document's JSON ready.", text_hits())

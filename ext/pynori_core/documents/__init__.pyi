@@ -158,6 +158,11 @@ class StreamItem:
     body_size: int
     deleted: bool
 
+# ---- texts
+
+def release_quiet_texts() -> None: ...
+def text_hits() -> int: ...
+
 # ---- reads
 
 @final

@@ -31,6 +31,7 @@ cdef struct HintTable:
 cdef struct Hints:
     HintTable* table                   # atomic; NULL until the first hint
     Mutex mutex                        # who makes a table
+    uint64_t owner                     # tells this opening of a database from all others of the process
 
 cdef void hints_init(Hints* hints) noexcept nogil
 cdef void hints_release(Hints* hints) noexcept nogil

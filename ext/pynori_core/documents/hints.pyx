@@ -26,10 +26,13 @@ cdef enum:
     PAGE_BITS = 44
     OFFSET_BITS = 13
 
+cdef uint64_t hints_owners = 0         # atomic
+
 
 cdef void hints_init(Hints* hints) noexcept nogil:
     memset(hints, 0, sizeof(Hints))
     mutex_init(&hints.mutex)
+    hints.owner = atomic_add64(&hints_owners, 1)
 
 
 cdef void hints_release(Hints* hints) noexcept nogil:

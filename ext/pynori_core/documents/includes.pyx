@@ -118,6 +118,7 @@ cdef void include_add(IncludeSet* found, const uint8_t* id, size_t size, bint is
         entry = &found.entries[found.table[place] - 1]
         if entry.hash == hash and entry.key_size == key_size and not memcmp(
                 found.keys.data + entry.key_offset, key, key_size):
+            entry.is_asked |= is_asked
             return
         place = (place + 1) & found.table_mask
     entry = &found.entries[found.count]

@@ -6,7 +6,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
+from libc.stdint cimport SIZE_MAX, uint8_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
@@ -82,7 +82,6 @@ cdef class DocumentReader:
         cdef char vector_text[VECTOR_TEXT_MAX]
         cdef size_t vector_size = 0
         cdef Snapshot snapshot
-        cdef Item item
         cdef Output* output
         cdef int code
         cdef DocumentStore store = self.store
@@ -97,9 +96,7 @@ cdef class DocumentReader:
         code = snapshot_begin(store, &snapshot)
         key_size = identifier_key(text.data, text.size, key)
         if code == OK:
-            code = snapshot_find(&snapshot, key, key_size, &item)
-        if code == OK:
-            code = item_write(&snapshot.tables, &item, FORM_FULL, output, vector_text, &vector_size)
+            code = snapshot_write(&snapshot, key, key_size, SIZE_MAX, output, vector_text, &vector_size)
         if code == OK:
             output_append(output, b'],"Includes":{}}', 16)
             code = output.failure

@@ -1,0 +1,137 @@
+"""Find a kept text, or write and keep it.
+
+A position counts the bytes that the ring has taken. The text at a position is whole until TEXTS_BYTES more have come.
+"""
+
+from libc.stdint cimport uint16_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy
+
+from pynori_core.base cimport E_TOO_LARGE, OK, atomic_store64, compare_swap64, error_clear, hash64, output_append
+from pynori_core.trees cimport SET_ALL, set_contains
+
+cdef enum:
+    TEXTS_BYTES = 16777216
+    TEXT_BYTES_MAX = 65536             # of one text with its header
+    TEXT_SLOTS = 65536
+    TEXT_BUCKET_SLOTS = 4              # one cache line
+
+cdef struct TextHeader:                # the key, the change vector and the JSON follow
+    uint64_t owner                     # Hints.owner
+    uint64_t etag
+    uint64_t txn_id                    # a snapshot in which the row is alive
+    uint32_t json_size
+    uint16_t key_size
+    uint16_t vector_size
+
+cdef struct TextSlot:
+    uint64_t hash                      # of owner and key
+    uint64_t place                     # twice the position, plus 1 if a text lies there; else it dates the mark
+
+cdef struct TextRing:
+    TextSlot slots[TEXT_SLOTS]
+    uint8_t data[TEXTS_BYTES + TEXT_BYTES_MAX]     # the last text may reach beyond the end
+
+cdef struct Texts:
+    uint64_t busy                      # atomic; guards the rest
+    TextRing* ring                     # NULL until the first read
+    uint64_t position
+    uint64_t hits
+    bint is_used                       # since the last release_quiet_texts
+
+cdef Texts kept_texts
+
+
+def release_quiet_texts():
+    """Give the ring's memory back, if nobody has read since the last call."""
+    if compare_swap64(&kept_texts.busy, 0, 1):
+        if kept_texts.ring != NULL and not kept_texts.is_used:
+            memory_give(kept_texts.ring, sizeof(TextRing))
+            kept_texts.ring = NULL
+        kept_texts.is_used = False
+        atomic_store64(&kept_texts.busy, 0)
+
+
+def text_hits():
+    """How many reads a kept text has answered."""
+    return kept_texts.hits
+
+
+cdef int snapshot_write(Snapshot* snapshot, const uint8_t* key, size_t key_size, size_t size_max, Output* output,
+                        char* vector_text, size_t* vector_size) noexcept nogil:
+    cdef bint has_ring = snapshot.hints != NULL and compare_swap64(&kept_texts.busy, 0, 1)
+    cdef TextSlot* slot = text_slot(hash64(key, key_size, snapshot.hints.owner)) if has_ring else NULL
+    cdef TextHeader* kept = text_at(slot, snapshot, key, key_size) if slot != NULL else NULL
+    cdef size_t start = output.size
+    cdef TextHeader header
+    cdef Item item
+    cdef int code
+    if kept != NULL:
+        kept_texts.hits += 1
+        vector_size[0] = kept.vector_size
+        memcpy(vector_text, <uint8_t*>(kept + 1) + key_size, kept.vector_size)
+        output_append(output, <uint8_t*>(kept + 1) + key_size + kept.vector_size, kept.json_size)
+        code = output.failure
+    else:
+        code = snapshot_find(snapshot, key, key_size, &item)
+        if code == OK and item.body_size > size_max:
+            code = E_TOO_LARGE
+        if code == OK:
+            code = item_write(&snapshot.tables, &item, FORM_FULL, output, vector_text, vector_size)
+        if code == OK and slot != NULL:
+            header = TextHeader(snapshot.hints.owner, item.etag, snapshot.txn.id, <uint32_t>(output.size - start),
+                                <uint16_t>key_size, <uint16_t>vector_size[0])
+            text_keep(slot, &header, key, vector_text, output.data + start)
+    if has_ring:
+        atomic_store64(&kept_texts.busy, 0)
+    return code
+
+
+cdef TextSlot* text_slot(uint64_t hash) noexcept nogil:
+    """The slot of a document that was read before. Any other gets a mark in the oldest slot of its bucket, and NULL."""
+    cdef TextSlot* bucket
+    cdef int oldest = 0
+    cdef int index
+    kept_texts.is_used = True
+    if kept_texts.ring == NULL:
+        kept_texts.ring = <TextRing*>memory_take(sizeof(TextRing), 0)
+        if kept_texts.ring == NULL:
+            return NULL
+    bucket = &kept_texts.ring.slots[hash & (TEXT_SLOTS - TEXT_BUCKET_SLOTS)]
+    for index in range(TEXT_BUCKET_SLOTS):
+        if bucket[index].hash == hash:
+            return &bucket[index]
+        if bucket[index].place < bucket[oldest].place:
+            oldest = index
+    kept_texts.position += sizeof(uint64_t)        # so that marks grow old too
+    bucket[oldest] = TextSlot(hash, 2 * kept_texts.position)
+    return NULL
+
+
+cdef TextHeader* text_at(const TextSlot* slot, Snapshot* snapshot, const uint8_t* key, size_t key_size) noexcept nogil:
+    """The text of a slot, if it is whole and is that of this document in this snapshot; else NULL."""
+    cdef uint64_t position = slot.place // 2
+    cdef TextHeader* kept = <TextHeader*>&kept_texts.ring.data[position % TEXTS_BYTES]
+    if not slot.place & 1 or kept_texts.position - position > TEXTS_BYTES:
+        return NULL
+    if kept.owner != snapshot.hints.owner or kept.key_size != key_size or memcmp(kept + 1, key, key_size) != 0:
+        return NULL
+    if kept.txn_id != snapshot.txn.id and not set_contains(&snapshot.tables.items, SET_ALL, kept.etag):
+        error_clear(&snapshot.txn.error)           # the way down the tree reports damage
+        return NULL
+    kept.txn_id = snapshot.txn.id
+    return kept
+
+
+cdef void text_keep(TextSlot* slot, const TextHeader* header, const uint8_t* key, const char* vector_text,
+                    const uint8_t* json) noexcept nogil:
+    cdef size_t size = (sizeof(TextHeader) + header.key_size + header.vector_size + header.json_size + 7) // 8 * 8
+    cdef uint8_t* here = &kept_texts.ring.data[kept_texts.position % TEXTS_BYTES]
+    if size > TEXT_BYTES_MAX:
+        return
+    slot.place = 2 * kept_texts.position + 1
+    kept_texts.position += size
+    memcpy(here, header, sizeof(TextHeader))
+    here += sizeof(TextHeader)
+    memcpy(here, key, header.key_size)
+    memcpy(here + header.key_size, vector_text, header.vector_size)
+    memcpy(here + header.key_size + header.vector_size, json, header.json_size)

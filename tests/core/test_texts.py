@@ -1,0 +1,54 @@
+"""Kept texts: an answer from the ring equals the one that is written anew."""
+
+import random
+from contextlib import ExitStack, closing
+
+import pytest
+from pynori_core.documents import DocumentReader, DocumentStore, release_quiet_texts, text_hits
+from pynori_core.writer import DocumentWriter
+
+from tests.core.test_hints import DATABASE_ID, write
+
+
+@pytest.fixture
+def databases(tmp_path):
+    """Reader and writer of two databases with one id."""
+    with ExitStack() as stack:
+        stores = [DocumentStore.create(str(tmp_path / name), DATABASE_ID, "A") for name in "ab"]
+        for store in stores:
+            stack.callback(store.close)
+        yield [(DocumentReader(store), stack.enter_context(closing(DocumentWriter(store)))) for store in stores]
+
+
+def is_hit(reader, id):
+    """Read a document both ways and compare; whether the ring had it."""
+    before, loaded = text_hits(), reader.load([id], [])
+    wanted = b'Content-Length: %d\r\nETag: "%s"\r\n\r\n%s' % (len(loaded.body), loaded.etag.encode(), loaded.body)
+    assert reader.answer(b"", id) == (wanted if loaded.found else None)
+    return text_hits() > before
+
+
+def test_a_text_lasts_as_long_as_its_row(databases):
+    (reader, writer), (other_reader, other_writer) = databases
+    write(writer, {"a": 1})
+    write(other_writer, {"a": 2})
+    assert [is_hit(reader, id) for id in "aaA"] == [False, False, True]
+    assert not is_hit(other_reader, "a")
+    write(writer, {"b": 1})
+    assert is_hit(reader, "a")
+    for number in (3, None, 4):
+        write(writer, {"a": number})
+        assert [is_hit(reader, id) for id in "aa"] == [False, number is not None]
+    release_quiet_texts()
+    assert is_hit(reader, "a")
+    release_quiet_texts()
+    release_quiet_texts()
+    assert not is_hit(reader, "a")
+
+
+def test_more_texts_than_the_ring_holds(databases):
+    dice, (reader, writer) = random.Random(1), databases[0]
+    for start in range(0, 800, 20):
+        write(writer, {f"{number}": number for number in range(start, start + 20)}, size=dice.randrange(70_000))
+    hits = sum(is_hit(reader, f"{dice.randrange(800)}") for _ in range(8_000))
+    assert 2_000 < hits < 6_000
