@@ -36,6 +36,8 @@ SEARCH = "from Cities where search(name, $a) order by score() limit 10"
 QUERIES: dict[str, tuple[str, Callable[[Place, Place], tuple[Any, ...]]]] = {
     "query, one document by its id": ("from Cities where id() = $a", lambda one, _: (f"cities/{one['number']}",)),
     "query, one document by a number": ("from Cities where number = $a", lambda one, _: (one["number"],)),
+    "query, `in` with two numbers": (
+        "from Cities where number in ($a)", lambda one, other: ([one["number"], other["number"]],)),
     "ten of one country, by name": (
         "from Cities where country = $a order by name limit 10", lambda one, _: (one["country"],)),
     "equality, range and order": (
@@ -163,6 +165,8 @@ def loads(places: list[Place]) -> dict[str, list[Request]]:
     order = document(1024)
     puts = [f'{{"Id":"orders/{number}","Type":"PUT","Document":{order}}}' for number in range(REQUESTS)]
     found["GET"] = [("GET", f"/docs?id=orders/{number}", "") for number in range(REQUESTS)]
+    everything = dice.sample(places, len(places))
+    found["GET, all places in turn"] = [("GET", f"/docs?id=cities/{each['number']}", "") for each in everything]
     found["PUT"] = [("PUT", f"/docs?id=orders/{number}", order) for number in range(REQUESTS)]
     batches = (",".join(puts[start : start + 100]) for start in range(0, REQUESTS, 100))
     found["batches of 100 PUTs"] = [("POST", "/bulk_docs", f'{{"Commands":[{each}]}}') for each in batches]

@@ -137,7 +137,8 @@ class ReadyQueries:
         known.seed = etag_seed(database, opened, plan.request, self._indexes.sorters())
         time = wire_time(now)
         known.facts = encode({
-            "DurationInMs": 0, "IncludedPaths": None, "IndexName": plan.way if index is None else index.name,
+            "DurationInMs": 0, "IncludedPaths": plan.included_paths or None,
+            "IndexName": plan.way if index is None else index.name,
             "IndexTimestamp": time, "LastQueryTime": time, "IsStale": is_stale, "NodeTag": database.options.node_tag,
         })[1:-1]  # fmt: skip
         known.last_etag, known.changes = last_etag, self._indexes.changes

@@ -1,11 +1,12 @@
 """Turns the text of a small query into a `ReadyQuery` of the engine, with slots where its values go.
 
-Such a query reads a collection, one id, the conditions of match/simple.py in the order of fields, or the best of one
-search. Its results are documents, groups, or plain fields of them.
+Such a query reads a collection, one id, conditions on plain fields in the order of fields, or the best of one search.
+Its results are documents with what they include, groups, or plain fields of them.
 """
 
 from __future__ import annotations
 
+import re
 from datetime import datetime
 from typing import TYPE_CHECKING
 
@@ -17,24 +18,27 @@ from pynori.queries.json_text import METADATA, encode, quoted
 from pynori.queries.match.fulltext import needs_every_word
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import keys_of
-from pynori.queries.match.simple import shapes_of
+from pynori.queries.match.simple import parts_of, shape_of
+from pynori.queries.match.written import written_as
 from pynori.queries.plan.grouping import grouped_path, order_of
 from pynori.queries.plan.planner import Access, plan, way
 from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.names import names_of
 from pynori.queries.service import parsed, unranked_score
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Comparison, Expression, Literal, Parameter, Path, Query, is_call, is_id
+from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Or, Parameter, Path, Query, is_call, is_id
 from pynori.rql.members import computed_name
 
 if TYPE_CHECKING:
-    from pynori_core.index import Selected, Slot
+    from pynori_core.index import Selected, Slot, Slotted
 
     from pynori.documents.database import Database
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
     from pynori.queries.match.index_source import OpenIndex
     from pynori.queries.match.indexed import IndexView
+
+PLAIN_NAME = re.compile(r"\w+(\[\])?")  # in the path of an include
 
 
 class NotReady(Exception):
@@ -50,7 +54,8 @@ class ReadyPlan:
         self._query = query = self._plan.query
         self._made: tuple[object, ReadyQuery] | None = None
         self.way = way(self._plan)
-        _require(not (query.declarations or query.loads or query.includes or query.filter or query.filter_limit))
+        self.included_paths = _included_paths(query)
+        _require(not (query.declarations or query.loads or query.filter or query.filter_limit))
         _require(request.projection is ProjectionBehavior.DEFAULT)
 
     def index_among(self, indexes: Indexes) -> Index | None:
@@ -72,6 +77,9 @@ class ReadyPlan:
             fields = _selected(query, index is not None and index.is_reduced, self._plan.access is Access.INDEX)
             score_json = None if score is None else encode(score)
             native = ReadyQuery(database.store, page, fields, score_json, QUERY_PIECES_SIZE_BYTES, encode)
+            if self.included_paths:
+                _require(fields is None and not (index and index.is_reduced))
+                native.include_at(tuple(each.encode() for each in self.included_paths))
             if index is None:
                 self._read_collection(native)
             else:
@@ -96,12 +104,11 @@ class ReadyPlan:
                 _require(all(is_call(each.expression, "score") and not each.descending for each in orders))
                 native.rank_by(_search(where, names, view))
                 where, orders = None, ()
-            shapes = [] if where is None else shapes_of(where, names)
+            choices = () if where is None else tuple(_alternatives(each, names) for each in parts_of(where))
             keys = keys_of(orders, names, snapshot)
-            if shapes is None or keys is None or index.store is None:
+            if keys is None or index.store is None:
                 raise NotReady
-            conditions = tuple((each[0], *map(_slot, each[1:3]), *each[3:]) for each in shapes)
-            native.read_index(index.store, snapshot.txn_id, view.reduced, conditions, keys, QUERY_SHORT_MS)
+            native.read_index(index.store, snapshot.txn_id, view.reduced, choices, keys, QUERY_SHORT_MS, written_as)
 
 
 def _require(condition: bool) -> None:
@@ -116,6 +123,36 @@ def _slot(value: Expression | None) -> Slot:
         return (value.value,)
     _require(value is None)
     return None
+
+
+def _alternatives(node: Expression, names: IndexNames) -> tuple[Slotted, ...]:
+    """The conditions of which one must hold, in the forms of `index/slots.pyx`."""
+    if isinstance(node, Or):
+        return tuple(each for operand in node.operands for each in _alternatives(operand, names))
+    if isinstance(node, In) and not node.every:
+        field = _plain_field(node.value, names)
+        return tuple((field, _slot(each), True) for each in node.options)
+    if is_call(node, "startsWith"):
+        return ((_plain_field(node.arguments[0], names), _slot(node.arguments[1]), None),)
+    shape = shape_of(node, names)
+    if shape is None:
+        raise NotReady
+    return ((shape[0], *map(_slot, shape[1:3]), *shape[3:]),)
+
+
+def _plain_field(path: Expression, names: IndexNames) -> int:
+    """The number of a field that is neither cut into words nor boosted."""
+    field = names.find_of(path) if isinstance(path, Path) else None
+    if field is None or field.text or names.has(field.name + BOOST):
+        raise NotReady
+    return field.number
+
+
+def _included_paths(query: Query) -> list[str]:
+    paths = [each.without(query.source.alias) for each in query.includes if isinstance(each, Path)]
+    _require(len(paths) == len(query.includes))
+    _require(all(PLAIN_NAME.fullmatch(name) for path in paths for name in path.parts))
+    return [each.text for each in paths]
 
 
 def _search(call: Call, names: IndexNames, view: IndexView) -> tuple[int, int, Slot, bool]:

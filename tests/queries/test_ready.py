@@ -15,6 +15,7 @@ from tests.http.test_time_rules import NOON
 
 VALUES = [None, True, False, 0, 7, 7.5, -3, 2**70, "7", "true", "ada", "Ada", "É", 'a"},', "", "2024-05-01", "00:00:07"]
 ODD = ["*", "NULL", [7], [1, 2], {"a": 1}, "users/3", "USERS/4", "orders/1", "red", "red blue", "gr*", '"red blue"']
+ODD += [[], ["7", None, "ADA"], [[7]], "a", "2024", "-", "7.5"]
 TEXTS = [
     "from Users limit $skip, $take",
     "from Nobody",
@@ -26,6 +27,11 @@ TEXTS = [
     "from Users where A between $a and $b order by A as string limit 5",
     "from Users order by B as alphaNumeric, id() limit $take",
     "from Users u where u.A = $a select u.B as Other, u.Home.Town, u.Home, u.Lacking, id(u)",
+    "from Users where A in ($a, 'ada') limit $skip, $take",
+    "from Users where A in ($a) and (B = $b or Age > 6 or B < $b) order by Age desc, B",
+    "from Users where startsWith(A, $a) or B = $a",
+    "from Users where startsWith(Friend, 'user') and A = $a include Friend, Home.Town limit $take",
+    "from Users u include u.Friend, u.Home.Zip[].Town, A limit $skip, $take",
     "from Users where search(Words, $a) limit $take",
     "from Users where search(Words, $a, and) order by score() select Words",
     "from Users group by A where A = $a select key() as Key, count()",
@@ -64,11 +70,13 @@ def test_both_ways_answer_alike(desk):
     dice = random.Random(3)
 
     async def test(desk):
-        await desk.put("orders/1", "Orders")
+        for id in ("orders/1", "ulm", "2", "7"):
+            await desk.put(id, "Orders")
         for number in range(80):
             fields = {name: dice.choice(VALUES) for name in "AB" if dice.random() < 0.9}
             home = dice.choice([{"Zip": [1, {"Town": 2}], "Town": "Ulm"}, {}, None, "none"] * 4 + [[{"Town": "Rom"}]])
             words = " ".join(dice.choices(["red", "blue", "green", "7"], k=3))
+            fields["Friend"] = dice.choice([f"USERS/{dice.randrange(90)}", ["orders/1", "users/2", 7], "", None])
             await desk.put(f"Users/{number}", "Users", **fields, Home=home, Words=words, Age=number % 9)
         stored = {"Home_Town": {"Storage": "Yes"}}
         await desk.define("Stored", "from u in docs.Users select new { u.A, Home_Town = u.Age }", Fields=stored)
@@ -77,7 +85,7 @@ def test_both_ways_answer_alike(desk):
             Reduce="from r in results group r by r.Age into g select new { Age = g.Key, Count = g.Sum(x => x.Count) }",
         )  # fmt: skip
         for text in TEXTS:
-            await desk.ask(text, p={"a": 1, "b": 2, "skip": 0, "take": 1})
+            await desk.ask(text, p={"a": "a", "b": 2, "skip": 0, "take": 1})
             await settled(desk)
             answered = 0
             for a in VALUES + ODD:

@@ -155,6 +155,7 @@ def best_of(
 
 # Where a value comes from: the name of a parameter, or a constant. None: there is no value.
 Slot = str | tuple[Scalar] | None
+Slotted = tuple[object, ...]  # a condition with slots for its values
 # A field of a result: its name, its names among what is stored, its path in the JSON; each name as `"name":`.
 Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...]]
 
@@ -167,9 +168,10 @@ class ReadyQuery:
         """page: skip and take of the text, start and size of the request. score: of results that nothing ranks."""
     def read_collection(self, name: str, id: Slot) -> None: ...
     def read_index(
-        self, index: IndexStore, txn_id: int, is_reduced: bool, conditions: tuple[tuple[object, ...], ...],
-        keys: list[SortKey], time_ms: float,
+        self, index: IndexStore, txn_id: int, is_reduced: bool, choices: tuple[tuple[Slotted, ...], ...],
+        keys: list[SortKey], time_ms: float, written_as: Callable[[str], list[Scalar]],
     ) -> None: ...
+    def include_at(self, paths: tuple[bytes, ...]) -> None: ...
     def rank_by(self, search: tuple[int, int, Slot, bool]) -> None: ...
     def run(self, parameters: dict[str, object], seed: int, facts: bytes) -> tuple[bytes, int]:
         """The answer and its etag, a hash of the parameters under `seed`. facts: further properties of the answer.

@@ -36,22 +36,34 @@ cdef inline void lock_again(void* state) noexcept:
         PyEval_RestoreThread(state)
 
 
-cdef TermTest* conditions_add(Conditions* asked, uint32_t field, bint is_range) noexcept nogil:
-    """The test of one more condition; the caller sets its interval."""
-    cdef TermTest* test = &asked.tests[asked.count]
-    test_begin(test, field)
-    asked.ranges[asked.count] = is_range
+cdef int condition_read(IndexSnapshot snapshot, condition, TermTest* test) except -1:
+    """The test of (field, value), of (field, beginning, None), or of (field, low, high, with low, with high)."""
+    test_begin(test, condition[0])
+    cdef uint32_t flags = snapshot.field_flags(test.field)
+    if len(condition) == 2:
+        bound_equal(flags, condition[1], test)
+    elif len(condition) == 3:
+        bound_beginning(flags, condition[1], test)
+    else:
+        bound_range(flags, condition[1], condition[2], condition[3], condition[4], test)
+    return 0
+
+
+cdef int conditions_add(IndexSnapshot snapshot, Conditions* asked, condition) except -1:
+    """One more value or range."""
+    condition_read(snapshot, condition, &asked.tests[asked.count])
+    asked.ranges[asked.count] = len(condition) != 2
     asked.counts[asked.count] = UINT64_MAX
     asked.order[asked.count] = <uint32_t>asked.count
     asked.count += 1
-    return test
+    return 0
 
 
 cdef int conditions_count(IndexTrees* trees, Conditions* asked) noexcept nogil:
     """Put the rarest first. Single values tell their number at once; no range is counted beyond the least of those."""
     cdef uint64_t limit = COUNTED_MAX
     cdef uint64_t count
-    cdef size_t index, place
+    cdef size_t index
     cdef int code = OK
     for index in range(asked.count):
         if not asked.ranges[index] and code == OK:
@@ -64,13 +76,18 @@ cdef int conditions_count(IndexTrees* trees, Conditions* asked) noexcept nogil:
             code = reach_count(trees, &asked.tests[index], limit, &count)
             if count < limit:
                 asked.counts[index] = limit = count
+    conditions_order(asked)
+    return code
+
+
+cdef void conditions_order(Conditions* asked) noexcept nogil:
+    cdef size_t index, place
     for index in range(asked.count):
         place = index
         while place > 0 and asked.counts[asked.order[place - 1]] > asked.counts[index]:
             asked.order[place] = asked.order[place - 1]
             place -= 1
         asked.order[place] = <uint32_t>index
-    return code
 
 
 cdef int conditions_match(IndexSnapshot snapshot, View* view, Conditions* asked, bint with_ranges,

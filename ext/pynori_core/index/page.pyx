@@ -21,18 +21,13 @@ def page_of(IndexSnapshot snapshot not None, conditions not None, keys not None,
     """How many entries fulfil all conditions, and those of one page in the order of the keys."""
     cdef Conditions asked
     cdef Paging paging
-    cdef TermTest* test
     cdef IdList page
     if not 1 <= len(conditions) <= ALL_MAX or len(keys) > SORT_KEYS_MAX:
         raise ValueError(f"1 to {ALL_MAX} conditions and at most {SORT_KEYS_MAX} keys")
     asked.count = 0
     asked.keeps_lock = False
     for each in conditions:
-        test = conditions_add(&asked, each[0], len(each) != 2)
-        if len(each) == 2:
-            bound_equal(snapshot.field_flags(test.field), each[1], test)
-        else:
-            bound_range(snapshot.field_flags(test.field), each[1], each[2], each[3], each[4], test)
+        conditions_add(snapshot, &asked, each)
     sort_keys_read(snapshot, keys, paging.keys)
     paging.key_count, paging.skip, paging.limit = len(keys), skip, limit
     ids_init(&page)

@@ -2,8 +2,6 @@
 
 The call keeps the interpreter's lock and holds no snapshot afterwards. It serves the plain case alone. It raises for an
 unusual value, for another commit of the index, and when time or size run out; then the caller takes the general way.
-
-A *slot* is the name of a parameter, or a tuple of one constant.
 """
 
 cimport cython
@@ -14,15 +12,20 @@ from pynori_core.base cimport (
     E_NOT_FOUND, OK, Output, hash64, output_byte, output_clear, output_decimal, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, CollectionRecord, DocumentStore, Item, Snapshot, Text,
-    Walk as DocumentWalk, collection_find, collection_read, identifier_key, item_write, monotonic_ns, snapshot_begin,
-    snapshot_end, snapshot_exception, snapshot_find, store_enter_or_raise, store_keep_output, store_leave,
-    store_take_output, text_of, walk_collection, walk_next,
+    FORM_FULL, ID_KEY_SIZE_MAX, ID_SIZE_MAX, VECTOR_TEXT_MAX, CollectionRecord, DocumentStore, IncludePath, IncludeSet,
+    Item, Snapshot, Text, Walk as DocumentWalk, collection_find, collection_read, identifier_key, include_add,
+    include_collect, include_parse, include_set_init, include_set_release, item_write, monotonic_ns, snapshot_begin,
+    snapshot_end, snapshot_exception, snapshot_find, snapshot_write, store_enter_or_raise, store_keep_output,
+    store_leave, store_take_output, text_of, walk_collection, walk_next,
 )
+from pynori_core.encoding cimport json_write_string
 from pynori_core.storage cimport env_begin_read, env_end_read
 from pynori_core.trees cimport Cursor, cursor_init
 
 cdef bytes ANSWER_START = b'{"Results":['
+
+cdef enum:
+    READY_INCLUDES_MAX = 1024          # ids that results name, with their own
 
 
 cdef struct Answering:
@@ -32,6 +35,7 @@ cdef struct Answering:
     Output whole                       # a document, before its fields are cut out
     size_t read_bytes                  # of documents and groups so far
     size_t missing                     # entries whose document is gone
+    IncludeSet included
 
 
 @cython.final
@@ -44,6 +48,7 @@ cdef class ReadyQuery:
     cdef bytes score                   # of results that nothing ranks; None: they have none
     cdef size_t size_bytes_max
     cdef object encode                 # gives the JSON of a value
+    cdef tuple includes                # paths as bytes; None: it has none
     # Without an index.
     cdef bytes collection              # its key
     cdef object id                     # slot; None: all of the collection
@@ -51,7 +56,8 @@ cdef class ReadyQuery:
     cdef IndexStore index
     cdef uint64_t txn_id, time_ns
     cdef bint is_reduced
-    cdef tuple conditions, search
+    cdef tuple choices, search
+    cdef object written_as             # as choice_in takes it
     cdef list keys
     cdef IndexSnapshot ended           # of the last call: its trees are those of the next one
 
@@ -65,13 +71,17 @@ cdef class ReadyQuery:
         """Results are the documents of a collection, or the one whose id is in a slot."""
         self.collection, self.id = lowered(name), id
 
-    def read_index(self, IndexStore index not None, uint64_t txn_id, bint is_reduced, tuple conditions not None,
-                   list keys not None, double time_ms):
-        """Results are entries of an index. Conditions and keys are those of `page_of`, with slots for values."""
-        if len(conditions) > ALL_MAX or len(keys) > SORT_KEYS_MAX:
+    def read_index(self, IndexStore index not None, uint64_t txn_id, bint is_reduced, tuple choices not None,
+                   list keys not None, double time_ms, written_as):
+        """Results are entries of an index. Each choice is as `choice_in` takes it, and keys are those of `page_of`."""
+        if len(choices) > ALL_MAX or len(keys) > SORT_KEYS_MAX:
             raise ValueError(f"at most {ALL_MAX} conditions and {SORT_KEYS_MAX} keys")
         self.index, self.txn_id, self.is_reduced, self.ended = index, txn_id, is_reduced, None
-        self.conditions, self.keys, self.time_ns = conditions, keys[:], <uint64_t>(time_ms * 1e6)
+        self.choices, self.keys, self.time_ns, self.written_as = choices, keys[:], <uint64_t>(time_ms * 1e6), written_as
+
+    def include_at(self, tuple paths not None):
+        """The documents that whole results name at these paths go along."""
+        self.includes = paths
 
     def rank_by(self, tuple search not None):
         """They are the best of a search: (field, analyzer, slot, every word)."""
@@ -90,6 +100,7 @@ cdef class ReadyQuery:
         answer.documents.txn.env = NULL
         answer.output = NULL
         output_init(&answer.whole, 0)
+        include_set_init(&answer.included)
         store_enter_or_raise(self.documents)
         try:
             answer.output = store_take_output(self.documents)
@@ -101,12 +112,14 @@ cdef class ReadyQuery:
                 ready_collection(self, parameters, &answer)
             else:
                 ready_entries(self, index, parameters, &answer)
+            includes_write(self, &answer)
             ending_write(&answer, take, etag, facts)
             documents_check(&answer, answer.output.failure)
             return answer.output.data[:answer.output.size], etag
         finally:
             snapshot_end(&answer.documents)
             output_release(&answer.whole)
+            include_set_release(&answer.included)
             if answer.output != NULL:
                 store_keep_output(self.documents, answer.output)
             store_leave(self.documents)
@@ -129,47 +142,6 @@ cdef IndexSnapshot ready_snapshot(ReadyQuery query):
         index.close()
         raise LookupError("the index has moved on")
     return index
-
-
-# ---- values
-
-cdef object value_in(slot, dict parameters):
-    value = (<tuple>slot)[0] if type(slot) is tuple else parameters[slot]
-    if isinstance(value, (list, dict)):
-        raise TypeError("no single value")
-    return value
-
-
-cdef uint64_t count_in(slot, dict parameters, uint64_t otherwise) except? 0:
-    value = None if slot is None else value_in(slot, parameters)
-    if value is not None and type(value) is not int:
-        raise TypeError("no count")
-    return otherwise if value is None else <uint64_t>value
-
-
-cdef object end_in(slot, dict parameters):
-    """One end of a range; None for an open one."""
-    if slot is None:
-        return None
-    value = value_in(slot, parameters)
-    if value is None or (type(value) is str and value in ("*", "NULL")):
-        raise ValueError("an end that may mean more than itself")
-    return value
-
-
-cdef bint may_spell_other_kind(str value) except -1:
-    """Whether a text may be a number or a truth too."""
-    cdef Py_UCS4 letter
-    if 4 <= len(value) <= 5 and value.lower() in ("true", "false"):
-        return True
-    for letter in value:
-        if letter not in "0123456789+-.eE":
-            return False
-    try:
-        float(value)
-    except ValueError:
-        return False
-    return True
 
 
 # ---- finding
@@ -230,24 +202,18 @@ cdef int ready_entries(ReadyQuery query, IndexSnapshot index, dict parameters, A
 
 cdef int ready_page(ReadyQuery query, IndexSnapshot index, dict parameters, Paging* paging, IdList* page) except -1:
     cdef Conditions asked
-    cdef TermTest* test
-    cdef tuple each
-    if not query.conditions and not query.keys:
+    cdef list choices = [choice_in(each, parameters, query.written_as) for each in query.choices]
+    cdef list choice
+    if not choices and not query.keys:
         raise ValueError("neither a condition nor a key")
-    asked.count = 0
-    asked.keeps_lock = True
-    for each in query.conditions:
-        test = conditions_add(&asked, each[0], len(each) != 2)
-        if len(each) == 2:
-            value = value_in(each[1], parameters)
-            if type(value) is str and may_spell_other_kind(value):
-                raise ValueError("a text that stands for several values")
-            bound_equal(index.field_flags(test.field), value, test)
-        else:
-            bound_range(index.field_flags(test.field), end_in(each[1], parameters), end_in(each[2], parameters),
-                        each[3], each[4], test)
     sort_keys_read(index, query.keys, paging.keys)
     paging.key_count = len(query.keys)
+    asked.count = 0
+    asked.keeps_lock = True
+    for choice in choices:
+        if len(choice) != 1 or len(choice[0]) == 3:
+            return choices_page(index, choices, paging, page)
+        conditions_add(index, &asked, choice[0])
     return page_find(index, &asked, paging, page)
 
 
@@ -281,6 +247,8 @@ cdef int results_write(ReadyQuery query, IndexTrees* trees, const IdList* page, 
             score = query.encode(scores[index])
         if query.is_reduced:
             result_write(query, answer, NULL, stored, None)
+        elif query.fields is None and query.includes is None:
+            answer.missing += not whole_write(query, answer, Text(entry.id, entry.id_size), score)
         elif document_find(answer, Text(entry.id, entry.id_size), &item):
             result_write(query, answer, &item, stored, score)
         else:
@@ -288,12 +256,38 @@ cdef int results_write(ReadyQuery query, IndexTrees* trees, const IdList* page, 
     return 0
 
 
+cdef int answer_grow(ReadyQuery query, Answering* answer, size_t read_bytes) except -1:
+    answer.read_bytes += read_bytes
+    if max(answer.read_bytes, answer.output.size) > query.size_bytes_max:
+        raise ValueError("an answer that has to be streamed")
+    return 0
+
+
+cdef bint whole_write(ReadyQuery query, Answering* answer, Text id, bytes score) except -1:
+    """As result_write, for a document of which nothing but its text is needed. False: it is gone."""
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef char vector_text[VECTOR_TEXT_MAX]
+    cdef size_t vector_size
+    cdef Output* output = answer.output
+    cdef size_t start = output.size
+    if start > <size_t>len(ANSWER_START):
+        output_byte(output, c',')
+    if not 0 < id.size <= ID_SIZE_MAX or not documents_check(answer, snapshot_write(
+            &answer.documents, key, identifier_key(id.data, id.size, key), query.size_bytes_max, output, vector_text,
+            &vector_size)):
+        output.size = start
+        return False
+    answer_grow(query, answer, 0)
+    score_write(output, score)
+    return True
+
+
 cdef int result_write(ReadyQuery query, Answering* answer, const Item* item, Text stored, bytes score) except -1:
     """One result. item NULL: a group, which is what is stored."""
     cdef Output* output = answer.output
-    answer.read_bytes += stored.size + (item.body_size if item != NULL else 0)
-    if max(answer.read_bytes, output.size) > query.size_bytes_max:
-        raise ValueError("an answer that has to be streamed")
+    answer_grow(query, answer, stored.size + (item.body_size if item != NULL else 0))
+    if item != NULL and query.includes is not None:
+        includes_note(query, &answer.included, item)
     if output.size > <size_t>len(ANSWER_START):
         output_byte(output, c',')
     if item == NULL and query.fields is None:
@@ -306,18 +300,58 @@ cdef int result_write(ReadyQuery query, Answering* answer, const Item* item, Tex
         output_clear(&answer.whole)
         documents_check(answer, item_write(&answer.documents.tables, item, FORM_FULL, &answer.whole, NULL, NULL))
         selection_write(query.fields, Text(answer.whole.data, answer.whole.size), stored, False, output)
+    score_write(output, score)
+    return 0
+
+
+cdef void score_write(Output* output, bytes score) noexcept:
     if score is not None and output.failure == OK:
         output.size -= 2               # the metadata is the last property
         append_bytes(output, b',"@index-score":')
         append_bytes(output, score)
         append_bytes(output, b"}}")
+
+
+cdef int includes_note(ReadyQuery query, IncludeSet* included, const Item* item) except -1:
+    cdef IncludePath path
+    cdef bytes text
+    include_add(included, item.id, item.header.id_size, True)
+    for text in query.includes:
+        if include_parse(text, len(text), &path) != OK:
+            raise ValueError("no plain path")
+        include_collect(included, item.body, item.body_size, &path)
+        if included.failure != OK or included.count > READY_INCLUDES_MAX:
+            raise ValueError("many includes")
+    return 0
+
+
+cdef int includes_write(ReadyQuery query, Answering* answer) except -1:
+    """End the results, and write the documents that they name and that are no results themselves."""
+    cdef const IncludeSet* included = &answer.included
+    cdef Output* output = answer.output
+    cdef size_t start, index
+    cdef Item item
+    append_bytes(output, b'],"Includes":{')
+    start = output.size
+    for index in range(included.count):
+        if included.entries[index].is_asked or not documents_check(answer, snapshot_find(
+                &answer.documents, included.keys.data + included.entries[index].key_offset,
+                included.entries[index].key_size, &item)):
+            continue
+        answer_grow(query, answer, item.body_size)
+        if output.size > start:
+            output_byte(output, c',')
+        json_write_string(output, item.id, item.header.id_size)
+        output_byte(output, c':')
+        documents_check(answer, item_write(&answer.documents.tables, &item, FORM_FULL, output, NULL, NULL))
+    output_byte(output, c'}')
     return 0
 
 
 cdef void ending_write(const Answering* answer, uint64_t take, uint64_t etag, bytes facts) noexcept:
-    """What follows the results. take: the limit of the text itself."""
+    """What follows the includes. take: the limit of the text itself."""
     cdef uint64_t total = answer.paging.total
-    append_number(answer.output, b'],"Includes":{},"TotalResults":', total)
+    append_number(answer.output, b',"TotalResults":', total)
     append_number(answer.output, b',"LongTotalResults":', total)
     append_number(answer.output, b',"SkippedResults":', answer.missing)
     append_number(answer.output, b',"ResultEtag":', etag)

@@ -28,27 +28,22 @@ Shape = tuple[int, Expression] | tuple[int, Expression | None, Expression | None
 
 def conditions_of(where: Expression | None, names: IndexNames, values: Values) -> list[Condition] | None:
     """The conditions of a `where`; None when one of them is of another kind, or counts for the score."""
-    shapes = None if where is None else shapes_of(where, names)
-    if where is None or shapes is None:
+    if where is None or len(nodes := parts_of(where)) > CONDITIONS_MAX:
         return None
-    found = [each for pair in zip(_parts(where), shapes, strict=True) if (each := _condition(*pair, values))]
+    shapes = [shape for node in nodes if (shape := shape_of(node, names))]
+    if len(shapes) != len(nodes):
+        return None
+    found = [each for pair in zip(nodes, shapes, strict=True) if (each := _condition(*pair, values))]
     return found if len(found) == len(shapes) else None
 
 
-def shapes_of(where: Expression, names: IndexNames) -> list[Shape] | None:
-    """The same before the values are known."""
-    nodes = _parts(where)
-    if len(nodes) > CONDITIONS_MAX:
-        return None
-    found = [shape for node in nodes if (shape := _shape(node, names))]
-    return found if len(found) == len(nodes) else None
-
-
-def _parts(where: Expression) -> Sequence[Expression]:
+def parts_of(where: Expression) -> Sequence[Expression]:
+    """The conditions that must all hold."""
     return where.operands if isinstance(where, And) else (where,)
 
 
-def _shape(node: Expression, names: IndexNames) -> Shape | None:
+def shape_of(node: Expression, names: IndexNames) -> Shape | None:
+    """One condition before its values are known; None when it is of another kind."""
     if not isinstance(node, Comparison | Between):
         return None
     path = node.left if isinstance(node, Comparison) else node.value
