@@ -97,3 +97,20 @@ def test_many_numbers_take_few_rounds_of_the_cluster(run, open_api) -> None:
             assert api.server.state.raft_index - before < 100
 
     run(main())
+
+
+def test_a_cluster_wide_batch_takes_its_numbers_together(run, open_api) -> None:
+    """Its Raft entries do not grow with its size; the numbers ascend, pass over documents, and are told again."""
+
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("POST", BULK, {"Commands": [put(f"users/{each}", "old") for each in (1, 2, 50)]}, 201)
+            batch = {"TransactionMode": "ClusterWide", "Commands": [put("users|", "new"), put("cats|", "new")] * 100}
+            once = [*range(3, 50), *range(51, 104)]
+            for query, numbers in (("?raft-request-id=a", once), ("?raft-request-id=a", once), ("", range(104, 204))):
+                before = api.server.state.raft_index
+                results = (await api.json("POST", BULK + query, batch, 201))["Results"]
+                assert [each["@id"] for each in results[::2]] == [f"users/{number}" for number in numbers]
+                assert api.server.state.raft_index - before < 15
+
+    run(main())

@@ -8,7 +8,7 @@ from typing import Any
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
 from pynori.http.commands import AnyCommand, Delete, Put, ValueCommand
-from pynori.http.handlers.identities import resolve_repeatably
+from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.http.proposal import Proposal
 from pynori.http.request import REQUEST_ID, Request
 from pynori.http.response import Response, encode_json
@@ -22,9 +22,10 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     transactions_id = found.record["Topology"]["ClusterTransactionIdBase64"]
     proposal = Proposal(found.database, transactions_id, server.rand)
     beside = {key(command.id) for command in commands if isinstance(command, Put | Delete) and command.id}
-    for place, command in enumerate(commands):
-        if isinstance(command, Put) and command.needs_identity:
-            command.id = await resolve_repeatably(request, found.database, str(command.id), place, beside)
+    names = {place: str(one.id) for place, one in enumerate(commands) if isinstance(one, Put) and one.needs_identity}
+    for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
+        commands[place].id = id
+    for command in commands:
         command.propose(proposal)
     documents = proposal.documents
     agreement = server.state.transactions.propose(

@@ -7,8 +7,9 @@ write was faster, it takes the next number.
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
-from collections.abc import Awaitable, Callable, Container, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Container, Iterator, Mapping, Sequence
 from functools import partial
 from hashlib import sha256
 from typing import TypeVar
@@ -115,7 +116,7 @@ async def resolve_repeatably(
         return await resolve_identity(request, database, name, beside)
     identities = request.server.state.identities
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
-    stem = f"{sha256(whole.encode(errors='surrogatepass')).hexdigest()[:32]}/{place}"
+    stem = f"{_stem_of(whole)}/{place}"
     for attempt in range(limits.IDENTITY_TRIES_MAX):
         value = await identities.take(request.database_name, name, request=f"{stem}/{attempt}")
         if identities.was_done(f"{stem}/{attempt + 1}"):
@@ -127,6 +128,54 @@ async def resolve_repeatably(
             return f"{prefix}{value}"
         await identities.seed(request.database_name, name, free - 1)
     raise too_fast(name)
+
+
+async def resolve_all_repeatably(
+    request: Request, database: Database, names: Mapping[int, str], beside: Container[bytes]
+) -> dict[int, str]:
+    """As `resolve_repeatably` for the names at several places. The cluster agrees on their numbers in ranges."""
+    if not request.text(REQUEST_ID):
+        return dict(zip(names, await resolve_identities(request, database, list(names.values()), beside), strict=True))
+    places_of: dict[str, list[int]] = {}
+    for place, name in names.items():
+        places_of.setdefault(lower(name), []).append(place)
+    ids, separator = {}, database.options.identity_parts_separator
+    for places in places_of.values():
+        numbers = await _take_repeatably(request, database, names[places[0]], places, beside)
+        for place, number in zip(places, sorted(numbers), strict=True):
+            ids[place] = f"{names[place].removesuffix(IDENTITY_SUFFIX)}{separator}{number}"
+    return ids
+
+
+async def _take_repeatably(
+    request: Request, database: Database, name: str, places: list[int], beside: Container[bytes]
+) -> list[int]:
+    """A number for each place. The first one passes over a long row of documents, and the others are one range.
+
+    A place whose number is not free takes another one under an id of its own, by which a repetition knows it.
+    """
+    identities, whole = request.server.state.identities, request.text(REQUEST_ID)
+    prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
+    stem, rest = _stem_of(whole), places[1:]
+
+    async def take_one(place: int) -> int:
+        return int((await resolve_repeatably(request, database, name, place, beside)).removeprefix(prefix))
+
+    numbers = [await take_one(places[0])]
+    if not rest:
+        return numbers
+    first = await identities.take(request.database_name, name, len(rest), f"{stem}/{places[0]}+{len(rest)}")
+    for step in gil.in_steps(enumerate(rest, first)):
+        for number, place in step:
+            is_taken = key(id := f"{prefix}{number}") in beside or exists(database, id)
+            is_replaced = identities.was_done(f"{stem}/{place}/0") or (is_taken and not identities.was_done(whole))
+            numbers.append(await take_one(place) if is_replaced else number)
+        await asyncio.sleep(0)
+    return numbers
+
+
+def _stem_of(request_id: str) -> str:
+    return sha256(request_id.encode(errors="surrogatepass")).hexdigest()[:32]
 
 
 async def write_identified(
