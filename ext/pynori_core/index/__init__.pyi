@@ -457,8 +457,13 @@ class IndexSnapshot:
     ) -> list[tuple[Scalar, int]]:
         """Terms in their order with the number of their entries, from behind `after` on."""
 
-    def term_counts(self, field: int, within: Matches) -> list[tuple[Scalar, int]]:
-        """Terms that entries of `within` have, in their order, with how many of these have each: facets."""
+    def term_counts(
+        self, field: int, within: Matches, take: Callable[[list[tuple[Scalar, int]]], None] | None = None
+    ) -> list[tuple[Scalar, int]]:
+        """Terms that entries of `within` have, in their order, with how many of these have each: facets.
+
+        take: may get them in steps, so that they are never all in memory; only the rest is returned.
+        """
 
     # Order.
 

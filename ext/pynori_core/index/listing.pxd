@@ -15,7 +15,7 @@ cdef void next_interval(Interval* interval, bytes last) noexcept
 # (entry, positions) of the terms of an interval in a text field.
 cdef list trees_postings(IndexTrees* trees, uint32_t field, const Interval* interval, int* code)
 # (term as a value, count) of what values_counts has put out.
-cdef list counts_list(const Output* out)
+cdef list counts_list(const Output* out, take)
 
 ctypedef object (*EntryFunction)(const EntryView* view, uint32_t field)
 

@@ -9,6 +9,9 @@ from libc.string cimport memcmp, memcpy
 from pynori_core.base cimport E_NOT_FOUND, OK, load32, load64
 from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_value
 
+cdef enum:
+    COUNTS_STEP = 1024
+
 
 cdef inline void let_others_run(size_t step) noexcept:
     """Offer the interpreter's lock to other threads now and then, as a loop in Python does."""
@@ -87,7 +90,8 @@ cdef list trees_postings(IndexTrees* trees, uint32_t field, const Interval* inte
     return found
 
 
-cdef list counts_list(const Output* out):
+cdef list counts_list(const Output* out, take):
+    """take: None, or it gets the counts in steps, and only the rest is returned."""
     cdef list found = []
     cdef const uint8_t* here = out.data
     cdef const uint8_t* end = out.data + out.size
@@ -97,6 +101,9 @@ cdef list counts_list(const Output* out):
         size = load32(here)
         found.append((term_object(here + 12, size), load64(here + 4)))
         here += 12 + size
+        if take is not None and len(found) == COUNTS_STEP:
+            take(found)
+            found = []
     return found
 
 

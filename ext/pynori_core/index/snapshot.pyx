@@ -320,7 +320,7 @@ cdef class IndexSnapshot:
         return [(term_object(<const uint8_t*>PyBytes_AS_STRING(found), <size_t>len(found)), count)
                 for found, count in list_terms(self, field, &interval, limit)]
 
-    def term_counts(self, uint32_t field, Matches within not None):
+    def term_counts(self, uint32_t field, Matches within not None, take=None):
         """Terms that entries of `within` have, in their order, with how many of these have each."""
         cdef View view
         cdef Output out
@@ -334,7 +334,7 @@ cdef class IndexSnapshot:
             code = values_counts(&view.trees, field, within.ids, within.count, &out)
         try:
             self.leave(&view, code)
-            return counts_list(&out)
+            return counts_list(&out, take)
         finally:
             output_release(&out)
 

@@ -38,8 +38,7 @@ from pynori.rql.ast import (
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, misused, refused
 from pynori.rql.parser import parse
-from pynori.runtime import gil
-from pynori.runtime.jobs import checked
+from pynori.runtime import gil, jobs
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot, Matches
@@ -50,6 +49,7 @@ EMPTY_TERM = "EMPTY_STRING"
 AGGREGATES = {"sum": "Sum", "avg": "Average", "average": "Average", "min": "Min", "max": "Max"}
 
 Load = Callable[[str], Mapping[str, Any] | None]  # a document by its id
+Term = tuple[str, int, Scalar]  # its text, its count, and itself
 Find = Callable[[Path], "IndexField | None"]
 Match = Callable[[Expression, "Matches"], "Matches"]
 
@@ -325,15 +325,16 @@ class Facets:
 
     def _of_terms(self, facet: Facet, path: Path, matches: Matches) -> dict[str, Any]:
         found = self._find(path)
-        counted = self._snapshot.term_counts(found.number, matches) if found is not None and len(matches) else []
         options = facet.options
         end = options.start + min(options.page_size, QUERY_FACET_VALUES_MAX + 1)
-        wanted = end + QUERY_FACET_VALUES_MAX if options.remaining else end
-        terms = _first(wanted, ((term_text(term), count, term) for term, count in checked(counted)), options.sort)
+        counted = FirstTerms(end + QUERY_FACET_VALUES_MAX if options.remaining else end, options.sort)
+        if found is not None and len(matches):
+            counted.add(self._snapshot.term_counts(found.number, matches, counted.add))
+        terms = counted.first()
         page = terms[options.start : end]
         if len(page) > QUERY_FACET_VALUES_MAX:
             raise LimitExceeded(
-                f"the facet '{facet.name}' has {len(counted)} terms, more than QUERY_FACET_VALUES_MAX "
+                f"the facet '{facet.name}' has {counted.terms} terms, more than QUERY_FACET_VALUES_MAX "
                 f"({QUERY_FACET_VALUES_MAX}); give it a smaller PageSize"
             )
         values: list[dict[str, Any]] = []
@@ -342,10 +343,8 @@ class Facets:
             if facet.aggregates and found is not None:
                 within = self._snapshot.equal(found.number, term, within=matches)
             values += self._rows(facet, text, count, within)
-        hits = sum(count for _, count in counted) - sum(count for _, count, _ in terms[:end])
-        result = _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, len(counted) - end), hits)
-        gil.drop(counted)
-        return result
+        hits = counted.hits - sum(count for _, count, _ in terms[:end])
+        return _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, counted.terms - end), hits)
 
     def _rows(self, facet: Facet, range_name: str, count: int, within: Matches | None) -> list[dict[str, Any]]:
         """One value of the facet: a row for each aggregated field, or one without."""
@@ -380,27 +379,42 @@ def _result(
 
 def term_text(term: Scalar) -> str:
     """The name that the answer gives a term."""
+    if isinstance(term, str):
+        return term or EMPTY_TERM
     if term is None:
         return NULL_TERM
     if isinstance(term, float) and term.is_integer() and abs(term) < 2**53:
         return str(int(term))
-    return EMPTY_TERM if term == "" else _value_text(term)
+    return _value_text(term)
 
 
-def _first(count: int, terms: Iterable[tuple[str, int, Scalar]], sort: TermSort) -> list[tuple[str, int, Scalar]]:
-    """So many terms in order. A sort of all of them would hold the interpreter until it is done."""
-    by_count: dict[TermSort, Callable[[tuple[str, int, Scalar]], Any]] = {
-        TermSort.COUNT_ASCENDING: itemgetter(1, 0),
-        TermSort.COUNT_DESCENDING: lambda each: (-each[1], each[0]),
-    }
-    key = by_count.get(sort, itemgetter(0))  # values are compared as text, also numbers: "10" comes before "9"
-    reverse = sort is TermSort.VALUE_DESCENDING
-    runs: list[list[tuple[str, int, Scalar]]] = []
-    for step in gil.in_steps(terms):
-        runs.append(sorted(step, key=key, reverse=reverse)[:count])
-        if sum(map(len, runs)) > 2 * count:
-            runs = [list(islice(heapq.merge(*runs, key=key, reverse=reverse), count))]
-    first = list(islice(heapq.merge(*runs, key=key, reverse=reverse), count))
-    for run in runs:
-        run.clear()
-    return first
+class FirstTerms:
+    """Keeps so many terms in order, and counts all. One sort would hold the interpreter until it is done."""
+
+    def __init__(self, count: int, sort: TermSort) -> None:
+        by_count: dict[TermSort, Callable[[Term], Any]] = {
+            TermSort.COUNT_ASCENDING: itemgetter(1, 0),
+            TermSort.COUNT_DESCENDING: lambda each: (-each[1], each[0]),
+        }
+        self.terms = 0
+        self.hits = 0
+        self._count = count
+        self._key = by_count.get(sort, itemgetter(0))  # values are compared as text: "10" comes before "9"
+        self._reverse = sort is TermSort.VALUE_DESCENDING
+        self._runs: list[list[Term]] = []
+
+    def add(self, counted: Iterable[tuple[Scalar, int]]) -> None:
+        for step in gil.in_steps((term_text(term), count, term) for term, count in counted):
+            jobs.check()
+            self.terms += len(step)
+            self.hits += sum(map(itemgetter(1), step))
+            self._runs.append(sorted(step, key=self._key, reverse=self._reverse)[: self._count])
+            if sum(map(len, self._runs)) > 2 * self._count:
+                self.first()
+
+    def first(self) -> list[Term]:
+        first = list(islice(heapq.merge(*self._runs, key=self._key, reverse=self._reverse), self._count))
+        for run in self._runs:
+            gil.drop(run)
+        self._runs = [first]
+        return first
