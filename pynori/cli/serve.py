@@ -73,6 +73,8 @@ def command(arguments: tuple[str, ...]) -> None:
 
 
 async def _serve(loaded: Loaded) -> None:
+    from pynori_core.storage import share_disk
+
     from pynori.http import listen
     from pynori.server.memory import MemoryBudget
     from pynori.server.sample import load_sample
@@ -96,6 +98,7 @@ async def _serve(loaded: Loaded) -> None:
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
     server.metrics.add_source(memory.families)
+    server.turns.on_shared = share_disk
     server.want_stop = stopping.set
     try:
         if settings.sample:

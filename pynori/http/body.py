@@ -8,7 +8,6 @@ stops reading from the socket until the handler has caught up.
 from __future__ import annotations
 
 import asyncio
-import io
 import zlib
 from collections import deque
 from collections.abc import Callable, Iterator
@@ -28,6 +27,7 @@ ZSTD = b"zstd"
 GZIP_WINDOW_BITS = 31  # zlib's way of saying: a gzip frame
 DECODE_SIZE_BYTES = 1024 * 1024  # made by one step, so that no step takes long
 ZSTD_FEED_SIZE_BYTES = 64 * 1024  # taken by one step: the library copies whatever follows the end of a frame
+PART_SIZE_BYTES_MIN = 16 * 1024  # of a collected body, so that tiny chunks cost no object each
 
 
 class BodyBroken(BadRequest):
@@ -110,10 +110,11 @@ class ZstdDecoder:
 class BufferedBody:
     """Collects a whole body up to a limit. While it arrives, a compressed one takes only the room of its bytes."""
 
-    __slots__ = ("_decoder", "_limit", "_received", "is_compressed", "size")
+    __slots__ = ("_decoder", "_limit", "_parts", "_tail", "is_compressed", "size")
 
     def __init__(self, limit: int, gzip: bool = False, zstd: bool = False) -> None:
-        self._received = io.BytesIO()  # gives its bytes away without a copy
+        self._parts: list[bytes] = []  # one growing buffer would be copied again and again on the event loop
+        self._tail = bytearray()  # small pieces, until they make a part
         self.size = 0
         self.is_compressed = gzip or zstd
         self._limit = limit
@@ -124,18 +125,32 @@ class BufferedBody:
         self.size += len(data)
         if self.size > self._limit:
             raise body_too_large(self._limit)
-        self._received.write(data)
+        if not self._tail and (not self._parts or len(data) >= PART_SIZE_BYTES_MIN):
+            self._parts.append(data)
+            return
+        self._tail += data
+        if len(self._tail) >= PART_SIZE_BYTES_MIN:
+            self._end_part()
+
+    def _end_part(self) -> None:
+        if self._tail:
+            self._parts.append(bytes(self._tail))
+            self._tail.clear()
 
     def take(self) -> bytes:
         """The whole body, decompressed. Raises: PayloadTooLarge, BadRequest when it does not decompress."""
-        return b"".join(self.pieces()) if self.is_compressed else self._received.getvalue()
+        if self.is_compressed:
+            return b"".join(self.pieces())
+        self._end_part()
+        self._parts = [b"".join(self._parts)]  # Python joins large bytes without the GIL
+        return self._parts[0]
 
     def pieces(self) -> Iterator[bytes]:
         """A compressed body in steps of bounded size. Raises: as `take`."""
         assert self._decoder is not None
-        self._received.seek(0)
+        self._end_part()
         size = 0
-        while data := self._received.read(ZSTD_FEED_SIZE_BYTES):
+        for data in self._parts:
             for made in self._decoder.steps(data):
                 size += len(made)
                 if size > self._limit:

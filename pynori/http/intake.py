@@ -17,7 +17,9 @@ from pynori.http.body import BufferedBody
 from pynori.http.budget import Claim
 from pynori.http.request import Body, Request, Route, answering
 from pynori.http.response import Answer, settle
-from pynori.limits import BUDGET_FREE_SIZE_BYTES
+from pynori.limits import BUDGET_FREE_SIZE_BYTES, MIB
+
+JOINED_SIZE_BYTES_MAX = 2 * MIB  # on the event loop
 
 
 def claim_of(request: Request) -> Claim:
@@ -33,9 +35,12 @@ def may_read_on(request: Request, buffer: BufferedBody, is_next: bool, wake: Cal
 
 
 def hand_over(request: Request, buffer: BufferedBody) -> None:
-    """Give a request its complete body. One that grows large is decompressed in steps, when its turn comes."""
+    """Give a request its complete body. A large one is joined, or decompressed in steps, when its turn comes."""
     if not buffer.is_compressed:
-        request.body = buffer.take()
+        if buffer.size > JOINED_SIZE_BYTES_MAX:
+            request.route = joining(request.route, [buffer])
+        else:
+            request.body = buffer.take()
         return
     pieces, body = buffer.pieces(), b""
     try:
@@ -47,6 +52,16 @@ def hand_over(request: Request, buffer: BufferedBody) -> None:
     except PynoriError as error:
         request.route = answering(error)
     request.body = body
+
+
+def joining(route: Route, buffers: list[BufferedBody]) -> Route:
+    """The route that has a thread join the one buffer before it calls `route`. It runs once, and keeps nothing."""
+
+    async def handler(request: Request) -> Answer:
+        request.route, request.body = route, await asyncio.to_thread(buffers.pop().take)
+        return await settle(route.call(request))
+
+    return replace(route, handler=handler, body=Body.STREAM)
 
 
 def decompressing(route: Route, pieces: Iterator[bytes], compressed_bytes: int) -> Route:

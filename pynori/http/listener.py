@@ -182,6 +182,9 @@ class Listener:
         self.moment.write_head = self.head(201, JSON)
         for connection in list(self.connections):
             check_time(connection, self.limits, now)
+        for name in set(self.databases_in_use()) - {""}:
+            if opened := self.server.databases.look_up(name.lower())[0]:
+                self.server.turns.note(opened.database.id)
         self._ticker = self.loop.call_later(self.limits.tick_s, self._tick)
 
     @property

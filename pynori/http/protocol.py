@@ -43,6 +43,7 @@ from pynori.http.shapes import error_response
 from pynori.http.short_cuts import ShortCutListener, ShortCuts
 from pynori.http.stream import close_chunks, gather
 from pynori.limits import (
+    BODY_SHARED_PAUSE_MS,
     BUDGET_FREE_SIZE_BYTES,
     COMPRESSED_SIZE_BYTES_MAX,
     COMPRESSED_SIZE_BYTES_MIN,
@@ -542,7 +543,8 @@ class Connection(ShortCuts, asyncio.Protocol):
             self.reading_paused = True
             self.paused_at = self.moment.now
             self.transport.pause_reading()
-            self.listener.loop.call_soon(self.update_reading)
+            pause_ms = BODY_SHARED_PAUSE_MS if self.listener.server.turns.is_shared else 0
+            self.listener.loop.call_later(pause_ms / 1_000, self.update_reading)
 
     def update_reading(self) -> None:
         """Read from the socket only while there is room for what it brings."""

@@ -310,7 +310,11 @@ class Request:
 
     def open_database(self) -> OpenDatabase:
         """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""
-        return self.listener.server.databases.find(self.database_name)
+        server = self.listener.server
+        found = server.databases.find(self.database_name)
+        if self.route.operation:  # statistics and the like make no neighbour
+            server.turns.note(found.database.id)
+        return found
 
     def text(self, key: str, default: str = "") -> str:
         """The first value of a query key; `key` in lower case."""

@@ -87,6 +87,7 @@ class Server:
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.nodes = Nodes(state)
         self.query_threads = QueryThreads(settings.query_timeout_seconds * 1_000)
+        self.turns = self.query_threads.shares.turns
         self.metrics = Metrics(clock, pynori.__version__)
         self.scripts = Scripts()
         self.log_configuration = LogConfiguration(settings)

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from pynori_core.base import Busy, EngineError
-from pynori_core.storage import Env, FaultHandle
+from pynori_core.storage import Env, FaultHandle, share_disk
 
 from tests.core import crash_writer
 from tests.core.page_model import PLAIN, Model, check_model, random_txn
@@ -219,6 +219,37 @@ def test_failed_data_sync_poisons_and_loses_nothing(tmp_path: Path) -> None:
     with Env.open(disk) as env, env.read() as txn:
         for page, image in crash_writer.images(5, 19).items():
             assert txn.page(page)[64:] == image[64:]
+
+
+def test_a_shared_disk_gets_a_checkpoint_in_steps(tmp_path: Path) -> None:
+    """Alone it syncs its pages once. When the sync of a step fails, writes end, and the journal still has the pages."""
+    disk = FaultHandle(tmp_path)
+
+    def syncs_of_a_checkpoint(fails: bool = False) -> int:
+        with env.write() as txn:
+            pages[:] = [txn.allocate(type=PLAIN) for _ in range(300)]
+            for page in pages:
+                txn.patch(page, 64, b"x")
+        before = disk.counts()["sync"]
+        if fails:
+            disk.fail("sync", lasting=False)
+        env.checkpoint()
+        return disk.counts()["sync"] - before
+
+    pages: list[int] = []
+    with Env.create(disk) as env:
+        alone = syncs_of_a_checkpoint()
+        share_disk(60_000)
+        try:
+            assert syncs_of_a_checkpoint() == alone + 4
+            with pytest.raises(EngineError):
+                syncs_of_a_checkpoint(fails=True)
+        finally:
+            share_disk(0)
+        with pytest.raises(EngineError, match="no more writes"):
+            env.write()
+    with Env.open(disk) as env, env.read() as txn:
+        assert {txn.page(page)[64] for page in pages} == {ord("x")}
 
 
 def test_failed_data_write_is_tried_again(tmp_path: Path) -> None:

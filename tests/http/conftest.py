@@ -18,6 +18,7 @@ from pynori.http.listener import Listener, ListenerLimits, listen
 from pynori.http.request import Route
 from pynori.http.router import Router
 from pynori.runtime.address import Address
+from pynori.runtime.turns import Turns
 from pynori.security.contexts import new_context, trust
 from pynori.server.server import Server
 
@@ -116,7 +117,7 @@ async def opened_door(
 ) -> AsyncIterator[Door]:
     """A listening door, closed hard at the end."""
     state = SimpleNamespace(raft_index=0)
-    server = server or SimpleNamespace(state=state, url="", settings=Settings())
+    server = server or SimpleNamespace(state=state, url="", settings=Settings(), turns=Turns())
     listener = Listener(server, Router(routes), limits or ListenerLimits())
     await listener.start(Address("http", "127.0.0.1", 0))
     try:

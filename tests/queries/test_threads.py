@@ -15,7 +15,7 @@ from pynori.errors import OperationCanceled
 from pynori.limits import QUERY_SHORT_RUNS, QUERY_THREADS
 from pynori.queries import shares
 from pynori.queries.threads import QueryThreads
-from pynori.runtime import jobs
+from pynori.runtime import jobs, turns
 from pynori.runtime.jobs import Job
 from tests.queries.conftest import Desk
 from tests.queries.test_index_terms import indexed
@@ -46,8 +46,8 @@ def test_a_busy_database_leaves_threads_for_others(desk: Run) -> None:
 
 def test_queries_take_turns_only_beside_a_neighbour(monkeypatch: pytest.MonkeyPatch) -> None:
     """A database alone has all its threads. Beside another one its next query waits for the end of a turn."""
-    monkeypatch.setattr(shares, "QUERY_NEIGHBOUR_MS", 60_000)
-    monkeypatch.setattr(shares, "QUERY_TURN_MS", 60_000)
+    monkeypatch.setattr(turns, "QUERY_NEIGHBOUR_MS", 60_000)
+    monkeypatch.setattr(turns, "QUERY_TURN_MS", 60_000)
 
     async def test() -> None:
         own = shares.QueryShares(turns=1)
@@ -58,7 +58,7 @@ def test_queries_take_turns_only_beside_a_neighbour(monkeypatch: pytest.MonkeyPa
         second = asyncio.create_task(own.take("busy"))
         await asyncio.sleep(0.01)
         assert not second.done()
-        monkeypatch.setattr(shares, "QUERY_TURN_MS", 1)
+        monkeypatch.setattr(turns, "QUERY_TURN_MS", 1)
         give_back()
         await asyncio.gather(second, own.take("busy"))  # the second one never ends, but its turn does
 

@@ -492,6 +492,7 @@ cdef class Batch:
         cdef CommandParts parts
         cdef ErrorDetail error
         cdef Py_ssize_t size
+        cdef int code
         memset(&parts, 0, sizeof(CommandParts))
         error_clear(&error)
         self.check_room(body_size, &error)
@@ -514,7 +515,12 @@ cdef class Batch:
         parts.collection_size = collection_size
         parts.body = body
         parts.body_size = body_size
-        if command_make(&self.records, &parts, &error) != OK:
+        if body_size < PARSE_NOGIL_BYTES:
+            code = command_make(&self.records, &parts, &error)
+        else:
+            with nogil:
+                code = command_make(&self.records, &parts, &error)
+        if code != OK:
             raise_error(&error)
         self.body_bytes += body_size
         self.count += 1

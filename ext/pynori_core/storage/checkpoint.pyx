@@ -74,11 +74,20 @@ cdef int write_batch(Env* env, PagerWrite* writes, PageVersion** versions, int c
     return OK
 
 
+cdef int sync_step(Env* env, ErrorDetail* error) noexcept nogil:
+    """A failure is final, as that of the last sync is: pages that count as written may be lost."""
+    cdef int result = pager_sync(&env.pager, error)
+    if result != OK:
+        env_poison(env, error)
+    return result
+
+
 cdef int flush_versions(Env* env, uint64_t limit, uint64_t* pages, ErrorDetail* error) noexcept nogil:
     cdef PagerWrite writes[PAGER_WRITE_PAGES_MAX]
     cdef PageVersion* versions[PAGER_WRITE_PAGES_MAX]
     cdef PageVersion* version
     cdef uint64_t page = scratch_next_dirty(&env.scratch, 0)
+    cdef bint is_step
     cdef int count = 0
     cdef int result
     while page != UINT64_MAX:
@@ -93,8 +102,11 @@ cdef int flush_versions(Env* env, uint64_t limit, uint64_t* pages, ErrorDetail* 
                     (<PageHeader*>version.data).run_pages if page_traits((<PageHeader*>version.data).type).run else 1)
             versions[count] = version
             count += 1
-            if count == PAGER_WRITE_PAGES_MAX:
+            is_step = count * PAGE_SIZE == SHARED_STEP_BYTES and disk_is_shared()
+            if is_step or count == PAGER_WRITE_PAGES_MAX:
                 result = write_batch(env, writes, versions, count, pages, error)
+                if result == OK and is_step:
+                    result = sync_step(env, error)
                 if result != OK:
                     return result
                 count = 0

@@ -92,9 +92,11 @@ cdef int write_zeros(DiskFile* file, uint64_t size_bytes) noexcept nogil:
         return ENOMEM
     memset(zeros, 0, step)
     while offset < size_bytes and result == 0:
-        step = size_bytes - offset if size_bytes - offset < ZERO_STEP_BYTES else ZERO_STEP_BYTES
+        step = min(size_bytes - offset, <uint64_t>SHARED_STEP_BYTES if disk_is_shared() else ZERO_STEP_BYTES)
         result = disk_write(file, zeros, step, offset)
         offset += step
+        if result == 0 and offset < size_bytes and disk_is_shared():
+            result = file.disk.sync(file, DISK_SYNC_DATA)
     free(zeros)
     return result
 

@@ -61,7 +61,7 @@ def post(request: Request) -> Reply:
     """Run several commands as one transaction: all of them, or none."""
     database = request.open_database().database
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
-        return post_long_body(request, database)
+        return post_in_turn(request, database)
     if (plain := plain_batch(request.body)) is not None:
         return post_planned(request, lambda: Deferred(database.submit(plain), plain_answer))
     return run(request, database, parse(request.body))
@@ -77,7 +77,7 @@ async def post_parts(request: Request) -> Answer:
         async for piece in parts.pieces():
             body.push(piece)
             await claim_of(request).hold(body.size)
-    request.body = body.take()
+    request.body = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, body.take)
     batch = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, lambda: parse(request.body))
     with closing(Uploads(database.contents)) as uploads:
         for put in (command for command in batch.commands if isinstance(command, PutAttachment)):
@@ -109,6 +109,11 @@ def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
     if WAIT_FOR_INDEXES in request.query or WAIT_FOR_REPLICAS in request.query:
         return post_waiting(Waits.of(request), submit())
     return submit()
+
+
+async def post_in_turn(request: Request, database: Database) -> Response:
+    async with request.server.turns.turn(database.id):
+        return await post_long_body(request, database)
 
 
 async def post_long_body(request: Request, database: Database) -> Response:

@@ -218,7 +218,8 @@ def put(request: Request) -> Reply:
 
 
 async def put_large(request: Request, database: Database, id: str, expected: str | None) -> Response:
-    return put_answer(await store(database, id, request.body, expected))
+    async with request.server.turns.turn(database.id):
+        return put_answer(await store(database, id, request.body, expected))
 
 
 async def store(database: Database, id: str, body: bytes, expected: str | None) -> CommandResult:

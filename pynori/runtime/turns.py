@@ -1,0 +1,68 @@
+"""Keeps processors free for the neighbours of a busy database.
+
+A thread that wakes while all processors are busy waits for the kernel's next tick, several times in one request. So
+while other databases are in use too, the long queries and large writes of a database take turns on half of the
+processors. A turn ends after QUERY_TURN_MS at the latest: then long work goes on beside the next one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import os
+from collections.abc import AsyncIterator, Callable
+from contextlib import asynccontextmanager
+from weakref import WeakValueDictionary
+
+from pynori.limits import QUERY_NEIGHBOUR_MS, QUERY_TURN_MS
+
+
+class Turns:
+    """Belongs to the event loop. count: of one database at the same time; None: half of the processors."""
+
+    def __init__(self, count: int | None = None) -> None:
+        self.on_shared: Callable[[int], None] = lambda time_ms: None  # hears for how long the node counts as shared
+        self._count = count or max(1, len(os.sched_getaffinity(0)) // 2)
+        self._free: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
+        self._last_owner: str | None = None
+        self._shared_until_s = -math.inf
+
+    @property
+    def is_shared(self) -> bool:
+        return asyncio.get_running_loop().time() < self._shared_until_s
+
+    def note(self, owner: str) -> None:
+        """A database is in use."""
+        if owner != self._last_owner:
+            if self._last_owner is not None:
+                self._shared_until_s = asyncio.get_running_loop().time() + QUERY_NEIGHBOUR_MS / 1_000
+                self.on_shared(QUERY_NEIGHBOUR_MS)
+            self._last_owner = owner
+
+    async def take(self, owner: str) -> Callable[[], None]:
+        """Wait for a turn of a database; returns what ends it."""
+        self.note(owner)
+        if not self.is_shared:
+            return lambda: None
+        free = self._free.setdefault(owner, asyncio.Semaphore(self._count))
+        await free.acquire()
+        has_ended = False
+
+        def end() -> None:
+            nonlocal has_ended
+            if not has_ended:
+                has_ended = True
+                timer.cancel()
+                free.release()
+
+        timer = asyncio.get_running_loop().call_later(QUERY_TURN_MS / 1_000, end)
+        return end
+
+    @asynccontextmanager
+    async def turn(self, owner: str) -> AsyncIterator[None]:
+        """The same for a block."""
+        end = await self.take(owner)
+        try:
+            yield
+        finally:
+            end()
