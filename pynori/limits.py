@@ -311,6 +311,7 @@ REPLICATION_BATCH_SIZE_BYTES_MAX: Final = 2 * MIB  # bytes of those items, with 
 REPLICATION_STEP_ITEMS: Final = 128  # fewer items are read on the event loop, for a thread would cost more
 REPLICATION_INLINE_SIZE_BYTES: Final = 64 * KIB  # smaller batches are checked on the event loop
 REPLICATION_WINDOW: Final = 2  # batches on their way: the receiver applies one while the sender reads the next
+REPLICATION_TAKEOVER_MS: Final = 3_600_000  # how long tombstones outlive a task's delay on the other instances
 REPLICATION_NEWS_MS: Final = 250  # between two messages that carry no items
 REPLICATION_RETRY_MS_MIN: Final = 50  # between two tries to reach another instance
 REPLICATION_RETRY_MS_MAX: Final = 2_000

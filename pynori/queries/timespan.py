@@ -22,3 +22,11 @@ def timespan_ms(value: Any) -> int:
         return 0
     total_s = int(days or 0) * 86_400 + int(hours) * 3_600 + int(minutes) * 60 + int(seconds or 0)
     return total_s * 1_000 + int((fraction or "0").ljust(7, "0")) // 10_000
+
+
+def timespan_text(milliseconds: int) -> str:
+    """A duration as clients read it."""
+    seconds, rest_ms = divmod(milliseconds, 1_000)
+    days, seconds = divmod(seconds, 86_400)
+    text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}"
+    return (f"{days}." if days else "") + text + (f".{rest_ms:03}0000" if rest_ms else "")

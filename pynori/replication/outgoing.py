@@ -18,6 +18,7 @@ from pynori.documents.database import Database, Outgoing
 from pynori.errors import PynoriError
 from pynori.replication import messages
 from pynori.replication.contents import send_contents
+from pynori.replication.delay import Delay
 from pynori.replication.discovery import find_instance
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
@@ -40,6 +41,7 @@ class Destination:
     urls: tuple[str, ...]  # of the instance; for another cluster, of some of its nodes
     is_internal: bool = True  # another instance of the same database
     task_id: int = 0  # of an external replication
+    delay_ms: int = 0  # the age at which a change is sent
 
     @property
     def owner(self) -> str:
@@ -75,6 +77,7 @@ class OutgoingLink:
         self._database = database
         self._hello = hello
         self._clock = clock
+        self._delay = Delay(destination.delay_ms, clock)
         self._on_accepted = on_accepted
         self._loop = asyncio.get_running_loop()
         self._changed = asyncio.Event()
@@ -199,7 +202,9 @@ class OutgoingLink:
                 self._note(sender)
             now = self._loop.time()
             step = sender.next_step(database.change_vector, database.last_etag, now)
-            if step is Step.READ:
+            if step is Step.READ and (wait_ms := self._delay.wait_ms()):
+                await self._wait(now + wait_ms / 1_000)
+            elif step is Step.READ:
                 await self._read(channel, sender)
             elif step is Step.TELL:
                 await self._send(channel, sender.tell(now))
@@ -214,6 +219,8 @@ class OutgoingLink:
             found = await self._loop.run_in_executor(
                 None, self._items, sender, limits.REPLICATION_BATCH_ITEMS_MAX
             )
+        if found.waiting_ticks:
+            self._delay.hold(found.waiting_ticks, database.last_etag)
         if found.contents:
             await send_contents(database.contents, found.contents, partial(self._ask, channel))
         batch = sender.read(
@@ -226,7 +233,7 @@ class OutgoingLink:
     def _items(self, sender: Sender, items_max: int) -> Outgoing:
         return self._database.outgoing(
             sender.position, sender.vector, items_max, limits.REPLICATION_BATCH_SIZE_BYTES_MAX, self._connection.own,
-            plain=not self._connection.is_extended,
+            plain=not self._connection.is_extended, until=self._delay.bounds(),
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:

@@ -6,14 +6,17 @@ stands for a field that is not given. Fields that no table names stay as they ar
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 import msgspec
 
 from pynori.errors import InvalidArgument
+from pynori.queries.timespan import timespan_ms
 
 SHOWN_SIZE_MAX = 60  # characters of a wrong value in its refusal
+DURATION_DAYS_MAX = 36_500  # so that it can be added to any date of our time
 
 
 class FieldType(NamedTuple):
@@ -44,6 +47,19 @@ def typed(given: Mapping[str, Any], /, **types: FieldType) -> dict[str, Any]:
                 shown = msgspec.json.encode(given[name]).decode()[:SHOWN_SIZE_MAX]
                 raise InvalidArgument(f"'{name}' must be {wanted.name}, but is {shown}") from None
     return checked
+
+
+def duration_ms(field: str, value: Any) -> int:
+    """The duration in a field of a task; null is 0. A bare number has no unit. Raises: InvalidArgument."""
+    if not str(value or "").strip("0:."):
+        return 0
+    with contextlib.suppress(InvalidArgument):
+        if isinstance(value, str) and 0 < timespan_ms(value) <= DURATION_DAYS_MAX * 86_400_000:
+            return timespan_ms(value)
+    raise InvalidArgument(
+        f"'{field}' must be a duration of the form hh:mm:ss or days.hh:mm:ss, of at most {DURATION_DAYS_MAX:,} days, "
+        f"but is {str(value)[:SHOWN_SIZE_MAX]}"
+    )
 
 
 def not_supported(field: str, feature: str) -> InvalidArgument:

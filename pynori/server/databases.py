@@ -30,7 +30,7 @@ from pynori.server.compaction import check_compactable, compact
 from pynori.server.database_files import DatabaseFiles
 from pynori.server.instances import Instances
 from pynori.server.loading import Loading
-from pynori.server.ongoing import checked_tasks
+from pynori.server.ongoing import check_versions, checked_tasks
 from pynori.server.open_database import OpenDatabase
 from pynori.server.open_databases import OpenDatabases
 from pynori.server.operations import Operation
@@ -103,6 +103,7 @@ class Databases(OpenDatabases):
         """Make a database from what a client gave as its record. Raises: AlreadyExists, InvalidName."""
         name = check_name(record.get("DatabaseName"))
         record = {**checked_record(record), **checked_tasks(record)}
+        check_versions(self._state, record)
         if self.is_closing:
             raise Unavailable("The server is stopping")
         if not self._state.records.has(name):

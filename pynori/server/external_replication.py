@@ -5,9 +5,21 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from pynori.queries.timespan import timespan_text
 from pynori.replication.outgoing import Destination
+from pynori.server.bodies import duration_ms
 
 LIST_NAME = "ExternalReplications"  # the field of a record that holds the tasks
+
+
+def delay_ms(task: Mapping[str, Any]) -> int:
+    """The age at which a task sends a change. Raises: InvalidArgument."""
+    return duration_ms("DelayReplicationFor", task.get("DelayReplicationFor"))
+
+
+def checked(task: dict[str, Any]) -> dict[str, Any]:
+    """A definition as it is stored. Raises: InvalidArgument."""
+    return {**task, "DelayReplicationFor": timespan_text(delay_ms(task))}
 
 
 def destination_of(record: Mapping[str, Any], task: Mapping[str, Any]) -> Destination:
@@ -19,6 +31,7 @@ def destination_of(record: Mapping[str, Any], task: Mapping[str, Any]) -> Destin
         urls=tuple(string.get("TopologyDiscoveryUrls") or ()),
         is_internal=False,
         task_id=task["TaskId"],
+        delay_ms=delay_ms(task),
     )
 
 
@@ -28,7 +41,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "ConnectionStringName": task.get("ConnectionStringName") or "",
         "DestinationDatabase": destination.database,
-        "DelayReplicationFor": "00:00:00",
+        "DelayReplicationFor": timespan_text(destination.delay_ms),
         "DestinationUrl": next(iter(destination.urls), None),
         "TopologyDiscoveryUrls": list(destination.urls),
     }

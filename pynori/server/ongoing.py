@@ -13,9 +13,10 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from pynori.cluster.records import Record
+from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument
 from pynori.server import external_replication
-from pynori.server.bodies import NUMBER, OBJECTS, SWITCH, TEXT, not_supported, typed
+from pynori.server.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.open_database import OpenDatabase
 from pynori.server.responsible import all_tasks
 
@@ -50,6 +51,7 @@ class TaskType:
     title: str  # of a task without a name; " to " and its connection string follow, if it names one
     runner: Callable[[OpenDatabase], Runner]
     shape: Callable[[Record, Record], dict[str, Any]]  # of a record and a definition: the fields of this type alone
+    checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
 
 
 TASK_TYPES = (
@@ -62,6 +64,7 @@ TASK_TYPES = (
         title="External Replication",
         runner=lambda opened: opened.replication,
         shape=external_replication.shape,
+        checked=external_replication.checked,
     ),
 )
 
@@ -99,13 +102,19 @@ def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
         given, TaskId=NUMBER, Name=TEXT, Disabled=SWITCH, ConnectionStringName=TEXT, Database=TEXT, MentorNode=TEXT,
         PinToMentorNode=SWITCH,
     )  # fmt: skip
-    if given.get("PinToMentorNode"):
-        raise not_supported("PinToMentorNode", "a task that waits for its mentor")
-    if str(given.get("DelayReplicationFor") or "").strip("0:."):
-        raise not_supported("DelayReplicationFor", "delayed replication")
+    if given.get("PinToMentorNode") and not given.get("MentorNode"):
+        raise InvalidArgument("'PinToMentorNode' needs a 'MentorNode'")
+    given = kind.checked(given)
     string = given.get("ConnectionStringName")
     name = given.get("Name") or (f"{kind.title} to {string}" if string else kind.title)
     return {**given, "TaskId": given.get("TaskId") or 0, "Name": name, "Disabled": bool(given.get("Disabled"))}
+
+
+def check_versions(state: ClusterState, record: Record) -> None:
+    """Raises: OperationFailed when a node's version would do a task of this record wrongly, or not at all."""
+    for task in record[external_replication.LIST_NAME]:
+        if task.get("PinToMentorNode") or external_replication.delay_ms(task):
+            state.require_upgraded("a delayed or pinned task")
 
 
 def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: int) -> int:

@@ -34,7 +34,9 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
         ("POST /databases/db/indexes/set-priority", {"IndexNames": ["Names"]}, "Priority must be one of"),
         (CLIENT, {"MaxNumberOfRequestsPerSession": "many"}, "'MaxNumberOfRequestsPerSession' must"),
         (CLIENT, {"ReadBalanceBehavior": "Random"}, "'ReadBalanceBehavior' must"),
-        (TASK, {"Watcher": {"DelayReplicationFor": "01:00:00"}}, "'DelayReplicationFor' asks for"),
+        (TASK, {"Watcher": {"DelayReplicationFor": 3600}}, "'DelayReplicationFor' must be a duration"),
+        (TASK, {"Watcher": {"DelayReplicationFor": "-01:00:00"}}, "'DelayReplicationFor' must be a duration"),
+        (TASK, {"Watcher": {"PinToMentorNode": True}}, "needs a 'MentorNode'"),
         (TASK, {"Watcher": {"MentorNode": ["A"]}}, "'MentorNode' must"),
     ],
 )

@@ -229,6 +229,7 @@ EMPTY_FRAME: bytes
 
 @final
 class Outgoing:
+    waiting_ticks: int
     contents: bytes
     frame: bytes
     items: int
@@ -238,7 +239,8 @@ class Outgoing:
     vector: str
 
 def outgoing(
-    store: DocumentStore, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", plain: bool = False
+    store: DocumentStore, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", plain: bool = False,
+    until_ticks: int = 0, until_etag: int = 0,
 ) -> Outgoing: ...  # fmt: skip
 def add_frame(batch: Batch, frame: bytes | bytearray | memoryview, vector: str = "") -> None: ...
 

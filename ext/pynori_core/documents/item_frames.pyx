@@ -37,6 +37,9 @@ cdef struct Sender:                    # one call of `outgoing`
     VectorEntry skip[256]              # what the receiver has (VECTOR_ENTRIES_MAX)
     int own_count                      # entries of `own`
     VectorEntry own[256]               # counters of cluster-wide transactions that the receiver applies, from there on
+    uint64_t until_ticks               # an item that was changed later waits; 0: none does
+    uint64_t until_etag                # up to which no item waits
+    uint64_t waiting_ticks             # of the item that waits
     uint64_t items_max
     uint64_t bytes_max
     uint64_t items
@@ -245,6 +248,10 @@ cdef int send_items(Sender* sender) noexcept nogil:
         count = item_vector(&sender.snapshot.tables, &item, vector)
         if stays_here(sender, &item, vector, count):
             sender.skipped += 1
+        elif 0 < sender.until_ticks < item.header.last_modified and item.etag > sender.until_etag:
+            sender.waiting_ticks = item.header.last_modified
+            send_undo_txn(sender)
+            return OK
         elif not has_room(sender, &item):
             if sender.begin_items:
                 send_undo_txn(sender)
@@ -321,6 +328,7 @@ cdef class Outgoing:
     cdef readonly Py_ssize_t items
     cdef readonly Py_ssize_t skipped
     cdef readonly uint64_t last_etag
+    cdef readonly uint64_t waiting_ticks  # the time of the next item, if it is too young; else 0
     cdef readonly bint ended
     cdef readonly str vector
 
@@ -329,14 +337,15 @@ cdef class Outgoing:
 
 
 def outgoing(DocumentStore store not None, uint64_t since, str skip not None, uint64_t items_max, uint64_t bytes_max,
-             str own not None="", bint plain=False):
+             str own not None="", bint plain=False, uint64_t until_ticks=0, uint64_t until_etag=0):
     """The items behind the etag `since` that a receiver does not have, whose change vector is `skip`.
 
     Whole user transactions, at least one and else at most `items_max` items and `bytes_max` bytes. `last_etag` is where
     to go on; `ended`: there was nothing behind it, and `vector` is what the database had seen then. own: entries of
     the counters of cluster-wide transactions, from which on the receiver applies them by itself. plain: it knows no
-    extensions. Blocks without the GIL. Raises: InvalidArgument, VersionError (an extension is next, and `plain`),
-    CorruptError.
+    extensions. until_ticks: unless 0, the frame ends before the first transaction behind `until_etag` with a later
+    change, and may be empty. Blocks without the GIL. Raises: InvalidArgument, VersionError (an extension is next, and
+    `plain`), CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
@@ -357,6 +366,8 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         raise_error(&error)
     sender.since = since
     sender.plain = plain
+    sender.until_ticks = until_ticks
+    sender.until_etag = until_etag
     sender.items_max = min64(items_max, FRAME_ITEMS_MAX)
     sender.bytes_max = min64(bytes_max, FRAME_BYTES_MAX)
     sender.snapshot = &snapshot
@@ -380,6 +391,7 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
     made.items = <Py_ssize_t>sender.items
     made.skipped = <Py_ssize_t>sender.skipped
     made.last_etag = sender.last_etag
+    made.waiting_ticks = sender.waiting_ticks
     made.ended = sender.ended
     made.vector = text[:vector_format(vector, vector_count, text)].decode("ascii")
     return made

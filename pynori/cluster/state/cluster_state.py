@@ -35,6 +35,8 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.rand import Rand, guid
 from pynori.runtime.tasks import Tasks
 
+LEVEL = 2  # of the commands and tasks that this version knows; a hello without one has level 1
+
 
 class ClusterState(Replica):
     """The state of the cluster on this node. Open with `open`; belongs to one event loop."""
@@ -66,6 +68,7 @@ class ClusterState(Replica):
         self._rand = rand
         self._election_ms = election_ms
         self._tasks = Tasks()
+        self._levels: dict[str, object] = {}  # of the other nodes, by tag, as each has last said
         self._is_moving = False  # to another cluster, or out of one
 
     @classmethod
@@ -135,7 +138,14 @@ class ClusterState(Replica):
     def _hello(self) -> dict[str, Any]:
         """What this node says of itself to the others."""
         topology_id = self.topology_id or self._node["topology_id"]
-        return {"topology": topology_id, "node": self.node_tag, "id": self.driver.node_id, "url": self.url}
+        node_id = self.driver.node_id
+        return {"topology": topology_id, "node": self.node_tag, "id": node_id, "url": self.url, "level": LEVEL}
+
+    def require_upgraded(self, feature: str) -> None:
+        """Raises: OperationFailed when a node is known to be of an earlier level: a new command would stop it."""
+        older = [tag for tag in topology.nodes(self.topology) if self._levels.get(tag, LEVEL) in range(LEVEL)]
+        if older:
+            raise OperationFailed(f"Upgrade node {', '.join(older)} first: its version does not know {feature}")
 
     def _name_peers(self) -> None:
         nodes = topology.nodes(self.topology)
@@ -150,7 +160,9 @@ class ClusterState(Replica):
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node opens a channel for Raft. Raises: Forbidden when it is not of this cluster."""
-        return self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
+        channel = self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
+        self._levels[str(hello.get("node"))] = hello.get("level", 1)
+        return channel
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
         """Another node is about to send its whole state. Raises: Forbidden, Unavailable."""

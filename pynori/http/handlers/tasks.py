@@ -16,6 +16,7 @@ from pynori.server.ongoing import (
     CONNECTION_STRINGS,
     TASK_TYPES,
     TaskType,
+    check_versions,
     find_task,
     known_task,
     named,
@@ -101,6 +102,7 @@ async def put(request: Request) -> Response:
         nonlocal task_id
         check_names(record, kind, task)
         task_id = put_task(record, kind, task, state.raft_index + 1)
+        check_versions(state, record)
 
     index = await state.records.update(request.database_name, change)
     return changed(request, index, task_id)
@@ -180,7 +182,7 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
         "TaskConnectionStatus": connection,
         "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": url, "ResponsibleNode": node or None},
         "MentorNode": task.get("MentorNode") or None,
-        "PinToMentorNode": False,
+        "PinToMentorNode": bool(task.get("PinToMentorNode")),
         "Error": error,
         **kind.shape(record, task),
     }

@@ -1,0 +1,72 @@
+"""Delayed replication: which items are old enough to be sent, and the tombstones that wait for that.
+
+An item's age is that of its last change. Imports and wrong clocks can put that in the future, so an item is also old
+enough when the link has known of it for as long as the delay.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.runtime.clock import Clock, wire_ticks
+
+TICKS_PER_MS = 10_000
+OWNER = "delayed replication"  # of tombstones
+
+
+class Delay:
+    """The delay of one link; 0: it has none."""
+
+    def __init__(self, delay_ms: int, clock: Clock) -> None:
+        self._delay_ms = delay_ms
+        self._clock = clock
+        self._due_ms = 0.0  # monotonic time at which the next item is old enough
+        self._known: tuple[float, int] | None = None  # a monotonic time, and the etag that is old enough by then
+        self._old_etag = 0
+
+    def bounds(self) -> tuple[int, int]:
+        """The argument `until` of `Database.outgoing`, as of now."""
+        if not self._delay_ms:
+            return 0, 0
+        if self._known is not None and self._known[0] <= self._clock.monotonic_ms():
+            self._old_etag, self._known = self._known[1], None
+        return max(1, wire_ticks(self._clock.now()) - self._delay_ms * TICKS_PER_MS), self._old_etag
+
+    def hold(self, ticks: int, last_etag: int) -> None:
+        """Note that the next item is too young. ticks: its time; last_etag: of the database."""
+        now_ms = self._clock.monotonic_ms()
+        self._known = self._known or (now_ms + self._delay_ms, last_etag)
+        age_ms = (wire_ticks(self._clock.now()) - ticks) / TICKS_PER_MS
+        self._due_ms = min(now_ms + self._delay_ms - age_ms, self._known[0])
+
+    def wait_ms(self) -> float:
+        """How long the link has to wait before it reads again."""
+        return max(0.0, self._due_ms - self._clock.monotonic_ms()) if self._delay_ms else 0.0
+
+
+class YoungTombstones:
+    """Keeps the tombstones that a delayed task has yet to send, since this instance may have to take the task over."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        self._delay_ms = 0
+        self._timer: asyncio.TimerHandle | None = None
+
+    def keep_for(self, delay_ms: int) -> None:
+        """delay_ms: the longest delay of the database's tasks; 0: none is delayed."""
+        if delay_ms == self._delay_ms:
+            return
+        self._delay_ms = delay_ms
+        if self._timer is not None:
+            self._timer.cancel()
+        if delay_ms:
+            self._hold(0)
+        else:
+            self._database.tombstones.release(OWNER)
+
+    def _hold(self, etag: int) -> None:
+        self._database.tombstones.hold(OWNER, etag)
+        period_s = (self._delay_ms + limits.REPLICATION_TAKEOVER_MS) / 1_000
+        self._timer = asyncio.get_running_loop().call_later(period_s, self._hold, self._database.last_etag)

@@ -1,0 +1,88 @@
+"""Delayed and pinned tasks. Time passes only when a test moves the clock of the link."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+
+import pytest
+
+from pynori.cluster.state import ClusterState
+from pynori.errors import OperationFailed
+from pynori.replication.outgoing import Destination, OutgoingLink
+from pynori.runtime.clock import ManualClock
+from pynori.server.responsible import responsible_node
+from tests.cluster.cluster_of_nodes import Cluster, run, until
+
+DELAY_MS = 50
+DELAYED = {"DatabaseName": "db", "ExternalReplications": [{"DelayReplicationFor": "01:00:00"}]}
+
+
+@pytest.mark.parametrize("behind", [timedelta(0), timedelta(days=400)], ids=["old enough", "from the future"])
+def test_a_change_arrives_after_the_delay(tmp_path: Path, behind: timedelta) -> None:
+    """A document and its deletion each wait for the delay, and no longer even if their time lies far ahead."""
+
+    async def steps(cluster: Cluster) -> None:
+        server = (await cluster.add()).server
+        for name in ("db", "copy"):
+            await server.databases.create({"DatabaseName": name}, 1)
+        source, copy = (server.databases.find(name).database for name in ("db", "copy"))
+        await source.put("a", b"{}")
+        clock = ManualClock(datetime.now(UTC) - behind)
+        if not behind:
+            clock.advance(DELAY_MS + 1)
+            await asyncio.sleep(0.01)
+        target = Destination("late", "copy", (server.url,), False, 1, DELAY_MS)
+        link = OutgoingLink(source, target, lambda: {"source": source.id}, clock, lambda: None)
+
+        def later_has_it() -> bool:
+            clock.advance(DELAY_MS)
+            return copy.get("a") is not None
+
+        await until(later_has_it if behind else lambda: copy.get("a") is not None)
+        await source.delete("a")
+        await asyncio.sleep(4 * DELAY_MS / 1_000)
+        assert copy.get("a") is not None and link.accepted == 1
+        await until(lambda: not later_has_it())
+        await link.close()
+
+    run(tmp_path, steps)
+
+
+def test_every_instance_keeps_what_a_delayed_task_has_yet_to_send(tmp_path: Path) -> None:
+    """The node that may take the task over keeps tombstones, although its sibling has them."""
+
+    async def steps(cluster: Cluster) -> None:
+        nodes = await cluster.of(2)
+        await nodes[0].server.databases.create(DELAYED, 2)
+        other = nodes[1].server.databases.find("db")
+        await other.database.put("a", b"{}")
+        await other.database.delete("a")
+        await other.database.put("b", b"{}")
+        await until(lambda: other.replication.outgoing[0].accepted == 3)
+        assert await other.database.tombstones.purge() == 0
+        await nodes[1].state.records.update("db", lambda record: record["ExternalReplications"].clear())
+        assert await other.database.tombstones.purge() == 1
+
+    run(tmp_path, steps)
+
+
+def test_a_node_of_the_first_release_would_not_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A delayed task is refused while a node's hello has no level."""
+    hello = ClusterState._hello
+    monkeypatch.setattr(ClusterState, "_hello", lambda state: {k: v for k, v in hello(state).items() if k != "level"})
+
+    async def steps(cluster: Cluster) -> None:
+        with pytest.raises(OperationFailed, match="Upgrade node B first"):
+            await (await cluster.of(2))[0].server.databases.create(DELAYED, 2)
+
+    run(tmp_path, steps)
+
+
+@pytest.mark.parametrize(("is_pinned", "rehabs", "node"), [(True, ["B"], "B"), (False, ["B"], "A"), (True, [], "A")])
+def test_a_pinned_task_waits_for_its_mentor(is_pinned: bool, rehabs: list[str], node: str) -> None:
+    """It moves only when the mentor has no instance any more."""
+    task = {"TaskId": 1, "MentorNode": "B", "PinToMentorNode": is_pinned}
+    record = {"Topology": {"Members": ["A"], "Promotables": [], "Rehabs": rehabs}, "ExternalReplications": [task]}
+    assert responsible_node(record, 1) == node
