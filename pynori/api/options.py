@@ -28,6 +28,10 @@ class Keywords(TypedDict, total=False):
     read_balance: ReadBalance
     cache: CacheMode
     topology_cache: bool | str | os.PathLike[str]
+    certificate: str | os.PathLike[str] | None
+    certificate_key: str | os.PathLike[str] | None
+    certificate_password: str | None
+    authority: str | os.PathLike[str] | None
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -41,6 +45,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     read_balance: ReadBalance = "none"  # unless the server's client configuration says otherwise
     cache: CacheMode = "checked"  # of a server's answers
     topology_cache: bool | str | os.PathLike[str] = True  # its folder; True: the user's cache folder
+    certificate: str | os.PathLike[str] | None = None  # the client's file for an https address, PEM or PFX
+    certificate_key: str | os.PathLike[str] | None = None  # when that file does not hold the key
+    certificate_password: str | None = None
+    authority: str | os.PathLike[str] | None = None  # the server's issuer; None: those that the system trusts
 
     def __post_init__(self) -> None:
         seconds_max = limits.QUERY_WAIT_MS_MAX / 1_000

@@ -7,6 +7,7 @@ import click
 from pynori.api.backend import Backend
 from pynori.cli import exit_codes
 from pynori.cli.place import database_at
+from pynori.cli.server import with_tls
 from pynori.cli.terminal import end, say
 from pynori.documents.transfer import Parcel, chunk_names, read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
@@ -16,6 +17,7 @@ from pynori.indexes.definition import REPLACEMENT_PREFIX
 @click.command
 @click.argument("source")
 @click.argument("target")
+@with_tls
 def command(source: str, target: str) -> None:
     """Copy the database SOURCE to TARGET, which is new or empty. Each is a folder or an address.
 

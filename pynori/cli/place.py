@@ -8,6 +8,7 @@ from contextlib import contextmanager
 import pynori
 from pynori import errors
 from pynori.cli import exit_codes
+from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
 
 CODES = {
@@ -22,7 +23,7 @@ CODES = {
 @contextmanager
 def database_at(place: str, *, create: bool = False) -> Iterator[pynori.Database]:
     try:
-        with pynori.open(place, create=create, cache="none", topology_cache=False) as database:
+        with pynori.open(place, create=create, cache="none", topology_cache=False, **tls_keywords()) as database:
             yield database
     except errors.PynoriError as error:
         end(CODES.get(type(error), exit_codes.FAILED), "\n".join([str(error), *getattr(error, "__notes__", ())]))

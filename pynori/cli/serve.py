@@ -14,8 +14,9 @@ import gc
 import os
 import signal
 import sys
-from collections.abc import Iterator
+from collections.abc import AsyncIterator, Iterator
 from dataclasses import replace
+from typing import TYPE_CHECKING
 
 import click
 
@@ -29,6 +30,9 @@ from pynori.errors import BadSetting, CannotStart, PynoriError
 from pynori.runtime import log, resources
 from pynori.runtime.address import Address, is_loopback
 from pynori.runtime.sockets import require_free
+
+if TYPE_CHECKING:
+    from pynori.http.listener import Listener
 
 
 class ServeCommand(click.Command):
@@ -109,8 +113,9 @@ async def _serve(loaded: Loaded) -> None:
             server.announce(str(listener.address), settings.tcp_url or "")
             if settings.parent_process_id is not None:
                 server.tasks.start("watch of the parent", _watch_parent(settings.parent_process_id, stopping))
-            _greet(settings, server.url, server.node_tag, server.databases.names())
-            await stopping.wait()
+            async with _probes(listener, settings.health_url) as probe_url:
+                _greet(settings, server.url, server.node_tag, server.databases.names(), probe_url)
+                await stopping.wait()
             log.info("serve", "stopping: finishing what is under way")
             await listener.drain(settings.shutdown_grace_seconds)
         finally:
@@ -120,13 +125,29 @@ async def _serve(loaded: Loaded) -> None:
     log.info("serve", "stopped")
 
 
-def _greet(settings: Settings, url: str, node_tag: str, databases: list[str]) -> None:
+@contextlib.asynccontextmanager
+async def _probes(main: Listener, url: str | None) -> AsyncIterator[str | None]:
+    """Answer health probes during the block, if they have an address. Gives that address."""
+    if url is None:
+        yield None
+        return
+    from pynori.http.probes import listen_for_probes
+
+    address = Address.parse(url)
+    with _named("Health.Url", address, "--health-url"):
+        listener = await listen_for_probes(main, address)
+    with contextlib.closing(listener):
+        yield str(listener.address)
+
+
+def _greet(settings: Settings, url: str, node_tag: str, databases: list[str], probe_url: str | None) -> None:
     where = "in memory, lost when the server stops" if settings.run_in_memory else str(settings.data_dir.absolute())
     lines = [
         f"Pynori {pynori.__version__}, node {node_tag}, {'secured' if settings.secured else 'unsecured'}",
         f"Data: {where}",
         f"Databases: {len(databases)}" + (f" ({', '.join(databases[:5])}{', ...' if len(databases) > 5 else ''})"),
         f"Studio: {url}/studio",
+        *([f"Health: {probe_url}/health/quick"] if probe_url else []),
         f"Server available on: {url}",
         "Ctrl-C to stop",
     ]
@@ -169,12 +190,12 @@ async def _watch_parent(process_id: int, stopping: asyncio.Event) -> None:
 
 
 @contextlib.contextmanager
-def _named(setting: str, address: Address) -> Iterator[None]:
+def _named(setting: str, address: Address, flag: str = "--url") -> Iterator[None]:
     """Name the setting in an error about its address. Raises: CannotStart."""
     try:
         yield
     except OSError as error:
         way_out = ""
         if error.errno == errno.EADDRINUSE:
-            way_out = f"; try: pynori serve --url {replace(address, port=address.port + 1)}"
+            way_out = f"; try: pynori serve {flag} {replace(address, port=address.port + 1)}"
         raise CannotStart(f"{setting}: {error.strerror}{way_out}") from error

@@ -1,19 +1,32 @@
-"""The server that a verb asks: the option `--url`, and a client whose errors end the program."""
+"""The server that a verb asks: options for address and certificates, and a client whose errors end the program."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import NoReturn
+from typing import Any, NoReturn, TypeVar
 
 import click
 
+from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.client.tls import client_tls, variable_of
+from pynori.errors import BadRequest
 from pynori.runtime.address import SERVER
+from pynori.runtime.sockets import ClientTls, HandshakeFailed
 
-URL = click.option(
+Verb = TypeVar("Verb", bound=Callable[..., Any])
+
+_TLS = "pynori.tls"  # the key of the options below in click's context
+_TLS_OPTIONS = {
+    "certificate": "The client certificate for an https address, as PEM or PFX.",
+    "certificate_key": "The PEM file with its private key, when it has one of its own.",
+    "certificate_password": "The password of the client certificate.",
+    "authority": "The certificate of the server's issuer, when the system does not trust it.",
+}
+_URL = click.option(
     "--url",
     default=str(SERVER),
     envvar="PYNORI_URL",
@@ -22,17 +35,53 @@ URL = click.option(
 )
 
 
+def with_tls(verb: Verb) -> Verb:
+    """Give a verb the options for certificates. It does not see them; `tls_keywords` does."""
+
+    def keep(context: click.Context, option: click.Parameter, value: str | None) -> None:
+        context.meta.setdefault(_TLS, {})[option.name] = value
+
+    for keyword, sentence in reversed(_TLS_OPTIONS.items()):
+        verb = click.option(
+            f"--{keyword.replace('_', '-')}", metavar="TEXT" if "password" in keyword else "FILE", expose_value=False,
+            callback=keep, help=f"{sentence}  [default: ${variable_of(keyword)}]",
+        )(verb)  # fmt: skip
+    return verb
+
+
+def URL(verb: Verb) -> Verb:
+    """Give a verb the option `--url`, and those for certificates."""
+    return _URL(with_tls(verb))
+
+
+def tls_keywords() -> dict[str, Any]:
+    """The running verb's options for certificates, as keywords of `pynori.open`."""
+    context = click.get_current_context(silent=True)
+    return {} if context is None else dict(context.meta.get(_TLS, {}))
+
+
 @contextmanager
 def server_at(url: str) -> Iterator[HttpClient]:
     """A client of the server at `url`. A request that fails ends the program with the exit code for its reason."""
     try:
         with HttpClient(url) as client:
+            if client.is_secure:
+                client.tls = _client_tls()
             yield client
     except (RequestFailed, ServerNotReachable) as error:
         _end_for(error)
 
 
+def _client_tls() -> ClientTls:
+    try:
+        return client_tls(Options(**tls_keywords()))
+    except BadRequest as error:
+        end(exit_codes.FAILED, str(error))
+
+
 def _end_for(error: RequestFailed | ServerNotReachable) -> NoReturn:
+    if isinstance(error.__cause__, HandshakeFailed):
+        end(exit_codes.NOT_REACHABLE, str(error))
     if isinstance(error, ServerNotReachable):
         end(exit_codes.NOT_REACHABLE, f"{error}. Is the server running? Start one: pynori serve")
     if error.wire_name.endswith("DatabaseDoesNotExistException"):

@@ -15,8 +15,9 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
-from pynori.errors import Conflict, DatabaseDoesNotExist, InvalidArgument, NodesNotReachable
-from pynori.runtime.address import SERVER, Address, parse_database_address, require_plain
+from pynori.client.tls import client_tls
+from pynori.errors import Conflict, DatabaseDoesNotExist, Forbidden, InvalidArgument, NodesNotReachable
+from pynori.runtime.address import SERVER, Address, parse_database_address
 
 
 class Instance(msgspec.Struct, rename="pascal"):
@@ -36,10 +37,10 @@ def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
     try:
         parts = [each.strip() for text in texts for each in text.split(",")]
         found = [parse_database_address(each) for each in parts if each]
-        for address, _ in found:
-            require_plain(address)
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
+    if len({address.is_secure for address, _ in found}) > 1:
+        raise InvalidArgument("some of the addresses begin with https, and some do not")
     names = {name.lower(): name for _, name in found if name}
     if not names:
         raise InvalidArgument(f"the address names no database, as {found[0][0] if found else SERVER}/Shop would")
@@ -56,15 +57,16 @@ class Discovery:
         self._name = name
         self._options = options
         self._cache = _cache_file(given, name, options)
+        self.tls = client_tls(options) if given[0].is_secure else None
 
     def first(self) -> Topology:
-        """Raises: DatabaseDoesNotExist; NodesNotReachable, which names each address with its reason."""
+        """Raises: DatabaseDoesNotExist; Forbidden; NodesNotReachable, which names each address with its reason."""
         reasons: list[str] = []
         lacking: Node | None = None
         for address in dict.fromkeys([*self._given, *self._cached()]):
             if lacking is not None and address not in self._given:
                 break
-            node = Node(address)
+            node = Node(address, self.tls)
             try:
                 return self.ask(node)
             except NoAnswer as error:
@@ -86,17 +88,22 @@ class Discovery:
         """What the other given addresses say now, since no known node answers."""
         for address in (each for each in self._given if str(each) not in silent):
             with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):
-                return self.ask(Node(address))
+                return self.ask(Node(address, self.tls))
         return None
 
     def ask(self, node: Node) -> Topology:
-        """Raises: NoAnswer, DatabaseDoesNotExist."""
+        """Raises: NoAnswer, DatabaseDoesNotExist, Forbidden."""
         timeout_ms = min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
         reply = node.send(Call("GET", with_query("/topology", name=self._name)), timeout_ms)
         if "database-missing" in reply.fields:
             raise DatabaseDoesNotExist(self._name)
+        if self.tls is not None and reply.status == Forbidden.status:
+            raise reply.error()
         try:
             topology = msgspec.json.decode(reply.body, type=Topology)
+            if self.tls is not None:  # no answer leads away from TLS
+                for each in topology.nodes:
+                    each.url = str(Address.parse(each.url).secure())
             addresses = [Address.parse(each.url) for each in topology.nodes]
         except (ValueError, msgspec.DecodeError):
             raise NoAnswer(f"{node.url} tells no topology: {reply.error()}", False) from None

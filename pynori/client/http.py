@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import http.client
 import socket
+import ssl
 from collections.abc import Iterator, Mapping
 from typing import Any
 from urllib.parse import quote, urlencode
@@ -12,7 +13,7 @@ import msgspec
 
 from pynori import limits
 from pynori.runtime.address import Address, with_scheme
-from pynori.runtime.sockets import dial_blocking
+from pynori.runtime.sockets import ClientTls, dial_blocking
 
 
 class ServerNotReachable(Exception):
@@ -31,12 +32,14 @@ class RequestFailed(Exception):
 class HttpClient:
     """A client of one server. Only one thread may use it at a time."""
 
-    def __init__(self, url: str, timeout_ms: int = limits.CLIENT_TIMEOUT_MS) -> None:
+    def __init__(self, url: str, timeout_ms: int = limits.CLIENT_TIMEOUT_MS, tls: ClientTls | None = None) -> None:
         try:
             self._address = Address.parse(with_scheme(url))
         except ValueError as error:
             raise ServerNotReachable(str(error)) from None
         self.url = str(self._address)
+        self.is_secure = self._address.is_secure
+        self.tls = tls  # for an https address
         self._timeout_ms = timeout_ms
         self._connection = http.client.HTTPConnection(self._address.host, self._address.port)
 
@@ -98,7 +101,7 @@ class HttpClient:
         try:
             self._connection.request(method, path, body, headers)
             return self._connection.getresponse()
-        except (http.client.RemoteDisconnected, BrokenPipeError, ConnectionResetError) as error:
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
             self.close()
             if was_open and method in ("GET", "PUT"):
                 return self._send(method, path, body)  # the server had closed the idle connection
@@ -109,7 +112,7 @@ class HttpClient:
 
     def _dial(self) -> socket.socket:
         try:
-            return dial_blocking(self._address, self._timeout_ms)
+            return dial_blocking(self._address, self._timeout_ms, self.tls)
         except (ConnectionError, ValueError) as error:
             raise ServerNotReachable(str(error)) from error
 

@@ -17,7 +17,7 @@ from pynori import limits
 from pynori.documents.watching import Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.address import Address
-from pynori.runtime.sockets import dial_blocking
+from pynori.runtime.sockets import ClientTls, dial_blocking
 
 # Properties of an error's body, and the attributes that they stand for.
 ATTRIBUTES = {
@@ -77,13 +77,14 @@ class NoAnswer(Exception):
 class Node:
     """Any thread may send."""
 
-    def __init__(self, address: Address) -> None:
+    def __init__(self, address: Address, tls: ClientTls | None = None) -> None:
         self.url = str(address)
         self.has_failed = False
         self.is_member = True  # the cluster counts on it
         self.answer_ms = 0.0  # of the last probes
         self.has: Counts = {}  # what it is known to have
         self._address = address
+        self._tls = tls
         self._idle: dict[int, list[http.client.HTTPConnection]] = {}  # by process: a child does not use its parent's
 
     def close(self) -> None:
@@ -128,7 +129,7 @@ class Node:
                 connection.close()  # as the server has
         connection = http.client.HTTPConnection(self._address.host, self._address.port)
         try:
-            connection.sock = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS))
+            connection.sock = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:
             raise NoAnswer(str(error), False) from error
         return connection

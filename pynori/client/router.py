@@ -20,7 +20,7 @@ from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.documents.watching import Counts, counts_of, covers, merged
-from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Overloaded, PynoriError
+from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Forbidden, Overloaded, PynoriError
 from pynori.runtime import threads
 from pynori.runtime.address import Address
 from pynori.runtime.clock import SystemClock
@@ -95,7 +95,7 @@ class Router:
         reply = node.send(call, self._options.timeout_ms, {**known, **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} has not answered: a proxy says {reply.status}", True, reply.status == 504)
-        with contextlib.suppress(NoAnswer, DatabaseDoesNotExist):  # the next answer says it again
+        with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
                 topology = self._discovery.ask(node)
                 if topology.etag >= self._topology_etag:
@@ -110,7 +110,7 @@ class Router:
             nodes = []
             for each in topology.nodes:
                 address = Address.parse(each.url)
-                nodes.append(known.get(str(address)) or Node(address))
+                nodes.append(known.get(str(address)) or Node(address, self._discovery.tls))
                 nodes[-1].is_member = each.server_role == "Member"
             self.nodes, self._topology_etag = nodes, topology.etag
 

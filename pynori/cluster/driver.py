@@ -77,7 +77,9 @@ class Driver:
             self._log,
         )  # fmt: skip
         self.transport = Transport(self._receive, self._unreachable)
-        self._state_sender = StateSender(store, self.transport.hello, self.transport.url, self._state_sent)
+        self._state_sender = StateSender(
+            store, self.transport.hello, self.transport.url, self._state_sent, lambda: self.transport.tls
+        )
         self._loop = asyncio.get_running_loop()
         process = int.from_bytes(rand.random_bytes(7), "big")
         self._proposals = Proposals(process, max(limits.PROPOSAL_WAIT_MS, 6 * election_ms) / 1_000)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import Any
+from typing import Any, Protocol
 
 import msgspec
 
@@ -19,11 +19,25 @@ from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError, RequestTimeout
 from pynori.runtime import log
+from pynori.runtime.address import is_secure
 from pynori.runtime.channel import Channel, connect
 from pynori.runtime.tasks import Tasks
 
 OPERATION = "join"
-_ANSWER = 1  # JSON: {"id"} or {"error"}
+_ANSWER = 1  # JSON: {"id", "certificate"} or {"error"}
+
+
+class Introductions(Protocol):
+    """How a secured cluster and a new node learn each other's certificates, by their fingerprints."""
+
+    def fingerprints(self) -> list[str]:
+        """Those of this cluster's nodes."""
+
+    async def meet_cluster(self, fingerprints: list[str]) -> str:
+        """Trust those of the cluster that this node joins. Returns its own."""
+
+    async def meet_node(self, node_id: int, fingerprint: str) -> None:
+        """Have the cluster trust that of a node, from when it is in the topology."""
 
 
 class Nodes:
@@ -31,6 +45,7 @@ class Nodes:
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
+        self.introductions: Introductions | None = None  # of a secured node
         self._tasks = Tasks()
         self._changed = asyncio.Event()
         state.listen_to_nodes(self._changed.set)
@@ -57,6 +72,9 @@ class Nodes:
         known = state.topology
         topology.check_room(known)
         url = url.rstrip("/")
+        if is_secure(url) != (state.tls is not None):
+            kind, scheme = ("is secured", "https") if state.tls else ("has no certificates", "http")
+            raise InvalidArgument(f"This cluster {kind}, so a node's address must begin with {scheme}: {url}")
         if url in topology.urls(known).values():
             raise InvalidArgument(f"A node with the address {url} is in the cluster already")
         tag = topology.tag_for(known, url) if tag is None else topology.check_tag(tag)
@@ -133,8 +151,10 @@ class Nodes:
             if not answered.done():
                 answered.set_exception(OperationFailed(f"The node at {url} did not answer: {reason}"))
 
-        hello = {"topology": self._state.topology_id, "tag": tag, "from": self._state.node_tag}
-        channel = await connect(url, OPERATION, hello, receive, lost)
+        hello: dict[str, Any] = {"topology": self._state.topology_id, "tag": tag, "from": self._state.node_tag}
+        if self.introductions is not None:
+            hello["certificates"] = self.introductions.fingerprints()
+        channel = await connect(url, OPERATION, hello, receive, lost, self._state.tls)
         try:
             async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
                 answer = await answered
@@ -144,6 +164,8 @@ class Nodes:
             channel.close()
         if "id" not in answer:
             raise OperationFailed(f"The node at {url} cannot join: {answer.get('error')}")
+        if self.introductions is not None:
+            await self.introductions.meet_node(int(answer["id"]), str(answer.get("certificate")))
         return int(answer["id"])
 
     async def _change(self, change: MembershipChange, done: Callable[[], bool]) -> None:
@@ -206,6 +228,9 @@ class Nodes:
         try:
             tag = topology.check_tag(str(hello.get("tag")))
             answer = {"id": await self._state.begin_anew(str(hello.get("topology")), tag)}
+            if self.introductions is not None:
+                fingerprints = [str(each) for each in hello.get("certificates", ())]
+                answer["certificate"] = await self.introductions.meet_cluster(fingerprints)
             log.info("cluster", f"this node joins the cluster of node {hello.get('from')} as node {tag}")
         except PynoriError as error:
             answer = {"error": error.message}

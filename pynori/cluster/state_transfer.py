@@ -34,6 +34,7 @@ from pynori.cluster.wire import decode_message, encode_message
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.runtime import log
 from pynori.runtime.channel import Channel, ChannelClosed, connect
+from pynori.runtime.sockets import ClientTls
 from pynori.runtime.tasks import Tasks
 
 OPERATION = "state"
@@ -52,11 +53,13 @@ class StateSender:
         hello: Callable[[], dict[str, Any]],
         url: Callable[[int], str | None],
         ended: Callable[[int, bool], None],
+        tls: Callable[[], ClientTls | None] = lambda: None,
     ) -> None:
         """url: where a node is reached, by raft id; ended: the transfer to a node has ended, and whether it arrived."""
         self._store = store
         self._hello = hello
         self._url = url
+        self._tls = tls
         self._ended = ended
         self._running: dict[int, int] = {}  # by raft id of the receiver: the index that is sent, 0 before it is known
         self._tasks = Tasks()
@@ -95,7 +98,7 @@ class StateSender:
         try:
             self._running[message.target] = dump.index
             connection = _Sending()
-            channel = await connect(url, OPERATION, self._hello(), connection.take, connection.end)
+            channel = await connect(url, OPERATION, self._hello(), connection.take, connection.end, self._tls())
             try:
                 await self._send_parts(message, dump, channel, connection)
             finally:

@@ -17,6 +17,7 @@ from pynori.cluster.wire import decode_message, encode_message
 from pynori.errors import Forbidden
 from pynori.runtime import log
 from pynori.runtime.channel import Channel, ChannelClosed, connect
+from pynori.runtime.sockets import ClientTls
 from pynori.runtime.tasks import Tasks
 
 OPERATION = "raft"
@@ -54,6 +55,7 @@ class Transport:
         self._peers: dict[int, _Peer] = {}
         self._incoming: dict[Channel, object] = {}  # with the raft ids of the callers
         self._hello: Callable[[], dict[str, Any]] = dict
+        self.tls: ClientTls | None = None  # of a secured node
         self.on_report: Callable[[bytes], None] = lambda payload: None
         self.on_gossip: Callable[[bytes], None] = lambda payload: None
         self.on_removed: Callable[[], None] = lambda: None  # another node says that this one has left the cluster
@@ -223,8 +225,9 @@ class Transport:
     async def _connect(self, node_id: int, peer: _Peer) -> None:
         try:
             peer.channel = await connect(
-                peer.url, OPERATION, self._hello(), self._answered, lambda reason: self._open_later(node_id, peer)
-            )
+                peer.url, OPERATION, self._hello(), self._answered, lambda reason: self._open_later(node_id, peer),
+                self.tls,
+            )  # fmt: skip
             peer.pause_s = 0.0
             peer.lost_at = None
             if self._peers.get(node_id) is not peer:

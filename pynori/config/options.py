@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from pynori import limits
-from pynori.runtime.address import SECURE, SERVER, Address, with_scheme
+from pynori.runtime.address import SECURE, SERVER, Address, require_plain, with_scheme
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,6 +56,10 @@ class Settings:
     certificate_path: Path | None = None
     certificate_key_path: Path | None = None
     certificate_password: str | None = field(default=None, repr=False)
+    certificate_authority_path: Path | None = None
+    certificate_warning_days: int = 14
+    health_url: str | None = None
+    health_details: bool = False
 
     @property
     def secured(self) -> bool:
@@ -121,6 +125,12 @@ def _address(scheme: str, port: int) -> Kind:
 
     secure = f"{SECURE[scheme]}://HOST:PORT, " if scheme in SECURE else ""
     return Kind(f"{secure}{scheme}://HOST:PORT or HOST:PORT", parse)
+
+
+def _probe_address(text: str) -> str:
+    address = Address.parse(with_scheme(text), exact=True)
+    require_plain(address)
+    return str(address)
 
 
 def _text(text: str) -> str:
@@ -462,5 +472,37 @@ OPTIONS: tuple[Option, ...] = (
         ("certificate-password",),
         "The password of the PFX or of the key. Other users can see a command line, so set it in the environment or "
         "the settings file.",
+    ),
+    Option(
+        "Security.Certificate.AuthorityPath",
+        "certificate_authority_path",
+        FOLDER,
+        ("certificate-authority",),
+        "A PEM file with the issuers that the server trusts when it calls other nodes, in place of the system's. It "
+        "always trusts the issuers in its own certificate's file.",
+    ),
+    Option(
+        "Security.Certificate.ExpiringThresholdInDays",
+        "certificate_warning_days",
+        _integer(0, 3_650),
+        ("certificate-warning-days",),
+        "The health check reports a problem when the server's certificate has less time left, and is in the last "
+        "quarter of its life.",
+        "days",
+    ),
+    Option(
+        "Health.Url",
+        "health_url",
+        Kind("HOST:PORT, without TLS", _probe_address),
+        ("health-url",),
+        "A second address, which answers /health/quick, /livez and /readyz to anybody. It is for balancers that have "
+        "no certificate.",
+    ),
+    Option(
+        "Health.Details",
+        "health_details",
+        SWITCH,
+        ("health-details",),
+        "Health.Url also answers /health and /metrics to anybody. They show the names and sizes of databases.",
     ),
 )

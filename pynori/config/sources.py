@@ -229,7 +229,7 @@ def _from_environment(environment: Mapping[str, str]) -> Iterator[_Given]:
         source = f"the environment variable {variable}"
         if prefix.upper() == "RAVEN" and rest:
             yield _Given(rest.replace("_", "."), value, source, lenient=True)
-        elif prefix == "PYNORI" and rest:
+        elif prefix == "PYNORI" and rest and not rest.startswith("CLIENT_"):
             if rest == "SETTINGS" and value.lstrip().startswith("{"):
                 continue  # the settings themselves, not the name of a file
             key = _canonical(rest)

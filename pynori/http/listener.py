@@ -18,6 +18,7 @@ from dataclasses import replace
 from email.utils import format_datetime
 from weakref import WeakSet
 
+from prometheus_client.core import CounterMetricFamily, Metric
 from pynori_core.http import Moment, now_us
 
 from pynori.config import Settings
@@ -91,6 +92,7 @@ class Listener:
         """Listen at an address. Raises: as `sockets.listen`."""
         if address.is_secure and self.server.tls is not None:
             self.handshakes = Handshakes(self.server.tls.begin_session, self._last_answer(BadRequest(NOT_TLS)))
+            self.server.metrics.add_source(self._handshake_families)
         self.address, self._sockets = await sockets.listen(address, lambda: Connection(self), self.handshakes)
 
     @property
@@ -198,6 +200,10 @@ class Listener:
         """Count an answered request. A document that is not there is an answer, not a failure."""
         duration_ms = (now_us() - request.began_us) / 1_000
         self.server.metrics.requests(request.route.operation).observe(duration_ms, status >= 400 and status != 404)
+
+    def _handshake_families(self) -> Iterator[Metric]:
+        assert self.handshakes is not None
+        yield CounterMetricFamily("pynori_tls_handshakes_failed", "TLS handshakes that failed.", self.handshakes.failed)
 
     def count_all(self) -> None:
         """Bring the counters up to date with what the native halves of the connections have answered."""

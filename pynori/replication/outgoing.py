@@ -23,8 +23,10 @@ from pynori.replication.discovery import find_instance
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
 from pynori.runtime import log
+from pynori.runtime.address import is_secure
 from pynori.runtime.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.clock import Clock
+from pynori.runtime.sockets import ClientTls
 
 Message = TypeVar("Message")
 OPERATION = "replication"
@@ -64,6 +66,7 @@ class OutgoingLink:
         hello: Callable[[], Mapping[str, Any]],
         clock: Clock,
         on_accepted: Callable[[], None],
+        tls: ClientTls | None = None,
     ) -> None:
         """hello makes the first message to the receiver; on_accepted is called when the receiver has accepted more."""
         self.destination = destination
@@ -76,6 +79,7 @@ class OutgoingLink:
         self.sent_bytes = 0
         self._database = database
         self._hello = hello
+        self._tls = tls
         self._clock = clock
         self._delay = Delay(destination.delay_ms, clock)
         self._on_accepted = on_accepted
@@ -151,7 +155,7 @@ class OutgoingLink:
         destination = self.destination
         if destination.is_internal:
             return destination.urls[0]
-        return await find_instance(destination.urls, destination.database)
+        return await find_instance(destination.urls, destination.database, self._tls)
 
     async def _link(self, url: str) -> None:
         destination = self.destination
@@ -162,7 +166,8 @@ class OutgoingLink:
         }  # fmt: skip
         # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
         self._connection = connection = _Connection(self._changed)
-        channel = await connect(url, OPERATION, hello, connection.take, connection.end)
+        tls = self._tls if destination.is_internal or is_secure(url) else None
+        channel = await connect(url, OPERATION, hello, connection.take, connection.end, tls)
         try:
             async with asyncio.timeout(limits.CHANNEL_OPEN_MS / 1_000):
                 start = await self._next_of(connection.replies)

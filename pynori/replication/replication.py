@@ -16,6 +16,7 @@ from pynori.replication.outgoing import INTERNAL, VERSION, Destination, Outgoing
 from pynori.replication.resolver import Resolver
 from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
+from pynori.runtime.sockets import ClientTls
 from pynori.runtime.tasks import Tasks
 
 
@@ -30,6 +31,7 @@ class Replication:
         rules: ConflictRules,
         introduce: Callable[[], Mapping[str, Any]],
         own: Callable[[], str],
+        tls: ClientTls | None = None,
     ) -> None:
         """introduce gives the fields `node`, `url` and `group` of the hello that opens a link, see PROTOCOL.md.
 
@@ -40,6 +42,7 @@ class Replication:
         self._clock = clock
         self._introduce = introduce
         self._own = own
+        self._tls = tls
         self._outgoing: dict[Destination, OutgoingLink] = {}
         self._incoming: dict[str, IncomingLink] = {}  # by id of the instance at the other end
         self._holders: frozenset[str] = frozenset()
@@ -85,7 +88,7 @@ class Replication:
             self._tasks.start(f"end of the link to {destination.name}", self._end(link))
         for destination in wanted:
             if destination not in self._outgoing:
-                link = OutgoingLink(self._database, destination, self._hello, self._clock, self._accepted)
+                link = OutgoingLink(self._database, destination, self._hello, self._clock, self._accepted, self._tls)
                 self._outgoing[destination] = link
                 if not destination.is_internal:
                     link.pause(self._pause)

@@ -72,7 +72,7 @@ def parse_database_address(text: str) -> tuple[Address, str]:
     address, parts = Address.parse(text), urlsplit(text)
     name = parts.path.strip("/").removeprefix("databases/")
     if parts.username is not None:
-        raise ValueError(f"the address of {address} holds a user, and this version has no authentication")
+        raise ValueError(f"the address of {address} holds a user, but servers know their clients by certificates")
     if "/" in name or parts.query or parts.fragment:
         raise ValueError(f"'{text}' is more than an address of the form http://HOST:PORT/DATABASE")
     return address, unquote(name)
@@ -86,6 +86,11 @@ def with_scheme(text: str, scheme: str = "http") -> str:
 def at_host(url: str, host_and_port: str) -> str:
     """The URL with another host and port, such as those under which a client reaches the server."""
     return f"{url.partition('://')[0]}://{host_and_port}"
+
+
+def is_secure(url: str) -> bool:
+    """Whether a text asks for TLS. It need not be a valid address."""
+    return url.strip().partition("://")[0].lower() in SECURE.values()
 
 
 def is_loopback(host: str) -> bool:

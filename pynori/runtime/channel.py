@@ -25,7 +25,7 @@ from lz4 import block  # type: ignore[import-untyped]
 from pynori import limits
 from pynori.errors import PynoriError, Unavailable
 from pynori.runtime.address import Address
-from pynori.runtime.sockets import dial
+from pynori.runtime.sockets import ClientTls, dial
 
 UPGRADE = "pynori/1"  # the protocol's name and version, as both sides say it
 PATH = "/cluster/channel"
@@ -258,14 +258,16 @@ class _Opening(asyncio.Protocol):
 
 
 async def connect(
-    url: str, operation: str, hello: dict[str, Any], receive: Receiver, lost: Callable[[str], None]
-) -> Channel:
+    url: str, operation: str, hello: dict[str, Any], receive: Receiver, lost: Callable[[str], None],
+    tls: ClientTls | None = None,
+) -> Channel:  # fmt: skip
     """Open a channel to the node at `url` for an operation. hello: what the node reads before it agrees.
 
+    With `tls` the channel has TLS whatever `url` says: a topology may date from before the cluster had certificates.
     Raises: ChannelClosed, with the reason why the node has refused, or was not reached.
     """
     try:
-        address = Address.parse(url)
+        address = Address.parse(url) if tls is None else Address.parse(url).secure()
     except ValueError:
         raise ChannelClosed(f"'{url}' is no address of a node") from None
     # json.dumps writes ASCII, which a header field may hold.
@@ -276,7 +278,7 @@ async def connect(
     late_at = asyncio.get_running_loop().time() + limits.CHANNEL_OPEN_MS / 1_000
     try:
         transport, opening = await dial(
-            address, lambda: _Opening(request, lambda: Channel(receive, lost)), limits.CHANNEL_OPEN_MS
+            address, lambda: _Opening(request, lambda: Channel(receive, lost)), limits.CHANNEL_OPEN_MS, tls
         )
     except (ConnectionError, ValueError) as error:
         raise ChannelClosed(str(error)) from None

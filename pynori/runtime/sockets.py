@@ -4,8 +4,7 @@
     transport, connection = await dial(address, Caller, timeout_ms=5_000)
     connected = dial_blocking(address, timeout_ms=5_000)                             for a thread without an event loop
 
-Only these functions will know about TLS; until then they refuse an https address. Their errors say which process holds
-the port, or why the other side was not reached.
+Their errors say which process holds the port, or why the other side was not reached or is not trusted.
 """
 
 from __future__ import annotations
@@ -13,17 +12,34 @@ from __future__ import annotations
 import asyncio
 import errno
 import socket
+import ssl
 from collections.abc import Callable
-from dataclasses import replace
-from functools import partial
-from typing import TypeVar
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from typing import TypeVar, cast
 
 from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.address import Address, require_plain
 from pynori.runtime.port_owner import port_owner
-from pynori.runtime.tls import Handshakes, TlsTransport
+from pynori.runtime.tls import NODE_NAME, Handshakes, TlsTransport
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
+_ISSUER_UNKNOWN = (2, 18, 19, 20, 21)  # of OpenSSL's X509_V_ERR_ codes
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+
+
+class HandshakeFailed(ConnectionError):
+    """Somebody answers at an https address, but does not speak TLS or is not trusted."""
+
+
+@dataclass(slots=True)
+class ClientTls:
+    """What a caller shows at an https address, and whom it trusts. Without one it trusts what the system does."""
+
+    context: ssl.SSLContext | None  # checks issuer, dates and host; None: only a node will do
+    # A node also takes a peer that no authority vouches for, if it knows that very certificate.
+    unchecked: ssl.SSLContext | None = None
+    is_node: Callable[[bytes], bool] | None = None
 
 
 async def listen(
@@ -69,32 +85,77 @@ def _cannot_listen(address: Address, error: OSError) -> OSError:
 
 
 async def dial(
-    address: Address, make: Callable[[], AnyProtocol], timeout_ms: int
+    address: Address, make: Callable[[], AnyProtocol], timeout_ms: int, tls: ClientTls | None = None
 ) -> tuple[asyncio.Transport, AnyProtocol]:
     """Connect to an address. `make` makes the protocol of the connection.
 
-    Raises: ConnectionError, after `timeout_ms` at the latest; ValueError for TLS.
+    Raises: ConnectionError, after `timeout_ms` at the latest.
     """
-    require_plain(address)
     try:
         async with asyncio.timeout(timeout_ms / 1_000):
+            if address.is_secure:
+                return await _dial_secure(address, make, tls or _system_tls())
             return await asyncio.get_running_loop().create_connection(make, address.host, address.port)
     except OSError as error:
         raise _not_reached(address, error, timeout_ms) from error
 
 
-def dial_blocking(address: Address, timeout_ms: int) -> socket.socket:
+async def _dial_secure(
+    address: Address, make: Callable[[], AnyProtocol], tls: ClientTls
+) -> tuple[asyncio.Transport, AnyProtocol]:
+    loop = asyncio.get_running_loop()
+    refusal = OSError("its certificate is not that of a node of this cluster")
+    if tls.context is not None:
+        try:
+            return await loop.create_connection(make, address.host, address.port, ssl=tls.context)
+        except ssl.SSLCertVerificationError as error:
+            refusal = error
+    if tls.unchecked is not None and tls.is_node is not None:
+        check = _NodeCheck(make, tls.is_node)
+        transport, _ = await loop.create_connection(
+            lambda: check, address.host, address.port, ssl=tls.unchecked, server_hostname=NODE_NAME
+        )
+        if check.protocol is not None:
+            return transport, cast(AnyProtocol, check.protocol)
+        transport.abort()
+    raise refusal
+
+
+class _NodeCheck(asyncio.Protocol):
+    """Hands a connection to its protocol only if the peer is a node, so that nothing is sent to anybody else."""
+
+    def __init__(self, make: Callable[[], asyncio.Protocol], is_node: Callable[[bytes], bool]) -> None:
+        self._make = make
+        self._is_node = is_node
+        self.protocol: asyncio.Protocol | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        if self._is_node(transport.get_extra_info("ssl_object").getpeercert(binary_form=True) or b""):
+            self.protocol = self._make()
+            transport.set_protocol(self.protocol)
+            self.protocol.connection_made(transport)
+
+
+@cache
+def _system_tls() -> ClientTls:
+    return ClientTls(ssl.create_default_context())
+
+
+def dial_blocking(address: Address, timeout_ms: int, tls: ClientTls | None = None) -> socket.socket:
     """Connect to an address, and block until then. The time limit also holds for each read and write of the socket.
 
     Raises: as `dial`.
     """
-    require_plain(address)
     try:
         connected = socket.create_connection((address.host, address.port), timeout_ms / 1_000)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        if not address.is_secure:
+            return connected
+        context = (tls or _system_tls()).context
+        assert context is not None
+        return context.wrap_socket(connected, server_hostname=address.host)
     except OSError as error:
         raise _not_reached(address, error, timeout_ms) from error
-    connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-    return connected
 
 
 def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int) -> tuple[int, bytes]:
@@ -120,6 +181,13 @@ def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, siz
 
 
 def _not_reached(address: Address, error: OSError, timeout_ms: int) -> ConnectionError:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        way_out = "; name its issuer's certificate as the authority" if error.verify_code in _ISSUER_UNKNOWN else ""
+        return HandshakeFailed(f"the certificate of {address} is refused: {error.verify_message.rstrip('.')}{way_out}")
+    if isinstance(error, ssl.SSLError):
+        if getattr(error, "reason", None) in _NOT_TLS:
+            return HandshakeFailed(f"{address} does not speak TLS; an unsecured server's address begins with http")
+        return HandshakeFailed(f"the TLS handshake with {address} has failed: {error}")
     if isinstance(error, TimeoutError):
         return ConnectionError(f"{address} did not answer within {timeout_ms / 1_000:g} s")
     return ConnectionError(f"{address} cannot be reached: {error.strerror or error}")

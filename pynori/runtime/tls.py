@@ -42,13 +42,13 @@ class Session:
     read: Callable[[int], bytes]  # one record; empty at the peer's end
     write: Callable[[Bytes], object]
     end: Callable[[], object]
-    certificates: Callable[[], list[bytes]]  # that the peer has sent, as DER, its own first
+    certificate: Callable[[], bytes | None]  # the peer's, as DER
 
 
 class Handshakes:
     """The connections of one address whose handshake has not ended. Their number and their time are bounded."""
 
-    def __init__(self, begin: Callable[[], Session], not_tls: bytes) -> None:
+    def __init__(self, begin: Callable[[bool], Session], not_tls: bytes) -> None:
         self.begin = begin
         self.not_tls = not_tls  # the answer for a peer that speaks something else
         self.failed = 0
@@ -84,7 +84,7 @@ class Handshakes:
 class TlsTransport(asyncio.Transport, asyncio.Protocol):
     """The protocol of a socket, and the transport of the protocol that `accept` makes.
 
-    `get_extra_info` also knows "peer_certificate" (DER or None), whose key the peer has, and "peer_chain".
+    `get_extra_info` also knows "peer_certificate" (DER or None), whose key the peer has.
     """
 
     _socket: asyncio.Transport
@@ -94,7 +94,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         self._handshakes = handshakes
         self._accept = accept
         self._protocol: asyncio.Protocol | None = None
-        self._peer: dict[str, Any] = {}
+        self._certificate: bytes | None = None
         self._handshake_size_bytes = 0
         self._unsent = deque[memoryview]()
         self._is_full = False  # the socket
@@ -126,13 +126,15 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             if data[0] != _HANDSHAKE:
                 self._turn_away(self._handshakes.not_tls, "it does not speak TLS")
                 return
-            self._session = self._handshakes.begin()
+            # The name stands near the start of a hello. `ssl` has a callback for it, but prints a traceback there for
+            # each name that is not ASCII.
+            self._session = self._handshakes.begin(NODE_NAME.encode("ascii") in data)
         session = self._session
         self._handshake_size_bytes += len(data)
         try:
             session.feed(data)
             session.shake_hands()
-            certificates = session.certificates()
+            self._certificate = session.certificate()
         except ssl.SSLWantReadError:
             self._socket.write(session.output())
             if self._handshake_size_bytes > limits.HANDSHAKE_SIZE_BYTES_MAX:
@@ -143,7 +145,6 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             return
         self._socket.write(session.output())
         self._handshakes.remove(self)
-        self._peer = {"peer_certificate": next(iter(certificates), None), "peer_chain": certificates[1:]}
         self._protocol = self._accept()
         self._protocol.connection_made(self)
         if self._hears:
@@ -282,7 +283,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         return self._socket.get_write_buffer_size() + sum(map(len, self._unsent))
 
     def get_extra_info(self, name: str, default: Any = None) -> Any:
-        return self._peer[name] if name in self._peer else self._socket.get_extra_info(name, default)
+        return self._certificate if name == "peer_certificate" else self._socket.get_extra_info(name, default)
 
     def set_protocol(self, protocol: asyncio.BaseProtocol) -> None:
         self._protocol = cast(asyncio.Protocol, protocol)

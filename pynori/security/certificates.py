@@ -13,6 +13,7 @@ import re
 import warnings
 from collections.abc import Iterator
 from datetime import datetime
+from pathlib import Path
 
 from cryptography import x509
 from cryptography.exceptions import InternalError, InvalidSignature, UnsupportedAlgorithm
@@ -21,7 +22,7 @@ from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat,
 from cryptography.x509.oid import ExtendedKeyUsageOID, NameOID
 
 from pynori.errors import InvalidArgument
-from pynori.security.files import pem_blocks, unwrapped
+from pynori.security.files import pem_blocks, read_file, unwrapped
 
 # What cryptography raises for bytes that it cannot use.
 UNREADABLE = (
@@ -89,14 +90,20 @@ class Certificate:
         try:
             return str(ipaddress.ip_address(host)) in self.hosts
         except ValueError:
-            name = host.rstrip(".").encode("idna").decode("ascii").lower()
-            return name in self.hosts or f"*.{name.partition('.')[2]}" in self.hosts
+            name = host.rstrip(".").lower()
+        with contextlib.suppress(UnicodeError):
+            name = name.encode("idna").decode("ascii")
+        return name in self.hosts or f"*.{name.partition('.')[2]}" in self.hosts
 
     def lapse(self, now: datetime) -> str:
         """Why it is not valid at this time, as the end of a sentence; "" when it is."""
         if now > self.not_after:
             return f"expired on {self.not_after:%Y-%m-%d %H:%M} UTC"
         return f"is not valid before {self.not_before:%Y-%m-%d %H:%M} UTC" if now < self.not_before else ""
+
+    def fault_as_server(self, now: datetime) -> str:
+        """Why clients would refuse it at any host, as the end of a sentence; "" when they would not."""
+        return self.lapse(now) or ("" if self.serves_servers else "is not for servers: its usage lacks serverAuth")
 
 
 def fingerprint(der: bytes) -> str:
@@ -109,6 +116,15 @@ def read_certificates(data: bytes, password: str | None = None) -> list[Certific
     found, _ = read_contents(data, password)
     issuers = {each.issuer for each in found if each.issuer != each.subject}
     return sorted(found, key=lambda each: each.subject in issuers)
+
+
+def load_certificate(path: Path, password: str | None = None) -> Certificate:
+    """The first of `read_certificates` for a file. Raises: InvalidArgument, which names it."""
+    data = read_file(path)
+    try:
+        return read_certificates(data, password)[0]
+    except InvalidArgument as error:
+        raise InvalidArgument(f"{path} cannot be used: {error}") from None
 
 
 def read_contents(data: bytes, password: str | None) -> tuple[list[Certificate], PrivateKeyTypes | None]:

@@ -5,8 +5,10 @@ from __future__ import annotations
 import os
 import ssl
 from collections.abc import Iterable
+from pathlib import Path
 
 from pynori.errors import InvalidArgument
+from pynori.security.files import pem_blocks, read_file, unwrapped
 
 CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"  # of TLS 1.2; all those of TLS 1.3 are such
 _CAUSES = {
@@ -40,6 +42,17 @@ def trust(context: ssl.SSLContext, authorities: Iterable[bytes]) -> None:
     context.verify_flags |= ssl.VERIFY_X509_PARTIAL_CHAIN
     for der in authorities:
         context.load_verify_locations(cadata=der)
+
+
+def read_authorities(path: Path) -> list[bytes]:
+    """The certificates of a PEM or DER file, for `trust`. Raises: InvalidArgument."""
+    data = unwrapped(read_file(path))
+    try:
+        found = [block.der() for block in pem_blocks(data) if block.label == "CERTIFICATE"] or [data]
+        trust(new_context(None), found)
+    except (InvalidArgument, ssl.SSLError, ValueError):
+        raise InvalidArgument(f"{path} cannot be the authority: it holds no whole certificate as PEM or DER") from None
+    return found
 
 
 def _memory_file() -> int:

@@ -9,23 +9,12 @@ from typing import Any
 
 from OpenSSL import SSL, crypto
 
-from pynori.runtime.tls import NODE_NAME, PIECE_SIZE_BYTES, Session
+from pynori.runtime.tls import PIECE_SIZE_BYTES, Session
 from pynori.security.contexts import CIPHERS
 from pynori.security.credentials import Credential
 
 
-def portable_session_maker(for_clients: Credential, for_nodes: Credential) -> Callable[[], Session]:
-    context, other = _context(for_clients), _context(for_nodes)
-
-    def choose(connection: SSL.Connection) -> None:
-        if connection.get_servername() == NODE_NAME.encode("ascii"):
-            connection.set_context(other)
-
-    context.set_tlsext_servername_callback(choose)
-    return partial(_session, context)
-
-
-def _context(credential: Credential) -> SSL.Context:
+def portable_session_maker(credential: Credential) -> Callable[[], Session]:
     context = SSL.Context(SSL.TLS_SERVER_METHOD)
     context.set_min_proto_version(SSL.TLS1_2_VERSION)
     context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_TICKET | SSL.OP_NO_COMPRESSION)
@@ -37,7 +26,7 @@ def _context(credential: Credential) -> SSL.Context:
         context.add_extra_chain_cert(issuer.x509)
     context.use_privatekey(credential.key)
     context.set_verify(SSL.VERIFY_PEER, lambda *_: True)
-    return context
+    return partial(_session, context)
 
 
 def _session(context: SSL.Context) -> Session:
@@ -53,15 +42,14 @@ def _session(context: SSL.Context) -> Session:
                 break
         return b"".join(pieces)
 
-    def certificates() -> list[bytes]:
-        own = connection.get_peer_certificate()
-        sent = [own, *(connection.get_peer_cert_chain() or ())] if own else []
-        return [crypto.dump_certificate(crypto.FILETYPE_ASN1, each) for each in sent]
+    def certificate() -> bytes | None:
+        found = connection.get_peer_certificate()
+        return None if found is None else crypto.dump_certificate(crypto.FILETYPE_ASN1, found)
 
     return Session(
         feed=connection.bio_write, has_input=lambda: True, output=output,
         shake_hands=partial(_call, connection.do_handshake), read=partial(_call, connection.recv),
-        write=partial(_call, connection.sendall), end=partial(_call, connection.shutdown), certificates=certificates,
+        write=partial(_call, connection.sendall), end=partial(_call, connection.shutdown), certificate=certificate,
     )  # fmt: skip
 
 

@@ -14,7 +14,7 @@ import ssl
 import sys
 from collections.abc import Callable
 
-from pynori.runtime.tls import NODE_NAME, Session
+from pynori.runtime.tls import Session
 from pynori.security.contexts import new_context
 from pynori.security.credentials import Credential
 
@@ -22,23 +22,19 @@ _SET_SESSION_CACHE_MODE = 44  # SSL_CTRL_SET_SESS_CACHE_MODE; the mode 0 is off
 _TAKE_ANY = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)(lambda store, argument: 1)
 
 
-def session_maker(for_clients: Credential, for_nodes: Credential) -> Callable[[], Session]:
-    """What begins the session of each connection. A caller that asks for NODE_NAME is shown `for_nodes`."""
+def session_maker(for_clients: Credential, for_nodes: Credential) -> Callable[[bool], Session]:
+    """What begins the session of each connection. It is told whether the caller has asked for NODE_NAME."""
+    makers = _maker(for_clients), _maker(for_nodes)
+    return lambda is_for_node: makers[is_for_node]()
+
+
+def _maker(credential: Credential) -> Callable[[], Session]:
     library = _openssl()
     if library is None:
         from pynori.security.portable_sessions import portable_session_maker
 
-        return portable_session_maker(for_clients, for_nodes)
-    context = _context(library, for_clients)
-    if for_nodes != for_clients:
-        other = _context(library, for_nodes)
-
-        def choose(connection: ssl.SSLObject | ssl.SSLSocket, name: str | None, _: object) -> None:
-            if name == NODE_NAME:
-                connection.context = other
-
-        context.sni_callback = choose
-    return functools.partial(_session, context)
+        return portable_session_maker(credential)
+    return functools.partial(_session, _context(library, credential))
 
 
 @functools.cache
@@ -79,15 +75,8 @@ def _context(library: ctypes.CDLL, credential: Credential) -> ssl.SSLContext:
 def _session(context: ssl.SSLContext) -> Session:
     incoming, outgoing = ssl.MemoryBIO(), ssl.MemoryBIO()
     connection = context.wrap_bio(incoming, outgoing, server_side=True)
-    native = connection._sslobj  # type: ignore[attr-defined]  # its chain is public only since Python 3.13
-
-    def certificates() -> list[bytes]:
-        own = connection.getpeercert(binary_form=True)
-        sent = [ssl.PEM_cert_to_DER_cert(each.public_bytes()) for each in native.get_unverified_chain() or ()]
-        return [own, *(der for der in sent if der != own)] if own else []
-
     return Session(
         feed=incoming.write, has_input=functools.partial(getattr, incoming, "pending"), output=outgoing.read,
-        shake_hands=connection.do_handshake, read=native.read, write=native.write, end=connection.unwrap,
-        certificates=certificates,
+        shake_hands=connection.do_handshake, read=connection.read, write=connection.write, end=connection.unwrap,
+        certificate=lambda: connection.getpeercert(binary_form=True),
     )  # fmt: skip

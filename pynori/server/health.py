@@ -35,6 +35,9 @@ def full(server: Server) -> dict[str, Any]:
     if space is not None and space.warns:
         doing = "documents are refused" if space.refuses else "documents are still taken"
         problems.append(f"disk of {server.settings.data_dir}: {space.free_percent:.1f} % free; {doing}")
+    certificate = server.certificate_health
+    if certificate is not None:
+        problems += certificate.problems()
     has_majority = not server.state.driver.is_cut_off
     if not has_majority:
         problems.append(NO_MAJORITY)
@@ -63,6 +66,7 @@ def full(server: Server) -> dict[str, Any]:
         ],
         "databases": len(server.databases.names()),
         "disk": _disk(space),
+        **({} if certificate is None else {"certificate": certificate.shape()}),
         "problems": problems,
     }
 

@@ -38,7 +38,7 @@ class DatabaseReplication(Replication, Part):
         self, database: Database, record: Record, state: ClusterState, transactions: ClusterTransactions, clock: Clock
     ) -> None:
         super().__init__(
-            database, database.scripts, clock, ConflictRules(), self._introduce, lambda: transactions.own
+            database, database.scripts, clock, ConflictRules(), self._introduce, lambda: transactions.own, state.tls
         )  # fmt: skip
         self._state = state
         self._group = group_id(record)

@@ -42,6 +42,8 @@ from pynori.vectors.service import EmbeddingService
 
 if TYPE_CHECKING:
     from pynori.security.node import NodeTls
+    from pynori.server.certificate_health import CertificateHealth
+    from pynori.server.renewal import Renewal
 
 
 class Server:
@@ -69,6 +71,8 @@ class Server:
     tcp_url: str
     # By operation, what opens a channel for another node. It gets the node's hello, and raises to refuse the channel.
     channels: dict[str, Callable[[dict[str, Any]], Channel]]
+    renewal: Renewal | None = None  # these two only when it is secured
+    certificate_health: CertificateHealth | None = None
     is_running: bool
     want_stop: Callable[[], None]  # asks whoever runs the server to stop it
 
@@ -115,6 +119,18 @@ class Server:
         self.tcp_url = settings.tcp_url or ""
         self.is_running = False
         self.want_stop = lambda: None
+        if tls is not None:
+            self._secure(tls)
+
+    def _secure(self, tls: NodeTls) -> None:
+        from pynori.server.certificate_health import CertificateHealth
+        from pynori.server.renewal import OPERATION, Renewal
+
+        self.state.secure_with(tls.client)
+        self.renewal = self.nodes.introductions = Renewal(tls, self.state, self.settings, self.clock, self.tasks)
+        self.channels[OPERATION] = self.renewal.accept
+        self.certificate_health = CertificateHealth(tls, self.renewal, self.settings, self.clock)
+        self.metrics.add_source(self.certificate_health.families)
 
     @classmethod
     async def start(
@@ -127,7 +143,7 @@ class Server:
         """
         clock = clock or SystemClock()
         rand = rand or SystemRand()
-        tls = _tls(settings)
+        tls = _tls(settings, clock)
         directory = None if settings.run_in_memory else DataDirectory.acquire(settings.data_dir)
         state = None
         try:
@@ -152,6 +168,8 @@ class Server:
             raise
         server.is_running = True
         server.nodes.start()
+        if server.renewal is not None:
+            server.renewal.start()
         server.tasks.start("watch over databases", server.databases.watch())
         server.tasks.start("unloading", server.databases.loading.run())
         server.tasks.start("supervision", server.supervision.run())
@@ -210,7 +228,7 @@ class Server:
                 self.data_directory.release()
 
 
-def _tls(settings: Settings) -> NodeTls | None:
+def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
     if not settings.secured:
         return None
     try:
@@ -218,8 +236,11 @@ def _tls(settings: Settings) -> NodeTls | None:
     except BadRequest as error:
         raise CannotStart(error.message) from None
     from pynori.security.node import NodeTls
+    from pynori.server.certificate_health import check_at_start
 
-    return NodeTls(settings)
+    tls = NodeTls(settings)
+    check_at_start(tls, settings, clock)
+    return tls
 
 
 def _embedder(settings: Settings) -> Embedder | None:

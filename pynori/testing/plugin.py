@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Iterator
 from typing import TYPE_CHECKING, Any
 
@@ -27,18 +28,28 @@ def pynori_async_db(pynori_db: pynori.Database) -> pynori.AsyncDatabase:
 
 
 @pytest.fixture(scope="session")
-def pynori_server() -> Iterator[LocalServer]:
+def pynori_secured() -> bool:
+    """Whether `pynori_server` has TLS and asks for certificates. Override it in conftest.py to return True."""
+    return False
+
+
+@pytest.fixture(scope="session")
+def pynori_server(pynori_secured: bool) -> Iterator[LocalServer]:
     """A Pynori server in memory inside this process, for all tests. It has `url`."""
     from pynori.testing.server import LocalServer
 
-    with LocalServer() as server:
+    with LocalServer(pynori_secured) as server:
         yield server
 
 
 @pytest.fixture
 def pynori_url(pynori_server: LocalServer) -> Iterator[str]:
     """The address of an empty database on `pynori_server`, for this test alone, as `pynori.open` takes it."""
-    with pynori_server.database() as name:
+    with pynori_server.database() as name, pytest.MonkeyPatch.context() as patch:
+        if pynori_server.certificate and pynori_server.authority:
+            patch.setenv("PYNORI_CLIENT_CERTIFICATE", pynori_server.certificate)
+            patch.setenv("PYNORI_CLIENT_AUTHORITY", pynori_server.authority)
+            patch.delenv("PYNORI_CLIENT_CERTIFICATE_KEY", raising=False)
         yield f"{pynori_server.url}/{name}"
 
 
@@ -52,5 +63,8 @@ def pynori_store(pynori_url: str) -> Iterator[Any]:
     url, _, name = pynori_url.rpartition("/")
     with DocumentStore(url, name) as store:
         store.conventions.disable_topology_cache = True
+        if url.startswith("https"):
+            store.certificate_pem_path = os.environ.get("PYNORI_CLIENT_CERTIFICATE")
+            store.trust_store_path = os.environ.get("PYNORI_CLIENT_AUTHORITY")
         store.initialize()
         yield store

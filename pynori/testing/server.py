@@ -4,33 +4,59 @@ from __future__ import annotations
 
 import contextlib
 import itertools
+import tempfile
 from collections.abc import Iterator
+from pathlib import Path
 
 import uvloop
 
 from pynori.api.closing import Closing
+from pynori.api.options import Options
 from pynori.client.http import HttpClient, with_query
-from pynori.config import Settings
+from pynori.client.tls import client_tls
+from pynori.config import Settings, load
 from pynori.http import listen
 from pynori.runtime.address import SERVER, Address
+from pynori.runtime.extras import require_extra
 from pynori.runtime.loop_thread import LoopThread
+from pynori.runtime.sockets import ClientTls
 from pynori.server.server import Server
 
 
 class LocalServer(Closing):
-    """It answers at `url` until `close`, and leaves no file."""
+    """It answers at `url` until `close`, and leaves no file.
 
-    def __init__(self) -> None:
+    A secured one has `certificate`, the PEM file of its administrator, and `authority`, the file that clients trust.
+    """
+
+    def __init__(self, secured: bool = False) -> None:
+        self.certificate: str | None = None
+        self.authority: str | None = None
+        self._tls: ClientTls | None = None
         self._numbers = itertools.count(1)
         with contextlib.ExitStack() as started:
+            settings, address = Settings(run_in_memory=True), Address(SERVER.scheme, SERVER.host, 0)
+            if secured:
+                folder = started.enter_context(tempfile.TemporaryDirectory(prefix="pynori-"))
+                settings, address = self._make_certificates(Path(folder)), address.secure()
             thread = started.enter_context(contextlib.closing(LoopThread("server", uvloop.new_event_loop())))
-            server = thread.run(Server.start(Settings(run_in_memory=True)))
+            server = thread.run(Server.start(settings))
             started.callback(lambda: thread.run(server.stop()))
-            listener = thread.run(listen(server, Address(SERVER.scheme, SERVER.host, 0)))
+            listener = thread.run(listen(server, address))
             started.callback(thread.loop.call_soon_threadsafe, listener.close)
             self.url = str(listener.address)
             thread.loop.call_soon_threadsafe(server.announce, self.url, "")
             self._started = started.pop_all()
+
+    def _make_certificates(self, folder: Path) -> Settings:
+        require_extra("security", "A secured server")
+        from pynori.security.starter_set import StarterSet
+
+        files = StarterSet(folder)
+        files.create()
+        self.certificate, self.authority = str(files.admin), str(files.authority)
+        self._tls = client_tls(Options(certificate=self.certificate, authority=self.authority))
+        return load([f"--settings={files.settings}", "--RunInMemory"], {}).settings
 
     def close(self) -> None:
         self._started.close()
@@ -39,10 +65,10 @@ class LocalServer(Closing):
     def database(self) -> Iterator[str]:
         """The name of a new, empty database, which the end of the block deletes."""
         name = f"test-{next(self._numbers)}"
-        with HttpClient(self.url) as client:
+        with HttpClient(self.url, tls=self._tls) as client:
             client.call("PUT", with_query("/admin/databases", name=name), {"DatabaseName": name})
         try:
             yield name
         finally:
-            with HttpClient(self.url) as client:
+            with HttpClient(self.url, tls=self._tls) as client:
                 client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True})

@@ -27,7 +27,8 @@ class Node:
 
     async def start(self) -> Node:
         self.server = await Server.start(Settings(data_dir=self.directory, **self.settings), on_demand=True)
-        self.listener = await listen(self.server, Address("http", "127.0.0.1", self.port))
+        scheme = "https" if self.server.secured else "http"
+        self.listener = await listen(self.server, Address(scheme, "127.0.0.1", self.port))
         self.port = self.listener.address.port
         self.server.announce(str(self.listener.address), "")
         return self
@@ -53,9 +54,9 @@ class Cluster:
         self.settings = settings
         self.nodes: list[Node] = []
 
-    async def add(self) -> Node:
+    async def add(self, **settings: Any) -> Node:
         """A new node, not yet of the cluster."""
-        node = await Node(self.directory / str(len(self.nodes)), self.settings).start()
+        node = await Node(self.directory / str(len(self.nodes)), self.settings | settings).start()
         self.nodes.append(node)
         return node
 

@@ -20,8 +20,6 @@ from pynori_core.storage import Env, FaultHandle
 from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import DocumentWriter
 
-from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
-
 # (name, errno, share of a failing write that is there all the same)
 KINDS = (
     ("EIO", "EIO", 0.0), ("ENOSPC", "ENOSPC", 0.0), ("EDQUOT", "EDQUOT", 0.0), ("EINTR", "EINTR", 0.0),

@@ -132,7 +132,7 @@ def test_refusals_say_why() -> None:
                 (url, "other", "no operation 'other'"),
                 (url, "test", "node Z is not of this cluster"),
                 (silent.replace("http", "ftp"), "test", "no address of a node"),
-                (silent.replace("http", "https"), "test", "asks for TLS"),
+                (url.replace("http", "https"), "test", "does not speak TLS"),
                 (silent, "test", "cannot be reached"),
             ):
                 end = End()

@@ -12,6 +12,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster import topology
+from pynori.cluster.commands import node_certificates
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.driver import Driver
 from pynori.cluster.gossip import Gossip
@@ -33,6 +34,7 @@ from pynori.runtime import log
 from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
 from pynori.runtime.rand import Rand, guid
+from pynori.runtime.sockets import ClientTls
 from pynori.runtime.tasks import Tasks
 
 LEVEL = 2  # of the commands and tasks that this version knows; a hello without one has level 1
@@ -47,6 +49,7 @@ class ClusterState(Replica):
         assert loaded.node is not None
         driver = Driver(store, loaded, loaded.node["id"], rand, election_ms)
         super().__init__(store, driver, loaded.node, loaded.tables, clock.monotonic_ms())
+        self.tls: ClientTls | None = None  # what a secured node dials with
         self.gossip = Gossip(clock, rand, probe_ms)
         # Takes the reports of other nodes. There is one: when it refuses a report, the channel of the sender ends.
         self.on_report: Callable[[bytes], None] = lambda payload: None
@@ -130,10 +133,15 @@ class ClusterState(Replica):
         driver.on_leader = self._leader_changed
         driver.transport.on_removed = self._removed
         driver.transport.on_report = lambda payload: self.on_report(payload)
+        driver.transport.tls = self.tls
         driver.transport.introduce(self._hello)
         self.gossip.begin(driver.node_id, driver.transport)
         self._name_peers()
         driver.start()
+
+    def secure_with(self, tls: ClientTls) -> None:
+        """Reach other nodes only by TLS. Call it before `announced`."""
+        self.tls = self.driver.transport.tls = tls
 
     def _hello(self) -> dict[str, Any]:
         """What this node says of itself to the others."""
@@ -185,7 +193,7 @@ class ClusterState(Replica):
         if self.tables["records"]:
             count = len(self.tables["records"])
             raise OperationFailed(f"This node has databases, {count} of them: it is a cluster of its own")
-        if set(self.tables["cluster"]) - {"identity", "topology", SETTINGS}:
+        if set(self.tables["cluster"]) - {"identity", "topology", node_certificates.KEY, SETTINGS}:
             raise OperationFailed("This node has server-wide settings: it is a cluster of its own")
         if self._is_moving or old.is_busy:
             raise OperationFailed("This node is being changed at the moment; try again")

@@ -74,7 +74,7 @@ async def demote_node(request: Request) -> Response:
 
 def node_info(request: Request) -> Response:
     """Return what this node is and what it runs on."""
-    return json_response(request.server.state.shapes.node_info())
+    return json_response({**request.server.state.shapes.node_info(), "Certificate": _certificate(request)})
 
 
 def tcp(request: Request) -> Response:
@@ -102,7 +102,13 @@ def tcp_address(request: Request) -> dict[str, Any]:
         "Url": server.tcp_url,
         "Port": port,
         "Urls": [server.tcp_url] if server.tcp_url else [],
-        "Certificate": None,
+        "Certificate": _certificate(request),
         "NodeTag": server.node_tag,
         "ServerId": server.server_id,
     }
+
+
+def _certificate(request: Request) -> str | None:
+    """The server's certificate, which clients compare with that of a TCP connection or a WebSocket."""
+    tls = request.server.tls
+    return None if tls is None else tls.credential.certificate.base64

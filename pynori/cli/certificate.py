@@ -1,0 +1,222 @@
+"""`pynori certificate`: make and renew the certificates of a cluster; list, add and remove those of its clients."""
+
+from __future__ import annotations
+
+import base64
+import io
+import shlex
+import zipfile
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from pynori.cli import exit_codes
+from pynori.cli.server import URL, server_at
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.client.http import HttpClient, with_query
+from pynori.client.tls import variable_of
+from pynori.errors import AlreadyExists, PynoriError
+from pynori.runtime.address import SERVER
+from pynori.runtime.extras import require_extra
+from pynori.security.files import write_private
+
+ROUTE = "/admin/certificates"
+CLEARANCES = {"user": "ValidUser", "operator": "Operator", "cluster-admin": "ClusterAdmin"}
+PAGE_SIZE = 1_024
+PATH = click.Path(path_type=Path)
+FOLDER = click.argument("folder", type=PATH, default="certificates")
+HOSTS = click.option("--host", "hosts", multiple=True, help="A name or IP address of a node. Repeat it for each.")
+PASSWORD = click.option("--password", help="The password of the file.")
+
+
+@click.group
+def command() -> None:
+    """Make certificates for a cluster, and manage those of its clients.
+
+    \b
+    pynori certificate create --host a.example.org --host b.example.org     all files for a cluster
+    pynori certificate add shop --write Shop --read Prices                  a certificate for a program
+    pynori certificate replace new.pfx                                      a new one for all running nodes
+    """
+
+
+@command.command()
+@FOLDER
+@HOSTS
+def create(folder: Path, hosts: tuple[str, ...]) -> None:
+    """Make an authority, certificates and settings for a cluster. FOLDER is ./certificates by default."""
+    with _working_on_files():
+        from pynori.security.starter_set import StarterSet
+
+        files = StarterSet(folder.absolute())
+        files.create(_each(hosts))
+    say(f"Start a node:\n  pynori serve --settings {shlex.quote(str(files.settings))}\nReach it as its administrator:")
+    variables = {
+        "PYNORI_URL": SERVER.secure(), variable_of("certificate"): files.admin,
+        variable_of("authority"): files.authority,
+    }  # fmt: skip
+    show(*(f"  export {name}={shlex.quote(str(value))}" for name, value in variables.items()))
+
+
+@command.command()
+@FOLDER
+@HOSTS
+def renew(folder: Path, hosts: tuple[str, ...]) -> None:
+    """Renew the servers' certificate in a FOLDER that `create` has made. It keeps its hosts."""
+    with _working_on_files():
+        from pynori.security.starter_set import StarterSet
+
+        files = StarterSet(folder)
+        new = files.renew(_each(hosts))
+    say(f"{files.server} is valid until {new.not_after:%Y-%m-%d}. A node that reads it hands it on to the others.")
+
+
+@command.command("show")
+@click.argument("file", type=PATH)
+@PASSWORD
+@AS_JSON
+def show_file(file: Path, password: str | None, as_json: bool) -> None:
+    """Print the thumbprint, the hosts and the dates of the certificate in FILE."""
+    with _working_on_files():
+        from pynori.security.certificates import load_certificate
+
+        found = load_certificate(file, password)
+    usages = {"servers": found.serves_servers, "clients": found.serves_clients}
+    facts: dict[str, Any] = {
+        "subject": found.subject, "issuer": found.issuer, "thumbprint": found.thumbprint,
+        "pinning_hash": found.pinning_hash, "hosts": list(found.hosts) if found.serves_servers else [],
+        "for": [name for name, serves in usages.items() if serves], "not_before": found.not_before,
+        "not_after": found.not_after,
+    }  # fmt: skip
+    if as_json:
+        print_json(**facts)
+        return
+    for name, value in facts.items():
+        show(f"{name.replace('_', ' '):13} {', '.join(value) or '-' if isinstance(value, list) else value}")
+
+
+@command.command()
+@click.argument("file", type=PATH)
+@click.option("--key", type=PATH, help="The PEM file with the private key, when FILE does not hold it.")
+@PASSWORD
+@URL
+def replace(url: str, file: Path, key: Path | None, password: str | None) -> None:
+    """Give all nodes the certificate in FILE, while they run."""
+    with _working_on_files():
+        from pynori.security.credentials import load_credential
+
+        credential = load_credential(file, password, key)
+    with server_at(url) as client:
+        if not client.is_secure:
+            end(exit_codes.WRONG_USAGE, f"{client.url} has no TLS, so the private key is not sent there")
+        path = with_query(f"{ROUTE}/replace-cluster-cert", replaceImmediately="true")
+        client.call("POST", path, {"Certificate": base64.b64encode(credential.pfx()).decode("ascii")})
+    say(f"The nodes change to {credential.certificate.thumbprint}. One that is down follows when it is back.")
+
+
+@command.command("list")
+@AS_JSON
+@URL
+def list_clients(url: str, as_json: bool) -> None:
+    """List the certificates that a cluster knows."""
+    with server_at(url) as client:
+        found = _registered(client)
+    if as_json:
+        print_json(certificates=found)
+        return
+    for each in found:
+        permissions = ", ".join(f"{name}: {access}" for name, access in (each["Permissions"] or {}).items())
+        line = f"{each['Thumbprint']} {(each['NotAfter'] or '-')[:10]:10} {each['SecurityClearance']:12} {each['Name']}"
+        show(f"{line} ({permissions})" if permissions else line)
+
+
+@command.command()
+@click.argument("name")
+@click.option("--read", multiple=True, metavar="DATABASE", help="It may read this database.")
+@click.option("--write", multiple=True, metavar="DATABASE", help="It may read and write this database.")
+@click.option("--admin", multiple=True, metavar="DATABASE", help="It administers this database.")
+@click.option("--clearance", type=click.Choice(list(CLEARANCES)), default="user", show_default=True)
+@click.option("--file", type=PATH, help="Register the certificate of this file, and make none. Its key is not sent.")
+@PASSWORD
+@URL
+def add(
+    url: str, name: str, read: tuple[str, ...], write: tuple[str, ...], admin: tuple[str, ...], clearance: str,
+    file: Path | None, password: str | None,
+) -> None:  # fmt: skip
+    """Register a new client certificate, and write it to NAME.pem and NAME.pfx."""
+    accesses = (("Read", read), ("ReadWrite", write), ("Admin", admin))
+    permissions = {database: access for access, databases in accesses for database in _each(databases)}
+    if clearance == "user" and not permissions:
+        raise click.UsageError("Say what it may do: --read, --write or --admin with a database, or --clearance.")
+    if clearance != "user" and permissions:
+        raise click.UsageError(f"The clearance {clearance} reaches all databases; name none, or leave it out.")
+    definition = {"Name": name, "SecurityClearance": CLEARANCES[clearance], "Permissions": permissions}
+    with _working_on_files(), server_at(url) as client:
+        if file is None:
+            _generate(client, definition, password)
+            return
+        from pynori.security.certificates import load_certificate
+
+        found = load_certificate(file, password)
+        client.call("PUT", ROUTE, {**definition, "Certificate": found.base64})
+        say(f"{name} is registered as {found.thumbprint}")
+
+
+def _generate(client: HttpClient, definition: dict[str, Any], password: str | None) -> None:
+    from pynori.security.credentials import read_credential
+
+    pem, pfx = (Path(definition["Name"].replace("/", "_") + suffix) for suffix in (".pem", ".pfx"))
+    for path in (pem, pfx):  # before the server registers a certificate whose key would be lost
+        write_private(path, b"")
+        path.unlink()
+    with zipfile.ZipFile(io.BytesIO(client.request("POST", ROUTE, msgspec.json.encode(definition)))) as archive:
+        credential = read_credential(archive.read(next(each for each in archive.namelist() if each.endswith(".pfx"))))
+    write_private(pem, credential.pem(password))
+    write_private(pfx, credential.pfx(password))
+    say(f"{definition['Name']} is registered as {credential.certificate.thumbprint}, and written to {pem} and {pfx}")
+
+
+@command.command()
+@click.argument("name")
+@URL
+def remove(url: str, name: str) -> None:
+    """Remove the client certificate with this NAME or thumbprint. Its connections end."""
+    thumbprint = "".join(filter(str.isalnum, name)).upper()  # programs show it with colons or spaces
+    with server_at(url) as client:
+        known = {each["Thumbprint"]: each["Name"] for each in _registered(client)}
+        found = [thumbprint] if thumbprint in known else [each for each in known if known[each] == name]
+        if not found:
+            end(exit_codes.NOT_FOUND, f"no certificate is called '{name}'; see: pynori certificate list")
+        if len(found) > 1:
+            end(exit_codes.CONFLICT, f"several certificates are called '{name}'; name one of {', '.join(found)}")
+        client.request("DELETE", with_query(ROUTE, thumbprint=found[0]))
+    say(f"{known[found[0]]} ({found[0]}) was removed")
+
+
+def _registered(client: HttpClient) -> list[dict[str, Any]]:
+    found: list[dict[str, Any]] = []
+    while True:
+        page = client.get_json(with_query(ROUTE, start=len(found), pageSize=PAGE_SIZE, metadataOnly="true"))["Results"]
+        found += page
+        if len(page) < PAGE_SIZE:
+            return found
+
+
+def _each(values: tuple[str, ...]) -> list[str]:
+    """The values of a repeated option, which may also stand between commas."""
+    return [word.strip() for value in values for word in value.split(",") if word.strip()]
+
+
+@contextmanager
+def _working_on_files() -> Iterator[None]:
+    """End the program when the extra is missing, or a file cannot be used."""
+    try:
+        require_extra("security", "This command")
+        yield
+    except (PynoriError, OSError) as error:
+        code = exit_codes.CONFLICT if isinstance(error, AlreadyExists | FileExistsError) else exit_codes.FAILED
+        end(code, f"{error.filename}: {error.strerror}" if isinstance(error, OSError) else str(error))

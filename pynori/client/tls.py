@@ -1,0 +1,62 @@
+"""The TLS of a client, from its keywords or the environment. PEM files need no extra."""
+
+from __future__ import annotations
+
+import os
+import ssl
+from pathlib import Path
+
+from pynori.api.options import Options
+from pynori.errors import BadRequest, InvalidArgument
+from pynori.runtime.extras import require_extra
+from pynori.runtime.sockets import ClientTls
+from pynori.security.contexts import new_context, read_authorities, trust
+from pynori.security.files import pem_blocks, read_file, unwrapped
+
+
+def variable_of(keyword: str) -> str:
+    """The variable of the environment that stands in for a keyword."""
+    return f"PYNORI_CLIENT_{keyword.upper()}"
+
+
+def client_tls(options: Options) -> ClientTls:
+    """Raises: InvalidArgument, which names the file and the cause; BadRequest for a PFX without the extra."""
+    certificate, authority = _path(options, "certificate"), _path(options, "authority")
+    # The key of the environment belongs to the certificate of the environment.
+    key = None if options.certificate and not options.certificate_key else _path(options, "certificate_key")
+    password = options.certificate_password or os.environ.get(variable_of("certificate_password"))
+    if certificate is None and key is not None:
+        raise InvalidArgument(f"the key {key} needs its certificate")
+    context = new_context(None) if certificate is None else _showing(certificate, key, password)
+    if authority is None:
+        context.load_default_certs()
+    else:
+        trust(context, read_authorities(authority))
+    return ClientTls(context)
+
+
+def _path(options: Options, keyword: str) -> Path | None:
+    given = getattr(options, keyword) or os.environ.get(variable_of(keyword))
+    if given and (not isinstance(given, str | os.PathLike) or "-----BEGIN" in str(given)):
+        raise InvalidArgument(f"{keyword} is the path of a file, and not its content")
+    return Path(os.path.expanduser(given)) if given else None
+
+
+def _showing(certificate: Path, key: Path | None, password: str | None) -> ssl.SSLContext:
+    contents = [unwrapped(read_file(path)) for path in (certificate, key) if path is not None]
+    try:
+        return new_context(b"".join(block.text for data in contents for block in pem_blocks(data)), password)
+    except InvalidArgument as error:
+        refusal = InvalidArgument(f"{certificate} cannot be used: {error}")
+    # The extra reads more forms, and tells more exactly what is wrong.
+    try:
+        require_extra("security", f"{certificate} is no PEM file, and a PFX")
+    except BadRequest as missing:
+        raise (refusal if b"-----BEGIN" in contents[0] else missing) from None
+    from pynori.security.credentials import load_credential
+
+    pem = load_credential(certificate, password, key).pem()
+    try:
+        return new_context(pem)
+    except InvalidArgument as error:
+        raise InvalidArgument(f"{certificate} cannot be used: {error}") from None

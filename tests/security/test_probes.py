@@ -1,0 +1,37 @@
+"""The address for probes answers without a certificate, and only what the settings allow."""
+
+import asyncio
+from contextlib import closing
+
+import pytest
+import uvloop
+
+from pynori.client.http import HttpClient, RequestFailed
+from pynori.http.probes import listen_for_probes
+from pynori.http.routes import ROUTES
+from pynori.runtime.address import Address
+from tests.secured import Certificates, secured_server
+
+
+def answered_paths(url: str) -> set[str]:
+    found = set()
+    with HttpClient(url) as client:
+        for route in ROUTES:
+            try:
+                client.request(route.method.replace("HEAD", "GET"), route.path.format(db="db", file="index.html"))
+                found.add(route.path)
+            except RequestFailed as error:
+                assert "no handler" in str(error)
+    return found
+
+
+@pytest.mark.parametrize("details", [set(), {"/health", "/metrics"}])
+def test_no_other_route_is_there(certificates: Certificates, details: set[str]) -> None:
+    """The whole table is asked."""
+
+    async def main() -> set[str]:
+        async with secured_server(certificates, health_details=bool(details)) as node:
+            with closing(await listen_for_probes(node.listener, Address("http", "127.0.0.1", 0))) as probes:
+                return await asyncio.to_thread(answered_paths, str(probes.address))
+
+    assert uvloop.run(main()) == {"/health/quick", "/livez", "/readyz"} | details
