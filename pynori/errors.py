@@ -434,6 +434,12 @@ class NamedDatabaseDoesNotExist(OperationFailed):
         self.name = name
 
 
+class BackupDoesNotExist(OperationFailed):
+    """A folder or a bucket holds no backup, or not the one that is named."""
+
+    code = "backup_does_not_exist"
+
+
 class OperationCanceled(OperationFailed):
     """Somebody has cancelled the operation."""
 

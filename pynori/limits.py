@@ -38,6 +38,17 @@ UPDATE_TRIES_MAX: Final = 1_000  # tries of an embedded update while others writ
 TOMBSTONES_PER_PURGE: Final = 1_024  # tombstones of one transaction; other writes wait for it, some milliseconds
 TOMBSTONE_PURGE_INTERVAL_MS: Final = 5 * 60_000
 COMPACTION_LAST_ROWS: Final = 2_000  # a compaction with fewer rows to catch up with refuses writes, and finishes
+BACKUP_PIECE_SIZE_BYTES: Final = 1 * MIB  # read from one snapshot and compressed at once; one row may be larger
+BACKUP_PIECE_SIZE_BYTES_MAX: Final = 128 * MIB  # twice the largest document; a larger piece is damage
+BACKUP_COMPRESSION_LEVEL: Final = 1  # of Zstandard; higher levels take the processor from the writers
+BACKUP_BLOCK_ENTRIES: Final = 1_024  # keys in an average block, which an incremental backup writes whole or not at all
+BACKUP_ROUNDS_MAX: Final = 16  # in which a backup catches up with the writers before it takes its last snapshot
+BACKUP_SEARCH_DEPTH: Final = 2  # levels of folders in which a restore looks for backups
+BACKUP_POLL_MS: Final = 100  # between two questions of the command line about a backup or a restore
+BACKUP_BY_HOLDER_MS_MAX: Final = 86_400_000  # for the process that holds a folder to back it up
+RESTORE_IDENTITIES_STEP: Final = 256  # proposed at once
+RESTORE_PROGRESS_MS: Final = 500  # between two reports of a restore
+RESTORE_STEP_SIZE_BYTES: Final = 8 * MIB  # rows of one transaction
 COMPACTION_ROUNDS_MAX: Final = 16  # after this many rounds of catching up it finishes in any case
 CLOSE_POLL_MS: Final = 5  # a closing database looks for its last reader
 

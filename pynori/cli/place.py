@@ -15,6 +15,7 @@ CODES = {
     errors.NodesNotReachable: exit_codes.NOT_REACHABLE,
     errors.DatabaseDoesNotExist: exit_codes.NOT_FOUND,
     errors.IndexDoesNotExist: exit_codes.NOT_FOUND,
+    errors.BackupDoesNotExist: exit_codes.NOT_FOUND,
     errors.Forbidden: exit_codes.NOT_ALLOWED,
     errors.AlreadyExists: exit_codes.CONFLICT,
 }
@@ -22,8 +23,16 @@ CODES = {
 
 @contextmanager
 def database_at(place: str, *, create: bool = False) -> Iterator[pynori.Database]:
+    with (
+        ending_on_errors(),
+        pynori.open(place, create=create, cache="none", topology_cache=False, **tls_keywords()) as database,
+    ):
+        yield database
+
+
+@contextmanager
+def ending_on_errors() -> Iterator[None]:
     try:
-        with pynori.open(place, create=create, cache="none", topology_cache=False, **tls_keywords()) as database:
-            yield database
+        yield
     except errors.PynoriError as error:
         end(CODES.get(type(error), exit_codes.FAILED), "\n".join([str(error), *getattr(error, "__notes__", ())]))

@@ -25,6 +25,7 @@ from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
 
 GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
 GUARD_PREFIX = "rvn-atomic/"
+POSITION = "cluster transactions"  # of a database: the raft index of the last transaction that it has applied
 # Large tables of the state, see TABLES.md.
 VALUES = "compare_exchange"
 EXPIRY = "compare_exchange_expiry"

@@ -67,6 +67,9 @@ NULLABLE = (
     "Integrations",
     "Sharding",
 )
+# Only a restore sets these: the node that is restoring the database, and afterwards the raft index at its end.
+RESTORING_ON = "RestoringOnNode"
+RESTORED_AT = "RestoredAtIndex"
 _LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Names that some file systems give to devices; a folder of that name could not be moved there.
 _DEVICE_NAMES = {"con", "prn", "aux", "nul"} | {f"{kind}{n}" for kind in ("com", "lpt") for n in range(1, 10)}

@@ -314,6 +314,14 @@ class Dump:
                     break
             return _encode_part(items) if items else None
 
+    def scan(self, table: str, prefix: str) -> Iterator[tuple[bytes, bytes]]:
+        """The keys of a table that begin with `prefix`, without it, and their bytes. For one thread."""
+        begin = prefix.encode("utf-8")
+        for key, value in self._txn.tree(_tree_name(table, self._generation)).items(begin):
+            if not (text := bytes(key)).startswith(begin):
+                return
+            yield text[len(begin) :], bytes(value)
+
     def _read(self) -> Iterator[tuple[str, bytes, bytes]]:
         yield _RECENT_PART, b"", msgspec.json.encode(_recent(self._txn, self.index))
         for table in self._tables:

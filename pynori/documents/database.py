@@ -13,7 +13,7 @@ from __future__ import annotations
 import asyncio
 import functools
 import os
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
@@ -129,9 +129,12 @@ class Database:
     @classmethod
     async def create(
         cls, directory: Path | None, name: str, options: DatabaseOptions, *, clock: Clock | None = None,
-        rand: Rand | None = None,
+        rand: Rand | None = None, fill: Callable[[DocumentStore], Awaitable[None]] | None = None,
     ) -> Database:  # fmt: skip
-        """Make a new database, in memory when directory is None or options.in_memory. Durable when this returns."""
+        """Make a new database, in memory when directory is None or options.in_memory. Durable when this returns.
+
+        fill: writes into the store before it has a writer.
+        """
         database_id = (rand or SystemRand()).random_bytes(16)
         in_memory = directory is None or options.in_memory
         make = functools.partial(
@@ -139,6 +142,12 @@ class Database:
             allow_unsafe_filesystem=options.allow_unsafe_filesystem,
         )  # fmt: skip
         store = await _in_thread(make)
+        try:
+            if fill is not None:
+                await fill(store)
+        except BaseException:
+            await _in_thread(store.close)
+            raise
         return cls(store, None if in_memory else directory, name, options, clock or SystemClock())
 
     @classmethod

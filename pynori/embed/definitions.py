@@ -65,8 +65,8 @@ class FolderDefinitions:
         self._is_of_server = False
         if self._path is not None and self._path.exists():
             self._saved = _read(self._path)
-        elif directory is not None and directory.parent.name == "Databases":
-            self._is_of_server = (directory.parent.with_name("PYNORI")).exists()
+        elif directory is not None:
+            self._is_of_server = data_directory_of(directory) is not None
             if self._is_of_server:
                 self._path, self.index_directory = None, directory.parent.with_name(INDEXES) / directory.name
                 self._learn_from(IndexFolders(self.index_directory, database_id))
@@ -103,6 +103,17 @@ class FolderDefinitions:
             _write(self._path, saved)
         self._saved = saved
         return 0, result
+
+
+def data_directory_of(directory: Path) -> Path | None:
+    """The data directory of the server among whose databases a folder lies."""
+    is_of_server = directory.parent.name == "Databases" and directory.parent.with_name("PYNORI").exists()
+    return directory.parent.parent if is_of_server else None
+
+
+def save_definitions(directory: Path, static: Table, automatic: Table) -> None:
+    """Give a folder that nobody has open its definitions."""
+    _write(directory / DEFINITIONS, Saved(FORMAT, static, automatic))
 
 
 def _read(path: Path) -> Saved:

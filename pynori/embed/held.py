@@ -257,3 +257,21 @@ class Held(Backend):
                     self.store, self._writer, self._directory, self.name, self._options, self._sleepers.add
                 )
             return self._queries
+
+    # ---- backups
+
+    @with_our_errors
+    def back_up(self, order: bytes) -> str:
+        """Make the backup that the JSON of a BackupOrder asks for. Returns the path of the file in its destination."""
+        from pynori.embed.backups import back_up
+
+        assert self._directory is not None
+        return back_up(self, self._directory, None, order).path
+
+    def while_still(self, index: Path, call: Callable[[], object]) -> bool:
+        """Make a call while the files of an index do not change. False: no sound index has them."""
+        with self._loading:
+            if (queries := self._queries) is None:
+                call()
+                return True
+        return queries.while_still(index, call)

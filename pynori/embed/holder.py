@@ -28,7 +28,7 @@ from pynori.runtime import local, threads
 # Calls that the backend answers as they come, and those that `Guest` has.
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
-    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics",
+    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
 ))  # fmt: skip
 OF_GUEST = frozenset(("ask", "begin_scan", "begin_snapshot", "changes_after", "of_snapshot", "scan_on", "write"))
 

@@ -272,6 +272,9 @@ class Joined(Backend):
     def parcel_of_chunks(self, names: bytes) -> bytes:
         return self._call(bytes, "parcel_of_chunks", names)
 
+    def back_up(self, order: bytes) -> str:
+        return self._call(str, "back_up", order, more_ms=limits.BACKUP_BY_HOLDER_MS_MAX)
+
     def put_parcel(self, parcel: bytes) -> None:
         self._call(type(None), "put_parcel", parcel)
 

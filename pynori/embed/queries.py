@@ -167,6 +167,9 @@ class EmbeddedQueries:
     def put(self, definitions: list[dict[str, Any]]) -> None:
         self._on_loop(lambda: self._indexes.put(*definitions))
 
+    def while_still(self, index: Path, call: Callable[[], object]) -> bool:
+        return self._on_loop(lambda: self._indexes.while_still(index, call))
+
     def delete(self, name: str) -> None:
         self._on_loop(lambda: self._indexes.delete(name))
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Any
 
 from pynori.cluster.compare_exchange import GUARD_INDEX as GUARD_INDEX
@@ -16,9 +16,13 @@ class Proposal:
     """Documents and compare-exchange values to change, all or nothing.
 
     transactions_id: under which the database's cluster-wide transactions stand in change vectors.
+    restored_guard: gives the index of the guard that a restore has made for an id, or 0.
     """
 
-    def __init__(self, database: Database, transactions_id: str, rand: Rand) -> None:
+    def __init__(
+        self, database: Database, transactions_id: str, rand: Rand, restored_guard: Callable[[str], int] = lambda id: 0
+    ) -> None:
+        self._restored_guard = restored_guard
         self.documents: list[dict[str, Any]] = []
         self.values: list[dict[str, Any]] = []
         self._transactions_id = transactions_id
@@ -30,13 +34,13 @@ class Proposal:
         check_id(id)
         id = id or guid(self._rand)
         self._check.put(id, document)
-        self.documents.append({"id": id, "document": document.decode(), "guard": self._guard_index(seen)})
+        self.documents.append({"id": id, "document": document.decode(), "guard": self._guard_index(id, seen)})
 
     def delete(self, id: str, seen: Sequence[str | None]) -> None:
         """Delete a document; whatever its version, when the client names none."""
         check_id(id)
         self._check.delete(id)
-        guard = None if all(vector is None for vector in seen) else self._guard_index(seen)
+        guard = None if all(vector is None for vector in seen) else self._guard_index(id, seen)
         self.documents.append({"id": id, "document": None, "guard": guard})
 
     def put_value(self, key: str, index: int, text: bytes, expires: int) -> None:
@@ -49,9 +53,10 @@ class Proposal:
         check_key(key)
         self.values.append({"key": key, "index": index, "value": None})
 
-    def _guard_index(self, seen: Iterable[str | None]) -> int:
+    def _guard_index(self, id: str, seen: Iterable[str | None]) -> int:
         """The index at which the client saw the guard of the document: a change vector has it. 0: it saw none."""
-        return guard_index(", ".join(filter(None, seen)), self._transactions_id)
+        vector = ", ".join(filter(None, seen))
+        return (guard_index(vector, self._transactions_id) or self._restored_guard(id)) if vector else 0
 
 
 def check_id(id: str) -> None:

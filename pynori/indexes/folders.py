@@ -103,6 +103,10 @@ class IndexFolders:
             store.close()
             raise
 
+    def adopt(self, store: IndexStore, owner: Owner) -> None:
+        """Give this database an index of the one from which it was restored."""
+        _write_owner(store, msgspec.structs.replace(owner, database_id=self._database_id))
+
     def entries(self) -> Iterator[Path]:
         """The folders that may hold an environment."""
         if self._directory is None or not self._directory.exists():

@@ -47,6 +47,7 @@ class Indexes:
         self._database = database
         self._record = IndexRecord(definitions, database.name, clock)
         self._opener = IndexOpener(database, directory, clock)
+        self.directory = directory  # None: they are in memory
         self._threads = threads
         self._clock = clock
         self._indexes: dict[str, Index] = {}  # by lower-case name
@@ -215,6 +216,20 @@ class Indexes:
         index.is_paused = False
         index.wake()
         index.move()
+
+    async def while_still(self, path: Path, call: Callable[[], object]) -> bool:
+        """Make a call in a thread while the files of an index do not change. False: no sound index has them."""
+        async with self._turn:
+            index = next((each for each in self.all() if each.path == path and each.broken is None), None)
+            if index is None or self._closed:
+                return False
+            try:
+                await self._workers[index].stop()
+                await self._opener.while_checkpointed(index, call)
+            finally:
+                if index in self._workers:  # else its replacement has taken over meanwhile
+                    self._start(index)
+            return index in self._workers
 
     async def reset(self, name: str) -> None:
         """Build an index anew. Its entries are gone at once. Raises IndexDoesNotExist."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
@@ -170,6 +170,13 @@ class IndexOpener:
             told = message[: limits.INDEX_ERROR_SIZE_MAX]
             index.errors = [IndexingError(wire_time(self._clock.now()), "", action, told)]
             await _in_thread(functools.partial(_write_errors, index.store, index.errors))
+
+    async def while_checkpointed(self, index: Index, call: Callable[[], object]) -> None:
+        """Make a call in a thread after a checkpoint of an index that nobody writes. Raises: EngineError."""
+        for store in (index.store, index.references):
+            if store is not None:
+                await asyncio.to_thread(store.checkpoint)
+        await asyncio.to_thread(call)
 
     async def close(self, index: Index) -> None:
         """Close the files of an index, once its last reader has gone."""

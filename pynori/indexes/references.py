@@ -81,6 +81,9 @@ class References:
                     yield snapshot.documents(snapshot.in_(field.number, moved))
                 terms = snapshot.terms(field.number, after=terms[-1][0])
 
+    def checkpoint(self) -> None:
+        self._store.checkpoint()
+
     def close(self) -> None:
         self._store.close()
 

@@ -12,12 +12,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Mapping
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from dataclasses import dataclass
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.compare_exchange import DocumentCommand, Transaction
+from pynori.cluster.compare_exchange import POSITION, DocumentCommand, Transaction
 from pynori.cluster.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
@@ -25,8 +26,6 @@ from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
 from pynori.runtime import log
 from pynori.runtime.tasks import Tasks
 from pynori.server.part import Part
-
-POSITION = "cluster transactions"
 
 
 class ClusterTransactions(Part):
@@ -118,16 +117,25 @@ class ClusterTransactions(Part):
     async def catch_up(self) -> None:
         """Apply everything that the cluster has agreed on so far."""
         async with self._turn:
-            while True:
-                found = self._state.transactions.oldest(self._name, limits.CLUSTER_TRANSACTIONS_STEP, self._applied)
-                if not found:
-                    break
-                for transaction in found:
-                    await self._apply(transaction)
+            await self._apply_until(math.inf)
         # The state drops applied transactions many at a time, for that takes a command as well. Nobody waits for it.
         if not self._is_reporting and self._applied >= self._reported + limits.CLUSTER_TRANSACTIONS_REPORTED:
             self._is_reporting = True
             self._tasks.start(f"report of what {self._name} has applied", self._report(self._applied))
+
+    @contextlib.asynccontextmanager
+    async def standing_still(self) -> AsyncIterator[Callable[[int], Awaitable[None]]]:
+        """Inside it, transactions are applied only by the function that it gives, up to a raft index."""
+        async with self._turn:
+            await self._apply_until(self._state.raft_index)
+            yield self._apply_until
+
+    async def _apply_until(self, index: float) -> None:
+        while found := self._state.transactions.oldest(self._name, limits.CLUSTER_TRANSACTIONS_STEP, self._applied):
+            for transaction in found:
+                if transaction.index > index:
+                    return
+                await self._apply(transaction)
 
     async def _report(self, applied: int) -> None:
         try:

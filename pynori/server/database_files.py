@@ -7,10 +7,12 @@ the server removes it.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
 from pynori_core.base import EngineError
+from pynori_core.documents import DocumentStore
 
 from pynori.cluster import vectors
 from pynori.cluster.state import ClusterState
@@ -65,6 +67,11 @@ class DatabaseFiles:
         if not path.exists():
             raise DatabaseLoadFailure(f"The files of database '{name}' are missing: there is no folder {path}")
         return await Database.open(path, name, self._options_now(), clock=self._clock)
+
+    async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]]) -> Database:
+        """Make the files of a database, with the content that `fill` gives them."""
+        options = self._options_now()
+        return await Database.create(self.path(name), name, options, clock=self._clock, rand=self._rand, fill=fill)
 
     def _options_now(self) -> DatabaseOptions:
         """The options with the node's present tag, which changes when the node joins a cluster."""

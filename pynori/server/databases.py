@@ -7,7 +7,8 @@ is done; the other nodes do theirs on their own (`instances.py`), and are waited
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import contextlib
+from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
@@ -20,7 +21,7 @@ from pynori.cluster.database_topology import Topology
 from pynori.cluster.records import Record, check_name, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import DatabaseOptions
-from pynori.errors import InvalidArgument, OperationFailed, PynoriError, Unavailable, from_engine
+from pynori.errors import AlreadyExists, InvalidArgument, OperationFailed, PynoriError, Unavailable, from_engine
 from pynori.indexes.index import Index
 from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
@@ -57,6 +58,7 @@ class Databases(OpenDatabases):
         self._instances = Instances(self, state)
         self.loading = Loading(self, self._instances, clock)
         self._compactions = Tasks()
+        self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
 
     def names(self) -> list[str]:
         """Names of all databases, open or not, in order."""
@@ -78,7 +80,7 @@ class Databases(OpenDatabases):
         To be asked before something is refused for what this node knows. name: the database that it is about, "": none.
         """
         driver = self._state.driver
-        if driver.is_alone or driver.is_cut_off:
+        if driver.is_alone or driver.is_cut_off or name.lower() in self._restores:
             return False
         before = self._followed(name)
         try:
@@ -106,6 +108,7 @@ class Databases(OpenDatabases):
         check_versions(self._state, record)
         if self.is_closing:
             raise Unavailable("The server is stopping")
+        self._refuse_restoring(name)
         if not self._state.records.has(name):
             await self.loading.make_room(name, 1 + len(record["Indexes"]))
         async with self.turn(name):
@@ -164,6 +167,10 @@ class Databases(OpenDatabases):
 
     async def _delete(self, name: str, hard: bool, nodes: list[str] | None) -> int:
         """Delete one database, with the files of this node. `Instances` takes this node off the note."""
+        if self._state.records.restoring_on(name):
+            hard, nodes = True, None  # no later database may take over half of the files
+        if restore := self._restores.get(name.lower()):
+            restore.killed.set()
         async with self.turn(name):
             records, tag = self._state.records, self._state.node_tag
             was_here = records.has(name) and records.is_here(name) and (nodes is None or tag in nodes)
@@ -182,6 +189,7 @@ class Databases(OpenDatabases):
 
     async def add_instance(self, name: str, node: str | None, asked_mentor: str | None) -> str:
         """Give a database an instance on one more node, by default on the one with the fewest; returns its tag."""
+        self._refuse_restoring(name)
         state = self._state
         nodes = topology.nodes(state.topology)
         if node is not None and node not in nodes:
@@ -206,6 +214,7 @@ class Databases(OpenDatabases):
         """Close a database and keep it closed, or open it again; returns the raft index."""
         if not self._state.records.has(name):
             await self.catch_up(name)
+        self._refuse_restoring(name)
         async with self.turn(name):
             raft_index = await self._state.records.update(name, lambda record: record.update(Disabled=disabled))
             self.forget_failure(name)
@@ -227,6 +236,39 @@ class Databases(OpenDatabases):
                 await compact(self, name, operation)
         except PynoriError as error:
             operation.fail(error)
+
+    # ------------------------------------------------------------ restores
+
+    @contextlib.asynccontextmanager
+    async def restoring(self, name: str, operation: Operation) -> AsyncIterator[None]:
+        """Hold the turn of a name for a restore. If that leaves a reserved record, `abandon_restores` deletes it."""
+        self._refuse_restoring(name)
+        self._restores[name.lower()] = operation
+        try:
+            await self.loading.make_room(name, 1)
+            async with self.turn(name):
+                await self._instances.finish_deletion(name)
+                yield
+        finally:
+            del self._restores[name.lower()]
+
+    def _refuse_restoring(self, name: str) -> None:
+        if name.lower() in self._restores or self._state.records.restoring_on(name):
+            raise AlreadyExists(f"Database '{name}' is being restored")
+
+    async def abandon_restores(self) -> None:
+        """Delete what failed restores of this node have left. Without a majority the next call does it."""
+        for key in self._state.files.noted_here():  # a reserved database counts as not made yet
+            if key in self._restores or not self._is_abandoned(key):
+                continue
+            with contextlib.suppress(PynoriError, OSError):
+                async with self.turn(key):
+                    if self._is_abandoned(key):
+                        await self._state.records.delete(key, hard=True)
+                        await self._instances.finish_deletion(key)
+
+    def _is_abandoned(self, key: str) -> bool:
+        return bool(self._state.leader_tag) and self._state.records.restoring_on(key) == self._state.node_tag
 
     # ------------------------------------------------------------ waiting for other nodes
 
@@ -271,6 +313,7 @@ class Databases(OpenDatabases):
         """
         while True:
             await self.restart_failed()
+            await self.abandon_restores()
             self._instances.look_at_notes()
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
 

@@ -70,6 +70,8 @@ class OpenDatabases:
             raise Unavailable("The server is stopping")
         if not self._state.records.is_here(name):  # raises when there is none
             raise DatabaseNotRelevant(f"Database '{name}' is not on node {self._state.node_tag}")
+        if self._state.records.restoring_on(name):
+            raise DatabaseDisabled(f"The database '{name}' is being restored")
         if self._state.records.is_disabled(name):
             raise DatabaseDisabled(f"The database '{name}' is disabled")
         if name.lower() in self.unloaded:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.records import DEFAULTS, NULLABLE, Record
+from pynori.cluster.records import DEFAULTS, NULLABLE, RESTORED_AT, RESTORING_ON, Record
 from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import check_database_settings
@@ -48,7 +48,7 @@ RECORD_TYPES = {
 
 def checked_record(given: Mapping[str, Any]) -> Record:
     """The record of a new database, but for its tasks. Also raises CompilationError, for one of its indexes."""
-    record = _typed_record(given)
+    record = _typed_record({field: each for field, each in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
     _refuse_missing_features(record)
     return {**record, "RollingIndexes": {}, **checked_tables(record)}
 

@@ -3,7 +3,7 @@ from collections.abc import Iterator
 from types import TracebackType
 from typing import Any, TypedDict, final
 
-from pynori_core.documents import DocumentStore
+from pynori_core.documents import DocumentSnapshot, DocumentStore
 from pynori_core.storage import DiskHandle, Env, ReadTxn, WriteTxn
 
 # ---- check_trees
@@ -44,6 +44,20 @@ class Compaction:
     def close(self) -> None: ...
 
 def exchange(first: str, second: str) -> None: ...
+
+# ---- backup
+
+ETAGS_PER_BITMAP: int
+
+def backup_rows(snapshot: DocumentSnapshot, after: int, buffer: bytearray) -> tuple[int, int, int, int]: ...
+def backup_standing(snapshot: DocumentSnapshot, etag: int) -> tuple[str, int]: ...
+def backup_bitmap(snapshot: DocumentSnapshot, number: int) -> tuple[int, bytes] | None: ...
+def backup_records(
+    snapshot: DocumentSnapshot, of_collections: bool, start: bytes, count: int
+) -> list[tuple[bytes, bytes]]: ...
+def restore_rows(store: DocumentStore, source_id: bytes, pieces: list[tuple[bytes, bytes]]) -> int: ...
+def restore_records(store: DocumentStore, of_collections: bool, records: list[tuple[bytes, bytes]]) -> None: ...
+def restore_state(store: DocumentStore, change_vector: bytes, rows: int) -> None: ...
 
 # ---- dump
 

@@ -289,10 +289,13 @@ cdef int follow_row(Copier* copier, uint64_t etag, const Value* row) noexcept no
         if kind_extends(item.header.kind):
             return extension_link(&copier.tables, key, key_size, &entry)
         code = table_index_put(&copier.tables.items, INDEX_ID, key, key_size, &entry)
-    if code == OK:
-        code = set_add(&copier.tables.items, tables_home(item.header.collection, item.header.kind), etag)
+    return code if code != OK else join_sets(copier, &item)
+
+
+cdef int join_sets(Copier* copier, const Item* item) noexcept nogil:
+    cdef int code = set_add(&copier.tables.items, tables_home(item.header.collection, item.header.kind), item.etag)
     if code == OK and tables_listed(item.header.kind):
-        code = set_add(&copier.tables.items, tables_set(0, item.header.kind), etag)
+        code = set_add(&copier.tables.items, tables_set(0, item.header.kind), item.etag)
     return code
 
 

@@ -69,6 +69,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("compare_exchange.transact", 3, transactions.transact_unseen),
         Command("compare_exchange.applied", 1, transactions.applied_alone),
         Command("compare_exchange.applied", 2, transactions.applied),
+        Command("compare_exchange.count_from", 1, transactions.count_from),
         Command("compare_exchange.expire", 1, compare_exchange.expire),
         Command("compare_exchange.purge", 1, purge.purge),
         Command("database.create", 1, databases.create_alone),

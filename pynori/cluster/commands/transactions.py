@@ -84,6 +84,15 @@ def _keep(view: View, record: Record, fields: Fields, index: int) -> None:
     view.put(TRANSACTIONS, transaction_place(record, index), msgspec.json.encode(transaction))
 
 
+def count_from(view: View, fields: Fields, index: int) -> None:
+    """A restored database numbers its document commands behind those of its source, for the higher number wins.
+
+    fields: database, count.
+    """
+    group = group_id(view.record(fields["database"]))
+    view.put("cluster_transactions", group, max(fields["count"], view.get("cluster_transactions", group) or 0))
+
+
 def _guard(view: View, record: Record, fields: Fields, index: int) -> None:
     """Give each document that the transaction has put a guard with its index."""
     for each in fields["documents"]:

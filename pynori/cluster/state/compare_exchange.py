@@ -9,6 +9,7 @@ import msgspec
 from pynori import limits
 from pynori.cluster.compare_exchange import (
     EXPIRY,
+    GUARD_PREFIX,
     VALUES,
     ExchangeOutcome,
     StoredValue,
@@ -18,7 +19,7 @@ from pynori.cluster.compare_exchange import (
     read_stored,
     value_place,
 )
-from pynori.cluster.records import group_id
+from pynori.cluster.records import RESTORED_AT, group_id
 from pynori.cluster.state.replica import Replica
 from pynori.cluster.store import Changed
 from pynori.errors import CompareExchangeKeyTooBig, DatabaseDoesNotExist, InvalidArgument
@@ -45,6 +46,14 @@ class CompareExchange:
         """The value under a key of a database, as this node has it."""
         data = self._replica.store.get(VALUES, value_place(self._replica.record(db), check_key(key)))
         return None if data is None else read_stored(data)
+
+    def restored_guard(self, db: str, id: str) -> int:
+        """The index of a document's guard if a restore has made it, else 0. No change vector names such an index."""
+        record = self._replica.record(db)
+        if RESTORED_AT not in record:
+            return 0
+        data = self._replica.store.get(VALUES, value_place(record, GUARD_PREFIX + id))
+        return index if data and (index := read_stored(data).index) <= record[RESTORED_AT] else 0
 
     def object_text(self, db: str, key: str) -> bytes | None:
         """The JSON of the object under a key, as scripts get it.

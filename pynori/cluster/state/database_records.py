@@ -51,6 +51,10 @@ class DatabaseRecords:
     def is_disabled(self, name: str) -> bool:
         return bool(self._replica.record(name)["Disabled"])
 
+    def restoring_on(self, name: str) -> str | None:
+        """The node that is restoring a database; None also when there is no such database."""
+        return self._replica.record(name).get(records.RESTORING_ON) if self.has(name) else None
+
     def instances(self, name: str) -> list[str]:
         """The nodes that have an instance of the database."""
         return records.instances(self._replica.record(name))

@@ -52,6 +52,10 @@ class ClusterWideTransactions:
         """How many document commands a database got by transactions."""
         return int(self._replica.tables["cluster_transactions"].get(group_id(self._replica.record(db))) or 0)
 
+    async def count_from(self, db: str, count: int) -> None:
+        """Number the next document commands of a database behind `count`."""
+        await self._replica.driver.propose("compare_exchange.count_from", {"database": db, "count": count})
+
     async def applied(self, db: str, until: int) -> None:
         """The instance on this node has applied the transactions of its database up to a raft index."""
         fields = {"database": db, "node": self._replica.node_tag, "until": until}

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from typing import Any
 
 from pynori.documents.database import CommandResult
@@ -20,7 +21,8 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     found = request.open_database()
     server = request.server
     transactions_id = found.record["Topology"]["ClusterTransactionIdBase64"]
-    proposal = Proposal(found.database, transactions_id, server.rand)
+    restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)
+    proposal = Proposal(found.database, transactions_id, server.rand, restored_guard)
     beside = {key(command.id) for command in commands if isinstance(command, Put | Delete) and command.id}
     names = {place: str(one.id) for place, one in enumerate(commands) if isinstance(one, Put) and one.needs_identity}
     for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():

@@ -1,0 +1,156 @@
+"""Finds backups at a destination: the points to restore to, and the files that one of them needs. All of it blocks."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+from datetime import datetime
+
+import msgspec
+
+from pynori import limits
+from pynori.backup import names
+from pynori.backup.destinations import Destination
+from pynori.backup.files import FileReader, Summary
+from pynori.backup.names import BackupFile, Chain
+from pynori.errors import BackupDoesNotExist, Corrupt, InvalidArgument, StorageFailed
+
+
+class RestorePoint(msgspec.Struct, frozen=True, rename="pascal"):
+    """One backup, as `/admin/restore/points` tells it."""
+
+    date_time: datetime  # the moment that it holds; of RavenDB's files and of damaged ones the time in the name
+    location: str  # its folder
+    file_name: str  # with the folder
+    is_snapshot_restore: bool
+    is_encrypted: bool
+    is_incremental: bool
+    files_to_restore: int
+    database_name: str
+    node_tag: str
+    documents: int | None = None
+    error: str | None = None  # why it cannot be restored, as far as the summaries tell
+
+
+def read_summary(destination: Destination, path: str) -> Summary:
+    """The summary of a file, with the place that it has now. Raises: Corrupt, StorageFailed."""
+    folder, _, name = path.rpartition("/")
+    with destination.read(path) as file:
+        summary = FileReader(file, destination.address_of(path)).summary
+    return msgspec.structs.replace(summary, folder=folder, name=name)
+
+
+def newest_summary(destination: Destination, database_id: str) -> Summary | None:
+    """Of the newest backup of an instance; None: there is none, or a file of its chain is missing or cut off."""
+    for chain in reversed(names.chains(destination.files())):
+        links = _Links(destination, chain)
+        with contextlib.suppress(Corrupt):
+            if links.summary(chain.files[-1]).database_id == database_id:
+                return links.summary(chain.files[-1]) if links.point(chain.files[-1]).error is None else None
+    return None
+
+
+def restore_points(destination: Destination) -> list[RestorePoint]:
+    """All backups in a folder and below it, newest first. Raises: BackupDoesNotExist."""
+    points: list[RestorePoint] = []
+    for chain in _chains_at(destination):
+        points += map(_Links(destination, chain).point, chain.files)
+    return sorted(points, key=lambda each: (each.date_time, each.file_name), reverse=True)
+
+
+def files_to_restore(destination: Destination, last: str = "") -> list[BackupFile]:
+    """A full backup and those that follow it, up to the file `last`; "": the newest of the one chain there.
+
+    Raises: BackupDoesNotExist, InvalidArgument, Corrupt.
+    """
+    found = _chains_at(destination)
+    name = last.replace("\\", "/").rpartition("/")[2]
+    ends = [(chain, file) for chain in found for file in chain.files if file.name == (name or chain.files[-1].name)]
+    ends = [end for end in ends if not end[0].folder] or ends
+    if not ends:
+        raise BackupDoesNotExist(f"{destination} holds no backup file '{name}'")
+    if len(ends) > 1:
+        newest = destination.address_of(ends[-1][0].folder)
+        raise InvalidArgument(f"{destination} holds {len(ends)} chains of backups. Name one, such as {newest}")
+    return list(_Links(destination, ends[0][0]).back_from(ends[0][1]))[::-1]
+
+
+def _chains_at(destination: Destination) -> list[Chain]:
+    found = names.chains(destination.files(depth=limits.BACKUP_SEARCH_DEPTH), foreign=True)
+    if not found:
+        raise BackupDoesNotExist(f"There are no backup files in {destination}")
+    return found
+
+
+class _Links:
+    """Which file of a folder continues which."""
+
+    def __init__(self, destination: Destination, chain: Chain) -> None:
+        self._destination = destination
+        self._chain = chain
+        self._by_name = {file.name: file for file in chain.files}
+        self._summaries: dict[BackupFile, Summary] = {}
+        self._points: dict[BackupFile, RestorePoint] = {}
+
+    def summary(self, file: BackupFile) -> Summary:
+        if file not in self._summaries:
+            self._summaries[file] = read_summary(self._destination, file.path)
+        return self._summaries[file]
+
+    def back_from(self, last: BackupFile) -> Iterator[BackupFile]:
+        file: BackupFile | None = last
+        while file is not None:
+            yield file
+            file = self._before(file)
+
+    def _before(self, file: BackupFile) -> BackupFile | None:
+        """None: it is a full backup. Raises: Corrupt."""
+        address = self._destination.address_of(file.path)
+        if file.is_ravendb:  # its files do not name each other
+            if file.kind != "incremental":
+                return None
+            before = max((each for each in self._chain.files if each.is_ravendb and each < file), default=None)
+            if before is None:
+                raise Corrupt(f"The chain is incomplete: no full backup comes before {address}")
+            return before
+        summary = self.summary(file)
+        if summary.is_full:
+            return None
+        before = self._by_name.get(summary.previous_name)
+        if before is None:
+            raise Corrupt(f"The chain is incomplete: {summary.previous_name} is missing, which {address} continues")
+        found = self.summary(before)
+        if before >= file or (found.id, found.key_mark) != (summary.previous_id, summary.key_mark):
+            raise Corrupt(f"The chain is broken: {before.name} is not the backup that {address} continues")
+        return before
+
+    def point(self, file: BackupFile) -> RestorePoint:
+        if not self._points:
+            for each in self._chain.files:
+                self._points[each] = self._point(each)
+        return self._points[file]
+
+    def _point(self, file: BackupFile) -> RestorePoint:
+        address = self._destination.address_of(file.path)
+        location = address.rpartition("/")[0]
+        point = RestorePoint(
+            file.time, location, address, file.kind == "snapshot", file.is_encrypted, file.kind == "incremental", 1,
+            *names.owner_of(location),
+        )  # fmt: skip
+        try:
+            if not file.is_ravendb:
+                summary = self.summary(file)
+                point = msgspec.structs.replace(
+                    point, date_time=summary.made_at, database_name=summary.database, node_tag=summary.node_tag,
+                    documents=summary.documents,
+                )  # fmt: skip
+            before = self._before(file)
+        except StorageFailed as error:
+            return msgspec.structs.replace(point, error=error.message)
+        if before is None:
+            return point
+        earlier = self._points[before]
+        return msgspec.structs.replace(
+            point, is_snapshot_restore=earlier.is_snapshot_restore, files_to_restore=earlier.files_to_restore + 1,
+            error=earlier.error,
+        )  # fmt: skip

@@ -1,0 +1,189 @@
+"""One backup file: compressed pieces under a running checksum, and a summary at its end. FORMAT.md has the bytes."""
+
+from __future__ import annotations
+
+import io
+import struct
+from collections.abc import Callable, Iterator
+from datetime import datetime
+from enum import IntEnum
+from typing import IO, Final, cast
+
+import msgspec
+from pynori_core.base import xxh3_64_of
+
+from pynori import limits
+from pynori.backup.destinations_base import Sink
+from pynori.backup.names import Kind
+from pynori.errors import Corrupt, StorageFailed, WrongKey
+from pynori.runtime.zstd import zstd
+from pynori.security.keys import Key
+from pynori.security.sealed import SealedWriter, read_sealed
+
+MAGIC: Final = b"PYNORI-BACKUP\n\0"
+VERSION: Final = 1
+_START: Final = MAGIC + bytes([VERSION])
+_HEAD: Final = struct.Struct("<BIQ")  # of a piece: type, size, checksum
+_TAIL: Final = struct.Struct("<IQ")  # size and checksum of the summary
+
+
+class Piece(IntEnum):
+    ROWS = 1
+    BITMAP = 2
+    COLLECTIONS = 3
+    DATABASE = 4
+    RECORD = 5
+    IDENTITIES = 6
+    VALUES = 7
+    INDEX = 8
+    END = 9
+
+
+class Summary(msgspec.Struct, frozen=True, kw_only=True):
+    """What a file says of itself, also without its key."""
+
+    id: str
+    folder: str
+    name: str
+    kind: Kind
+    previous_id: str  # of the file that an incremental backup continues
+    previous_name: str
+    database: str
+    database_id: str
+    node_tag: str
+    made_at: datetime  # the moment that it holds
+    last_etag: int
+    latest_ticks: int  # the latest time of a row in the chain
+    change_vector: str
+    raft_index: int
+    documents: int  # in the database
+    items: int  # rows in this file
+    key_mark: str  # of the key of this file
+    database_key_mark: str  # of the key of the database
+    blocks: bytes  # the digests of all blocks that count, in this file or in earlier ones
+
+    @property
+    def path(self) -> str:
+        return f"{self.folder}/{self.name}" if self.folder else self.name
+
+    @property
+    def is_full(self) -> bool:
+        return self.kind != "incremental"
+
+    @property
+    def is_encrypted(self) -> bool:
+        return bool(self.key_mark)
+
+
+def mark_of(key: Key | None) -> str:
+    """Tells keys apart, and gives nothing of them away."""
+    return "" if key is None else key.derive("pynori backup mark")[:8].hex()
+
+
+class FileWriter:
+    """Writes one file into `sink`."""
+
+    def __init__(self, sink: Callable[[bytes], object], key: Key | None) -> None:
+        sink(_START)
+        self._sink = sink
+        file = cast(IO[bytes], Sink(lambda view: sink(bytes(view))))
+        self._sealed = None if key is None else SealedWriter(file, key)
+        self._compressor = zstd.ZstdCompressor(limits.BACKUP_COMPRESSION_LEVEL)
+        self._checksum = 0
+
+    def add(self, piece: Piece, plain: bytes | memoryview) -> None:
+        packed = self._compressor.compress(plain, zstd.ZstdCompressor.FLUSH_FRAME)
+        self._checksum = xxh3_64_of(packed, self._checksum ^ piece)
+        write = self._sink if self._sealed is None else self._sealed.write
+        write(_HEAD.pack(piece, len(packed), self._checksum) + packed)
+
+    def finish(self, summary: Summary) -> None:
+        text = msgspec.json.encode(summary)
+        self.add(Piece.END, text)
+        if self._sealed is not None:
+            self._sealed.finish()
+        self._sink(text + _TAIL.pack(len(text), xxh3_64_of(text, VERSION)))
+
+
+class FileReader:
+    """Reads one file; `name` begins the messages. Raises: Corrupt, StorageFailed."""
+
+    def __init__(self, file: IO[bytes], name: str) -> None:
+        self._file, self._name = file, name
+        end = file.seek(0, io.SEEK_END) - _TAIL.size
+        if end < len(_START):
+            raise Corrupt(f"{name} is cut off")
+        file.seek(end)
+        size_bytes, checksum = _TAIL.unpack(self._take(file, _TAIL.size))
+        file.seek(max(0, end - size_bytes))
+        self._text = self._take(file, size_bytes) if size_bytes < min(end, limits.BACKUP_PIECE_SIZE_BYTES_MAX) else b""
+        if xxh3_64_of(self._text, VERSION) != checksum:
+            self._check_start()
+            raise Corrupt(f"{name} is cut off, or damaged at its end")
+        self._body_size_bytes = end - size_bytes - len(_START)
+        try:
+            self.summary = msgspec.json.decode(self._text, type=Summary)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise Corrupt(f"{name} has a summary that cannot be read: {error}") from None
+
+    def _check_start(self) -> None:
+        self._file.seek(0)
+        start = self._take(self._file, len(_START))
+        if not start.startswith(MAGIC):
+            raise Corrupt(f"{self._name} does not begin as a backup of Pynori")
+        if start != _START:
+            raise StorageFailed(f"{self._name} has format {start[-1]}; this version of Pynori reads format {VERSION}")
+
+    def pieces(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
+        """The verified pieces, still packed. The file is known to be whole when they have ended. Raises: WrongKey."""
+        self._check_start()
+        body = cast(IO[bytes], _Front(self._file, self._body_size_bytes))
+        if self.summary.is_encrypted:
+            if key is None:
+                raise WrongKey(f"{self._name} is encrypted, and no key was given")
+            body = read_sealed(body, key, self._name)
+        before, offset = 0, len(_START)
+        while True:
+            piece, size_bytes, checksum = _HEAD.unpack(self._take(body, _HEAD.size))
+            packed = self._take(body, size_bytes) if size_bytes <= limits.BACKUP_PIECE_SIZE_BYTES_MAX else b""
+            if xxh3_64_of(packed, before ^ piece) != checksum or not 0 < piece <= Piece.END:
+                raise Corrupt(f"{self._name} is damaged behind byte {offset}")
+            if piece == Piece.END:
+                break
+            yield Piece(piece), packed
+            before, offset = checksum, offset + _HEAD.size + size_bytes
+        if unpack(packed, self._name) != self._text or body.read(1):
+            raise Corrupt(f"{self._name} is damaged: its summary does not belong to its content")
+
+    def _take(self, file: IO[bytes], size_bytes: int) -> bytes:
+        try:
+            taken = file.read(size_bytes)
+        except OSError as error:
+            raise StorageFailed(f"{self._name} cannot be read: {error.strerror or error}") from error
+        if len(taken) < size_bytes:
+            raise Corrupt(f"{self._name} is damaged or cut off")
+        return taken
+
+
+def unpack(packed: bytes, name: str) -> bytes:
+    """The plain bytes of a piece of the file `name`. Raises: Corrupt."""
+    decompressor = zstd.ZstdDecompressor()
+    try:
+        plain = decompressor.decompress(packed, limits.BACKUP_PIECE_SIZE_BYTES_MAX)
+    except zstd.ZstdError as error:
+        raise Corrupt(f"{name} is damaged: {error}") from None
+    if not decompressor.eof:
+        raise Corrupt(f"{name} is damaged: a piece does not end")
+    return plain
+
+
+class _Front:
+    """The next so many bytes of a file."""
+
+    def __init__(self, file: IO[bytes], size_bytes: int) -> None:
+        self._file, self._left_bytes = file, size_bytes
+
+    def read(self, size_bytes: int) -> bytes:
+        taken = self._file.read(min(size_bytes, self._left_bytes))
+        self._left_bytes -= len(taken)
+        return taken

@@ -1,0 +1,83 @@
+"""The files of indexes in a snapshot. An index that has no usable image there is built anew after the restore.
+
+An index stands still only while its files are copied to a hidden folder beside them, however slow the destination is.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Generator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from pynori_core.base import EngineError
+
+from pynori import limits
+from pynori.backup.source import Source
+from pynori.errors import Corrupt
+from pynori.indexes.folders import BESIDE, IndexFolders
+from pynori.runtime import log
+from pynori.runtime.folders import sync_directory
+
+_PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # begins a piece
+
+
+def image_pieces(source: Source) -> Generator[bytes, None, None]:
+    """The pieces INDEX of all indexes. Raises: OSError."""
+    for index in list(IndexFolders(source.index_directory, source.database_id).entries()):
+        with tempfile.TemporaryDirectory(prefix=".snapshot-", dir=index.parent) as name:
+            copy = Path(name)
+            if not _copied(source, index, copy):
+                continue
+            for path in sorted(copy.glob("*/*")):
+                with path.open("rb") as file:
+                    while data := file.read(limits.BACKUP_PIECE_SIZE_BYTES):
+                        yield bytes(path.relative_to(copy)) + b"\0" + data
+
+
+def _copied(source: Source, index: Path, target: Path) -> bool:
+    try:
+        if not source.while_still(index, partial(_copy, index, target)):
+            return False
+        store, owner = IndexFolders(target, source.database_id).open(target / index.name)
+        store.close()
+    except (EngineError, OSError) as error:
+        log.warn("backup", f"the snapshot leaves out the files of index {index.name}: {error}", db=source.name)
+        return False
+    # The documents that an index writes go into the snapshot later than the index, and would not fit it.
+    return owner.database_id == source.database_id and not owner.definition.get("OutputReduceToCollection")
+
+
+def _copy(index: Path, target: Path) -> None:
+    for folder in (index, *(index.with_name(index.name + suffix) for suffix in BESIDE)):
+        if folder.exists():
+            shutil.copytree(folder, target / folder.name, ignore=shutil.ignore_patterns("lock", ".*"))
+
+
+def write_piece(directory: Path, piece: bytes) -> None:
+    """Append a piece to its file. Raises: Corrupt, OSError."""
+    found = _PATH.match(piece)
+    if found is None:
+        raise Corrupt("the snapshot names a file that no index has")
+    path = directory / found[1].decode()
+    path.parent.mkdir(0o700, parents=True, exist_ok=True)
+    with path.open("ab") as file:
+        file.write(piece[found.end() :])
+
+
+def adopt_images(directory: Path, database_id: str) -> None:
+    """Make the written files durable, and give the indexes to the new database."""
+    for path in directory.glob("*/*"):
+        with path.open("rb") as file:
+            os.fsync(file.fileno())
+        sync_directory(path.parent)
+    folders = IndexFolders(directory, database_id)
+    for path in folders.entries():
+        store, owner = folders.open(path)
+        with closing(store):
+            folders.adopt(store, owner)

@@ -1,0 +1,92 @@
+"""The names of backups: a folder for each chain, and in it a file for each backup. Names sort by their time, in UTC."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from datetime import UTC, datetime
+from typing import Final, Literal
+
+Kind = Literal["full", "incremental", "snapshot"]
+
+_ENDINGS: Final[dict[Kind, str]] = {"full": "full-backup", "incremental": "incremental-backup", "snapshot": "snapshot"}
+_KINDS: Final = {ending: kind for kind, ending in _ENDINGS.items()}
+_DATABASE_SIZE_BYTES_MAX: Final = 200  # leaves room for the rest of a folder's name
+_TIME: Final = r"([0-9]{4}(?:-[0-9]{2}){4,5})(?:-([0-9]{1,7}))?"
+_FILE: Final = re.compile(rf"(.*)\.(pynori|ravendb)-(encrypted-)?({'|'.join(_KINDS)})")
+_FOLDER: Final = re.compile(r"[-0-9]+\.(?:pynori|ravendb)-(.+)-([A-Z0-9?]{1,4})-(?:backup|snapshot)")
+UNKNOWN_TIME: Final = datetime.min.replace(tzinfo=UTC)
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class BackupFile:
+    """What the name of a file tells."""
+
+    time: datetime  # when the backup began
+    path: str
+    kind: Kind
+    is_encrypted: bool
+    is_ravendb: bool
+
+    @property
+    def name(self) -> str:
+        return self.path.rpartition("/")[2]
+
+
+@dataclass(slots=True)
+class Chain:
+    """The backups of one folder, oldest first. Database and tag are empty when the folder has another name."""
+
+    folder: str
+    database: str
+    node_tag: str
+    files: list[BackupFile] = field(default_factory=list)
+
+
+def folder_name(time: datetime, database: str, node_tag: str, kind: Kind) -> str:
+    shown = re.sub(r"[^\w.-]", "_", database).encode()[:_DATABASE_SIZE_BYTES_MAX].decode(errors="ignore")
+    return f"{_stamp(time)}.pynori-{shown}-{node_tag}-{'snapshot' if kind == 'snapshot' else 'backup'}"
+
+
+def file_name(time: datetime, kind: Kind, is_encrypted: bool) -> str:
+    return f"{_stamp(time)}.pynori-{'encrypted-' if is_encrypted else ''}{_ENDINGS[kind]}"
+
+
+def backup_file(path: str) -> BackupFile | None:
+    """None: this is not the name of a backup."""
+    found = _FILE.fullmatch(path.rpartition("/")[2])
+    if found is None or found[1].startswith("."):
+        return None
+    return BackupFile(time_of(found[1]), path, _KINDS[found[4]], bool(found[3]), found[2] == "ravendb")
+
+
+def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
+    """The backups among some files, by folder, oldest first. foreign: with RavenDB's, and with renamed ones."""
+    by_folder: dict[str, Chain] = {}
+    for file in sorted(filter(None, map(backup_file, paths))):
+        if foreign or not (file.is_ravendb or file.time == UNKNOWN_TIME):
+            folder = file.path.rpartition("/")[0]
+            by_folder.setdefault(folder, Chain(folder, *owner_of(folder))).files.append(file)
+    return list(by_folder.values())
+
+
+def owner_of(folder: str) -> tuple[str, str]:
+    """The database and the node that the name of a folder tells."""
+    found = _FOLDER.fullmatch(folder.rstrip("/").rpartition("/")[2])
+    return (found[1], found[2]) if found else ("", "")
+
+
+def time_of(name: str) -> datetime:
+    found = re.match(_TIME + "(?![0-9])", name)
+    if found is None:
+        return UNKNOWN_TIME
+    year, month, day, hour, minute, second, *_ = *map(int, found[1].split("-")), 0
+    try:
+        return datetime(year, month, day, hour, minute, second, int((found[2] or "").ljust(6, "0")[:6]), UTC)
+    except ValueError:
+        return UNKNOWN_TIME
+
+
+def _stamp(time: datetime) -> str:
+    return f"{time.astimezone(UTC):%Y-%m-%d-%H-%M-%S-%f}"

@@ -1,0 +1,38 @@
+"""What somebody asks of a backup by hand, and of a restore."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+from pynori.backup.destinations import Destination
+from pynori.errors import InvalidArgument
+from pynori.security.keys import Key
+
+
+@dataclass(frozen=True, slots=True)
+class BackupOrder:
+    """It travels as JSON to the process that holds a folder."""
+
+    place: str | dict[str, Any]  # the whole path of a folder, or the settings of a bucket
+    incremental: bool = False
+    snapshot: bool = False
+    key: str = ""  # in base64; "": that of the database, if it has one
+    in_the_clear: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class RestoreOrder:
+    """Raises: InvalidArgument."""
+
+    backups: Destination
+    last_file: str = ""  # "": the newest
+    key: Key | None = None  # of the new database
+    backup_key: Key | None = None  # None: the same
+    in_the_clear: bool = False  # the new database is not encrypted, although its source was
+    disable_tasks: bool = False
+    skip_indexes: bool = False
+
+    def __post_init__(self) -> None:
+        if self.in_the_clear and self.key is not None:
+            raise InvalidArgument("A database that is restored in the clear has no key; give only that of the backup")

@@ -1,0 +1,129 @@
+"""Makes a database of a chain of backups, in two passes over its files.
+
+The first verifies every byte, and keeps the blocks that the last file lists. The second appends the rows that these
+call alive, under their own etags. No row is parsed or written twice, however long the chain is.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentStore, format_database_id
+from pynori_core.tools import ETAGS_PER_BITMAP, restore_records, restore_rows, restore_state
+
+from pynori import limits
+from pynori.backup.blocks import NUMBER, Definition, Entries, digest_of, digests_in, read_entries
+from pynori.backup.chains import read_summary
+from pynori.backup.files import FileReader, Piece, mark_of, unpack
+from pynori.backup.index_images import adopt_images, write_piece
+from pynori.backup.names import BackupFile
+from pynori.backup.order import RestoreOrder
+from pynori.backup.working import Check, go_on
+from pynori.errors import Corrupt, WrongKey, with_our_errors
+
+# Positions in the log of the old cluster, and of the processes that had joined the old folder.
+_LEFT_BEHIND: Final = (b"position/cluster transactions", b"position/joined/")
+
+
+class Restoration:
+    """A chain that was found whole. All methods block. Raises: Corrupt and WrongKey, which name the file."""
+
+    def __init__(self, order: RestoreOrder, files: list[BackupFile], check: Check = go_on) -> None:
+        self._backups = order.backups
+        self._files = files
+        self._name = order.backups.address_of(files[-1].path)
+        self.summary = summary = read_summary(order.backups, files[-1].path)
+        if order.backup_key and not summary.is_encrypted:
+            raise WrongKey(f"{self._name} is not encrypted, but a key was given for it")
+        self._backup_key = (order.backup_key or order.key) if summary.is_encrypted else None
+        # That of the new database: an encrypted one stays encrypted.
+        self.key = order.key or (self._backup_key if summary.database_key_mark and not order.in_the_clear else None)
+        # Images have not heard of the deletions that were purged after their snapshot.
+        self._takes_images = (
+            summary.kind == "snapshot" and summary.database_key_mark == mark_of(self.key) and not order.skip_indexes
+        )
+        self._file_number = 0  # of the file that is being read, from 1 on
+        self._rows = 0  # restored so far
+        self._blocks = list(self._listed_blocks(check))  # packed
+        self.counts = {piece: sum(map(len, self.entries(piece))) for piece in (Piece.IDENTITIES, Piece.VALUES)}
+        definition = msgspec.json.decode(next(self._plain(Piece.RECORD), b"{}"), type=Definition)
+        self.cluster_commands = definition.cluster_commands
+        skipped = ("Indexes", "AutoIndexes", "IndexesHistory") if order.skip_indexes else ()
+        self.record = {field: value for field, value in definition.record.items() if field not in skipped}
+
+    def _listed_blocks(self, check: Check) -> Iterator[tuple[Piece, bytes]]:
+        missing = digests_in(self.summary.blocks)
+        for piece, packed, name in self._pieces(check):
+            if piece in (Piece.ROWS, Piece.INDEX):
+                continue
+            if (digest := digest_of(piece, unpack(packed, name), self._backup_key)) in missing:
+                missing.remove(digest)
+                yield piece, packed
+        if missing:
+            raise Corrupt(f"The chain is incomplete: no file has {len(missing)} of the blocks that {self._name} needs")
+
+    def _pieces(self, check: Check) -> Iterator[tuple[Piece, bytes, str]]:
+        for number, each in enumerate(self._files, 1):
+            self._file_number, name = number, self._backups.address_of(each.path)
+            with self._backups.read(each.path) as file:
+                for piece, packed in FileReader(file, name).pieces(self._backup_key):
+                    check()
+                    yield piece, packed, name
+
+    def _plain(self, wanted: Piece) -> Iterator[bytes]:
+        return (unpack(packed, self._name) for piece, packed in self._blocks if piece == wanted)
+
+    def entries(self, piece: Piece) -> Iterator[Entries]:
+        """The keys and values of a type, a block at a time."""
+        return map(read_entries, self._plain(piece))
+
+    def progress(self) -> dict[str, Any]:
+        """RavenDB's RestoreProgress."""
+        name, count = self._files[self._file_number - 1].name, len(self._files)
+        files = {"CurrentFileName": name, "CurrentFile": self._file_number, "FileCount": count}
+        return {"Message": f"Restored {self._rows:,} items", "Files": files}
+
+    def result(self) -> dict[str, Any]:
+        """RavenDB's RestoreResult."""
+        counts = {
+            "Documents": self.summary.documents, "Identities": self.counts[Piece.IDENTITIES],
+            "Indexes": sum(len(self.record.get(field, ())) for field in ("Indexes", "AutoIndexes")),
+            "CompareExchange": self.counts[Piece.VALUES], "SnapshotRestore": int(self._takes_images),
+        }  # fmt: skip
+        return self.progress() | {name: {"Processed": True, "ReadCount": count} for name, count in counts.items()}
+
+    @with_our_errors
+    def fill(self, store: DocumentStore, indexes: Path | None, check: Check = go_on) -> None:
+        """Fill a new store, which has `key` and no writer yet. indexes: where the images of indexes go."""
+        indexes = indexes if self._takes_images else None
+        source_id = base64.b64decode(self.summary.database_id + "==")
+        for step in self._steps(indexes, check):
+            self._rows += restore_rows(store, source_id, step)
+        for records in self.entries(Piece.COLLECTIONS):
+            restore_records(store, True, records)
+        for records in self.entries(Piece.DATABASE):
+            restore_records(store, False, [each for each in records if not each[0].startswith(_LEFT_BEHIND)])
+        restore_state(store, self.summary.change_vector.encode(), self._rows)
+        if indexes is not None:
+            adopt_images(indexes, format_database_id(store.database_id))
+
+    def _steps(self, indexes: Path | None, check: Check) -> Iterator[list[tuple[bytes, bytes]]]:
+        """The rows of each transaction with their bitmaps. Images of indexes are written on the way."""
+        bitmaps = {NUMBER.unpack_from(plain)[0]: plain[NUMBER.size :] for plain in self._plain(Piece.BITMAP)}
+        step, size_bytes = [], 0
+        for piece, packed, name in self._pieces(check):
+            if piece == Piece.INDEX and indexes is not None:
+                write_piece(indexes, unpack(packed, name))
+            elif piece == Piece.ROWS:
+                rows = unpack(packed, name)
+                if alive := bitmaps.get(NUMBER.unpack_from(rows)[0] // ETAGS_PER_BITMAP):
+                    step.append((rows, alive))
+                    size_bytes += len(rows)
+            if size_bytes >= limits.RESTORE_STEP_SIZE_BYTES:
+                yield step
+                step, size_bytes = [], 0
+        yield step

@@ -1,0 +1,139 @@
+"""Makes one backup of a database that is in use.
+
+Rows never change and are appended in etag order, so each piece of them is read from a snapshot of its own, and no
+checkpoint waits for the backup. Once it has caught up with the writers, one last snapshot gives the remaining rows and
+the bitmaps of all that are alive. That is the moment which the backup holds.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from contextlib import ExitStack, closing
+from datetime import datetime, timedelta
+
+from pynori_core.documents import DocumentSnapshot
+from pynori_core.tools import backup_rows, backup_standing
+
+from pynori import limits
+from pynori.backup import names
+from pynori.backup.blocks import blocks_of, digest_of, digests_in
+from pynori.backup.files import FileWriter, Piece, Summary, mark_of
+from pynori.backup.index_images import image_pieces
+from pynori.backup.source import Moment, Source
+from pynori.backup.working import Check, go_on
+from pynori.errors import with_our_errors
+from pynori.runtime.rand import SystemRand
+from pynori.security.keys import Key
+
+
+class Backup:
+    """One backup. It is incremental if it can continue `previous`.
+
+    key: None for that of the database, if it has one and `in_the_clear` is not set.
+    """
+
+    def __init__(
+        self, source: Source, now: datetime, *, previous: Summary | None = None, snapshot: bool = False,
+        key: Key | None = None, in_the_clear: bool = False,
+    ) -> None:  # fmt: skip
+        self._source = source
+        self._key = key or (None if in_the_clear else source.key)
+        self._previous = previous = previous if previous and self._can_continue(previous) else None
+        self.is_full = previous is None
+        self.kind: names.Kind = "incremental" if previous else "snapshot" if snapshot else "full"
+        if previous:  # a clock that was set back must not disorder the chain
+            now = max(now, names.time_of(previous.name) + timedelta(microseconds=1))
+        self.folder = previous.folder if previous else names.folder_name(now, source.name, source.node_tag, self.kind)
+        self.name = names.file_name(now, self.kind, self._key is not None)
+        self.path = f"{self.folder}/{self.name}".removeprefix("/")
+        self.items = 0  # rows written so far
+        self.size_bytes = 0
+        self._etag = previous.last_etag if previous else 0
+        self._latest_ticks = previous.latest_ticks if previous else 0
+
+    @with_our_errors
+    def _can_continue(self, previous: Summary) -> bool:
+        source = self._source
+        mine = source.database_id, source.name, mark_of(self._key)
+        if (previous.database_id, previous.database, previous.key_mark) != mine:
+            return False
+        # Files that somebody has put back from an older copy give the same etags to other rows.
+        with closing(source.snapshot()) as snapshot:
+            _, ticks = backup_standing(snapshot, previous.last_etag)
+            return snapshot.counts()[2] >= previous.last_etag and ticks <= previous.latest_ticks
+
+    @with_our_errors
+    def is_needed(self) -> bool:
+        """False: nothing has changed since the backup that this one would continue. Blocks."""
+        if self._previous is None or self._last_etag() != self._etag:
+            return True
+        with self._source.moment() as moment:
+            return b"".join(digest_of(*block, self._key) for block in blocks_of(moment)) != self._previous.blocks
+
+    @with_our_errors
+    def write_here(self, sink: Callable[[bytes], object], check: Check = go_on) -> Summary:
+        """Write the file into `sink`. Blocks."""
+
+        def counted(data: bytes) -> None:
+            check()
+            sink(data)
+            self.size_bytes += len(data)
+
+        file, buffer = FileWriter(counted, self._key), bytearray(limits.BACKUP_PIECE_SIZE_BYTES)
+        with ExitStack() as stack:
+            if self.kind == "snapshot":
+                stack.enter_context(self._source.keeping_deletions())  # the images have yet to hear of them
+                for piece in stack.enter_context(closing(image_pieces(self._source))):
+                    file.add(Piece.INDEX, piece)
+            self._catch_up(file, buffer)
+            moment = stack.enter_context(self._source.moment())
+            while rows := self._next_rows(moment.snapshot, buffer):
+                file.add(Piece.ROWS, rows)
+            summary = self._write_blocks(file, moment)
+        file.finish(summary)
+        return summary
+
+    def _last_etag(self) -> int:
+        with closing(self._source.snapshot()) as snapshot:
+            return snapshot.counts()[2]
+
+    def _catch_up(self, file: FileWriter, buffer: bytearray) -> None:
+        """Each round writes what came during the one before. They end when the writers are as fast as the backup."""
+        behind_before = float("inf")
+        for _ in range(limits.BACKUP_ROUNDS_MAX):
+            goal = self._last_etag()
+            if not 0 < goal - self._etag < behind_before:
+                return
+            behind_before = goal - self._etag
+            while self._etag < goal:
+                with closing(self._source.snapshot()) as snapshot:
+                    rows = self._next_rows(snapshot, buffer)
+                if not rows:
+                    return
+                file.add(Piece.ROWS, rows)
+
+    def _next_rows(self, snapshot: DocumentSnapshot, buffer: bytearray) -> memoryview:
+        size_bytes, count, self._etag, ticks = backup_rows(snapshot, self._etag, buffer)
+        if size_bytes > len(buffer):
+            return self._next_rows(snapshot, bytearray(size_bytes))
+        self.items += count
+        self._latest_ticks = max(self._latest_ticks, ticks)
+        return memoryview(buffer)[:size_bytes]
+
+    def _write_blocks(self, file: FileWriter, moment: Moment) -> Summary:
+        source, previous = self._source, self._previous
+        documents, _, last_etag = moment.snapshot.counts()
+        change_vector, _ = backup_standing(moment.snapshot, last_etag)
+        known, digests = digests_in(previous.blocks if previous else b""), []
+        for piece, plain in blocks_of(moment):
+            digests.append(digest_of(piece, plain, self._key))
+            if digests[-1] not in known:
+                file.add(piece, plain)
+        return Summary(
+            id=SystemRand().random_bytes(16).hex(), folder=self.folder, name=self.name, kind=self.kind,
+            previous_id=previous.id if previous else "", previous_name=previous.name if previous else "",
+            database=source.name, database_id=source.database_id, node_tag=source.node_tag, made_at=moment.time,
+            last_etag=last_etag, latest_ticks=self._latest_ticks, change_vector=change_vector,
+            raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
+            database_key_mark=mark_of(source.key), blocks=b"".join(digests),
+        )  # fmt: skip

@@ -1,0 +1,66 @@
+"""`pynori backup`: one backup of a server's database or of a folder."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from pynori.backup.destinations import destination_at
+from pynori.backup.order import BackupOrder
+from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
+from pynori.cli.place import database_at, ending_on_errors
+from pynori.cli.server import server_at
+from pynori.cli.terminal import show
+from pynori.client.http import database_path
+
+
+@click.command
+@click.argument("database")
+@click.argument("backups")
+@click.option("--incremental", is_flag=True, help="Continue the newest chain of this database there, if there is one.")
+@click.option("--snapshot", is_flag=True, help="Include the files of the indexes.")
+@click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backup with this key.")
+@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the backup of an encrypted database.")
+def command(
+    database: str, backups: str, incremental: bool, snapshot: bool, backup_key_file: Path | None, in_the_clear: bool
+) -> None:
+    """Back up DATABASE, an address or a folder, to the folder or bucket BACKUPS. Prints the name of the file.
+
+    \b
+    pynori backup http://127.0.0.1:8080/Shop /var/backups/shop       the server writes to its own disk
+    pynori backup shop s3://backups/shop --incremental               a folder, also while a program uses it
+    pynori backup pynori-data/Databases/Shop backups --snapshot      a stopped server
+    """
+    if in_the_clear and backup_key_file:
+        raise click.UsageError("--in-the-clear and --backup-key-file contradict each other")
+    with ending_on_errors():
+        key = key_in(backup_key_file)
+        order = BackupOrder(place_of(backups), incremental, snapshot, key.text() if key else "", in_the_clear)
+        path = _of_server(*served, order) if (served := served_at(database)) else _of_folder(database, order)
+        show(destination_at(backups).address_of(path))
+
+
+def _of_folder(folder: str, order: BackupOrder) -> str:
+    from pynori.embed.held import Held
+    from pynori.embed.joined import Joined
+
+    with database_at(folder) as database:
+        assert isinstance(database.backend, Held | Joined)
+        return database.backend.back_up(msgspec.json.encode(order))
+
+
+def _of_server(url: str, name: str, order: BackupOrder) -> str:
+    body: dict[str, Any] = {"BackupType": "Snapshot" if order.snapshot else "Backup", "Incremental": order.incremental}
+    place = order.place
+    body |= {"LocalSettings": {"FolderPath": place}} if isinstance(place, str) else {"S3Settings": place}
+    if order.key or order.in_the_clear:
+        mode = "UseProvidedKey" if order.key else "None"
+        body["BackupEncryptionSettings"] = {"EncryptionMode": mode, "Key": order.key or None}
+    with server_at(url) as client:
+        started = client.call("POST", database_path(name, "/admin/backup"), body)
+        paths = database_path(name, "/operations/state"), database_path(name, "/operations/kill")
+        written = result_of(client, started, *paths)["LocalBackup"]
+    return f"{Path(written['BackupDirectory']).name}/{written['FileName']}"

@@ -1,0 +1,61 @@
+"""What `pynori backup` and `pynori restore` share: a server's database, its place for backups, its operations."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Any
+
+import click
+
+from pynori import errors, limits
+from pynori.backup.destinations import Folder, destination_at
+from pynori.backup.destinations_s3 import settings_at
+from pynori.cli import exit_codes
+from pynori.cli.terminal import end
+from pynori.client.http import HttpClient, with_query
+from pynori.runtime import threads
+from pynori.runtime.address import parse_database_address
+from pynori.security.keys import Key
+
+KEY_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
+
+
+def key_in(path: Path | None) -> Key | None:
+    return None if path is None else Key(path.read_bytes(), f"The content of {path}")
+
+
+def served_at(place: str) -> tuple[str, str] | None:
+    """The server and the name in the address of a database; None: the place is a folder."""
+    if "://" not in place:
+        return None
+    try:
+        address, name = parse_database_address(place)
+    except ValueError as error:
+        raise click.UsageError(str(error)) from None
+    if not name:
+        raise click.UsageError(f"The address lacks the name of the database, as in {address}/Shop")
+    return str(address), name
+
+
+def place_of(backups: str) -> str | dict[str, Any]:
+    """For another process: the whole path of a folder, or the settings of a bucket."""
+    found = destination_at(backups)
+    return str(found) if isinstance(found, Folder) else settings_at(backups, os.environ)
+
+
+def result_of(client: HttpClient, started: dict[str, Any], state_path: str, kill_path: str) -> dict[str, Any]:
+    """Wait for an operation. Its failure ends the program, and Ctrl-C ends the operation."""
+    id = started["OperationId"]
+    try:
+        while (state := client.get_json(with_query(state_path, id=id)))["Status"] == "InProgress":
+            threads.sleep(limits.BACKUP_POLL_MS)
+    except KeyboardInterrupt:
+        client.close()
+        client.request("POST", with_query(kill_path, id=id))
+        end(exit_codes.INTERRUPTED, "The server was told to stop the operation")
+    result: dict[str, Any] = state["Result"]
+    if state["Status"] != "Completed":
+        is_conflict = result.get("StatusCode") == errors.AlreadyExists.status
+        end(exit_codes.CONFLICT if is_conflict else exit_codes.FAILED, result["Message"])
+    return result

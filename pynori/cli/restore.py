@@ -1,0 +1,157 @@
+"""`pynori restore`: lists backups, and makes a new database of one, on a server or in a folder."""
+
+from __future__ import annotations
+
+import re
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import click
+import msgspec
+
+from pynori.backup.chains import RestorePoint, restore_points
+from pynori.backup.destinations import destination_at
+from pynori.backup.names import UNKNOWN_TIME, backup_file
+from pynori.backup.order import RestoreOrder
+from pynori.cli import exit_codes
+from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
+from pynori.cli.files import using
+from pynori.cli.place import ending_on_errors
+from pynori.cli.server import server_at
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.errors import BackupDoesNotExist, InvalidArgument
+from pynori.runtime.clock import SystemClock
+
+TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?")
+
+
+@click.command
+@click.argument("backups")
+@click.argument("target", required=False)
+@click.option("--before", help="Take the last backup before this local time: 10:42, '2026-03-09 10:42', or 09:42Z.")
+@click.option("--database", help="Take only backups of this database.")
+@click.option("--disable-tasks", is_flag=True, help="Switch off the ongoing tasks of the new database.")
+@click.option("--skip-indexes", is_flag=True, help="Leave out the indexes.")
+@click.option("--key-file", type=KEY_FILE, help="The key of the new database, and of the backup unless it has another.")
+@click.option("--backup-key-file", type=KEY_FILE, help="The key of the backup.")
+@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the new database, although its source was.")
+@click.option("--url", help="Without TARGET: list what this server finds at BACKUPS.")
+@AS_JSON
+def command(
+    backups: str, target: str | None, before: str | None, database: str | None, key_file: Path | None,
+    backup_key_file: Path | None, url: str | None, as_json: bool, **switches: bool,
+) -> None:  # fmt: skip
+    """Make the new database TARGET, an address or a folder, of the newest backup in BACKUPS.
+
+    BACKUPS is a folder, a bucket, or one file in either. Without TARGET the backups are listed.
+
+    \b
+    pynori restore /var/backups/shop
+    pynori restore /var/backups/shop http://127.0.0.1:8080/ShopBefore --before 10:42 --disable-tasks
+    pynori restore s3://backups/shop shop-again
+    """
+    if target and url:
+        raise click.UsageError("To restore to a server, give TARGET as its address with the name: URL/NAME")
+    served = served_at(target) if target else None
+    moment = None if before is None else moment_of(before, SystemClock().now())
+    with ending_on_errors():
+        points = _chosen(_points(backups, served[0] if served else url), database, moment)
+        if not target:
+            _list(points, as_json)
+            return
+        if len(names := sorted({each.database_name for each in points})) > 1:
+            raise InvalidArgument(f"{backups} holds backups of {', '.join(names)}; choose one with --database")
+        point, key, backup_key = points[0], key_in(key_file), key_in(backup_key_file)
+        order = RestoreOrder(destination_at(point.location), point.file_name, key, backup_key, **switches)
+        say(f"Restoring {point.file_name}, made at {_shown(point.date_time)}")
+        result = _to_server(*served, order) if served else _to_folder(Path(target), order)
+    if as_json:
+        print_json(backup=point, result=result)
+    say(f"Restored to {target}.")
+    if result.get("LeftOut"):
+        end(exit_codes.PARTLY_DONE, "\n  ".join(["This was left out:", *result["LeftOut"]]))
+
+
+def moment_of(text: str, now: datetime) -> datetime:
+    """A time as somebody types it. Without a zone it is local, and without a day it is today's."""
+    found = TIME.fullmatch(text.strip().upper())
+    try:
+        if found is None or not found[0].strip("T"):
+            raise ValueError("write it as 10:42, 2026-03-09 10:42 or 2026-03-09T09:42Z")
+        day, hour, rest, zone = found.groups("")
+        clock = f"{hour:0>2}{rest or ':00'}{zone.replace('UTC', 'Z')}"
+        moment = datetime.fromisoformat(f"{day or now.date()}T{clock}")
+        if not day:
+            moment = datetime.combine(now.astimezone(moment.tzinfo).date(), moment.timetz())
+        moment = moment.astimezone()
+    except (ValueError, OverflowError) as error:
+        raise click.BadParameter(f"'{text}' is no time: {error}", param_hint="--before") from None
+    if moment > now:
+        raise click.BadParameter(f"{_shown(moment)} lies in the future; add the day or the zone", param_hint="--before")
+    return moment
+
+
+def _points(backups: str, url: str | None) -> list[RestorePoint]:
+    """Newest first."""
+    if file := backup_file(backups):
+        beside = _points(backups.removesuffix(file.name) or ".", url)
+        if not (named := [each for each in beside if each.file_name.endswith(f"/{file.name}")]):
+            raise BackupDoesNotExist(f"There is no file {backups}")
+        return [min(named, key=lambda each: len(each.location))]
+    if url is None:
+        return restore_points(destination_at(backups))
+    place = place_of(backups)
+    kind, body = ("Local", {"FolderPath": place}) if isinstance(place, str) else ("S3", place)
+    with server_at(url) as client:
+        listed = client.call("POST", f"/admin/restore/points?type={kind}", body)["List"]
+    return msgspec.convert(listed, list[RestorePoint])
+
+
+def _chosen(points: list[RestorePoint], database: str | None, before: datetime | None) -> list[RestorePoint]:
+    named = [each for each in points if database is None or each.database_name.lower() == database.lower()]
+    if not named:
+        there = ", ".join(sorted({each.database_name for each in points}))
+        raise BackupDoesNotExist(f"There are backups of {there}, and none of {database}")
+    if before is None:
+        return named
+    if not (early := [each for each in named if UNKNOWN_TIME < each.date_time < before]):
+        first = _shown(named[-1].date_time)
+        raise BackupDoesNotExist(f"No backup was made before {_shown(before)}; the first is from {first}")
+    return early
+
+
+def _shown(moment: datetime) -> str:
+    return "an unknown time" if moment == UNKNOWN_TIME else moment.astimezone().isoformat(" ", "seconds")
+
+
+def _list(points: list[RestorePoint], as_json: bool) -> None:
+    if as_json:
+        print_json(backups=points)
+        return
+    for each in reversed(points):
+        documents = "" if each.documents is None else f"{each.documents:,} documents"
+        show(f"{_shown(each.date_time)}  {each.database_name}  {documents:>21}  {each.file_name}")
+        if each.error:
+            show(f"  cannot be restored: {each.error}")
+
+
+def _to_folder(directory: Path, order: RestoreOrder) -> dict[str, Any]:
+    from pynori.embed.restores import restore_folder
+
+    with using(directory):
+        return restore_folder(order, directory)
+
+
+def _to_server(url: str, name: str, order: RestoreOrder) -> dict[str, Any]:
+    place = place_of(str(order.backups))
+    body: dict[str, Any] = {
+        "DatabaseName": name, "LastFileNameToRestore": order.last_file, "DisableOngoingTasks": order.disable_tasks,
+        "SkipIndexes": order.skip_indexes, "InTheClear": order.in_the_clear,
+        "EncryptionKey": order.key and order.key.text(),
+        "BackupEncryptionSettings": {"Key": order.backup_key and order.backup_key.text()},
+    }  # fmt: skip
+    body |= {"Type": "Local", "BackupLocation": place} if isinstance(place, str) else {"Type": "S3", "Settings": place}
+    with server_at(url) as client:
+        started = client.call("POST", "/admin/restore/database", body)
+        return result_of(client, started, "/operations/state", "/admin/operations/kill")

@@ -1,0 +1,107 @@
+"""Backs up the database of a folder, in the process that holds it."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from contextlib import ExitStack, closing, contextmanager
+from pathlib import Path
+from typing import Protocol
+
+import msgspec
+from pynori_core.base import Busy
+from pynori_core.documents import DocumentSnapshot, DocumentStore
+
+from pynori.backup.chains import newest_summary
+from pynori.backup.destinations import Bucket, Folder
+from pynori.backup.files import Summary
+from pynori.backup.order import BackupOrder
+from pynori.backup.source import Moment, Source
+from pynori.backup.writing import Backup
+from pynori.cluster.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
+from pynori.cluster.records import RESTORING_ON, complete, group_id
+from pynori.cluster.store import SMALL_TABLES, Store
+from pynori.embed.definitions import FolderDefinitions, data_directory_of
+from pynori.embed.store import INDEXES, NODE_TAG
+from pynori.errors import DatabaseInUse, OperationFailed
+from pynori.runtime.clock import SystemClock
+from pynori.security.keys import Key
+
+
+class Held(Protocol):
+    """The backend that has the files open."""
+
+    id: str
+    name: str
+    store: DocumentStore
+
+    def snapshot(self) -> DocumentSnapshot: ...
+    def while_still(self, index: Path, call: Callable[[], object]) -> bool: ...
+
+
+def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summary:
+    """key: of the database. asked: the JSON of a BackupOrder. Blocks."""
+    order = msgspec.json.decode(asked, type=BackupOrder)
+    destination = Folder(order.place) if isinstance(order.place, str) else Bucket(order.place)
+    with ExitStack() as stack:
+        if (data := data_directory_of(directory)) is None:
+            source = _FolderSource(held, directory, key)
+        else:
+            source = _StoppedSource(held, directory, key, stack.enter_context(closing(_state_of(data))))
+        backup = Backup(
+            source, SystemClock().now(), previous=newest_summary(destination, held.id) if order.incremental else None,
+            snapshot=order.snapshot, key=Key(order.key) if order.key else None, in_the_clear=order.in_the_clear,
+        )  # fmt: skip
+        with destination.write(backup.path) as file:
+            return backup.write_here(file.write)
+
+
+def _state_of(data: Path) -> Store:
+    if not (data / "System").is_dir():
+        raise OperationFailed(f"{data} lacks the folder System, which has the record of the database")
+    try:
+        return Store.open(data / "System")
+    except Busy as error:
+        raise DatabaseInUse(f"A server is running on {data}; give the address of the database") from error
+
+
+class _FolderSource(Source):
+    def __init__(self, held: Held, directory: Path, key: Key | None) -> None:
+        super().__init__(held.name, held.id, NODE_TAG, key, held.snapshot, directory / INDEXES)
+        self._held = held
+        self._directory = directory
+
+    @contextmanager
+    def moment(self) -> Iterator[Moment]:
+        static, automatic = FolderDefinitions(self._directory, self.database_id).index_tables(self.name)
+        with closing(self.snapshot()) as snapshot:
+            yield Moment(snapshot, SystemClock().now(), {"Indexes": static, "AutoIndexes": automatic})
+
+    def while_still(self, index: Path, call: Callable[[], object]) -> bool:
+        return self._held.while_still(index, call)
+
+
+class _StoppedSource(_FolderSource):
+    """A database in the data directory of a stopped server, with what the cluster's state there has of it."""
+
+    def __init__(self, held: Held, directory: Path, key: Key | None, state: Store) -> None:
+        super().__init__(held, directory, key)
+        self.index_directory = directory.parent.with_name(INDEXES) / directory.name
+        self._state = state
+        self._tables = state.load(SMALL_TABLES).tables
+        self._record = self._tables["records"].get(self.name.lower())
+
+    @contextmanager
+    def moment(self) -> Iterator[Moment]:
+        with closing(self._state.dump()) as agreed, closing(self.snapshot()) as snapshot:
+            if self._record is None:  # a deletion has kept the files
+                yield Moment(snapshot, SystemClock().now(), {})
+                return
+            group, applied = group_id(self._record), self._held.store.position(POSITION)
+            kept = (read_transaction(each) for _, each in agreed.scan(TRANSACTIONS, f"{group}/"))
+            if RESTORING_ON in self._record or any(each.index > applied for each in kept):
+                raise OperationFailed(f"The server has work on {self.name} to finish; start it first")
+            identities = {name.decode(): int(last) for name, last in agreed.scan("identities", f"{self.name.lower()}/")}
+            yield Moment(
+                snapshot, SystemClock().now(), complete(self._record), identities, agreed.scan(VALUES, f"{group}/"),
+                agreed.index, self._tables["cluster_transactions"].get(group, 0),
+            )  # fmt: skip

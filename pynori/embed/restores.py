@@ -1,0 +1,70 @@
+"""Restores a backup as a new folder. It is built under a hidden name, so it appears whole or not at all."""
+
+from __future__ import annotations
+
+import shutil
+from collections.abc import Iterator
+from contextlib import closing, contextmanager
+from pathlib import Path
+from typing import Any
+
+from pynori.backup.chains import files_to_restore
+from pynori.backup.files import Piece
+from pynori.backup.order import RestoreOrder
+from pynori.backup.restoring import Restoration
+from pynori.cluster.records import DEFAULTS
+from pynori.embed.definitions import data_directory_of, save_definitions
+from pynori.embed.store import INDEXES, make_store
+from pynori.errors import AlreadyExists, InvalidArgument, with_our_errors
+from pynori.runtime.folders import sync_directory
+from pynori.runtime.local import FileLock
+
+# Fields of a record that a folder keeps in its own way, or does not miss.
+_KEPT = ("DatabaseName", "Disabled", "Encrypted", "Indexes", "AutoIndexes", "IndexesHistory", "Revisions")
+
+
+@with_our_errors
+def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
+    """Returns the result as a server gives it; `LeftOut` lists what a folder has no place for. Also raises OSError."""
+    directory = directory.resolve()
+    if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
+        raise AlreadyExists(f"{directory} exists already; restore to a new folder")
+    if directory.is_mount():
+        raise InvalidArgument(f"{directory} is a mount point; restore to a folder inside it")
+    if data_directory_of(directory) is not None:
+        raise InvalidArgument(f"{directory} lies among the databases of a server; start it, and restore to its address")
+    files = files_to_restore(order.backups, order.last_file)
+    restoration = Restoration(order, files)
+    record = restoration.record
+    with _building(directory) as hidden:
+        with closing(make_store(hidden)) as store:
+            restoration.fill(store, hidden / INDEXES)
+        save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}))
+    return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
+
+
+@contextmanager
+def _building(directory: Path) -> Iterator[Path]:
+    """The path of a folder that gets the name `directory` at the end. What a killed restore has left is removed."""
+    hidden = directory.with_name(f".restoring-{directory.name}")
+    hidden.mkdir(0o700, parents=True, exist_ok=True)
+    if (lock := FileLock.take(hidden)) is None:
+        raise AlreadyExists(f"Another process is restoring to {directory}")
+    try:
+        for left in hidden.iterdir():
+            shutil.rmtree(left)
+        yield hidden / directory.name
+        (hidden / directory.name).rename(directory)
+        sync_directory(directory.parent)
+    finally:
+        shutil.rmtree(hidden, ignore_errors=True)
+        lock.close()
+
+
+def _left_out(restoration: Restoration) -> Iterator[str]:
+    for piece, what in ((Piece.IDENTITIES, "identities"), (Piece.VALUES, "compare-exchange values")):
+        if count := restoration.counts[piece]:
+            yield f"{what} ({count:,}), which only a server has"
+    for field, value in restoration.record.items():
+        if value and field not in _KEPT and value != DEFAULTS.get(field):
+            yield f"{field} of the database record, which only a server has"

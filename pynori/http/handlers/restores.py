@@ -1,0 +1,71 @@
+"""Restore points and restores, from a folder of the server or from a bucket."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from pynori.backup.chains import restore_points
+from pynori.backup.destinations import Bucket, Destination, Folder
+from pynori.backup.order import RestoreOrder
+from pynori.errors import InvalidArgument
+from pynori.http.request import Request
+from pynori.http.response import Response, json_response
+from pynori.runtime.clock import wire_time
+from pynori.security.keys import Key
+from pynori.server.bodies import OBJECT, SWITCH, TEXT, not_supported, typed
+from pynori.server.restores import Restore
+
+MISSING = {"DataDirectory": "a folder of its own for a database", "ShardRestoreSettings": "sharded databases"}
+
+
+async def points(request: Request) -> Response:
+    """List the backups in a folder or a bucket, newest first."""
+    body = typed(request.json_object(), FolderPath=TEXT)
+    found = await asyncio.to_thread(restore_points, _backups(request, request.text("type"), body, "FolderPath", body))
+    listed = [{**msgspec.to_builtins(each), "DateTime": wire_time(each.date_time)} for each in found]
+    return json_response({"List": listed})
+
+
+def start(request: Request) -> Response:
+    """Start an operation that makes a new database of a backup."""
+    body = typed(
+        request.json_object(), DatabaseName=TEXT, Type=TEXT, BackupLocation=TEXT, Settings=OBJECT, EncryptionKey=TEXT,
+        LastFileNameToRestore=TEXT, BackupEncryptionSettings=OBJECT, DisableOngoingTasks=SWITCH, SkipIndexes=SWITCH,
+        InTheClear=SWITCH,
+    )  # fmt: skip
+    for field, what in MISSING.items():
+        if body.get(field):
+            raise not_supported(field, what)
+    order = RestoreOrder(
+        _backups(request, body.get("Type"), body, "BackupLocation", body.get("Settings") or {}),
+        body.get("LastFileNameToRestore") or "", _key(body, "EncryptionKey"),
+        _key(body.get("BackupEncryptionSettings") or {}, "Key"), bool(body.get("InTheClear")),
+        bool(body.get("DisableOngoingTasks")), bool(body.get("SkipIndexes")),
+    )  # fmt: skip
+    server, name = request.server, body.get("DatabaseName") or ""
+    request.note(database=name)
+    id = request.number("operationid", 0) or server.operations.next_id()
+    operation = server.operations.start(id, "DatabaseRestore", f"Database restore: {name}", request.caller.id)
+    server.tasks.start(f"restore of {name}", Restore(server, name, order, operation).run())
+    return json_response({"OperationId": id, "OperationNodeTag": server.node_tag})
+
+
+def _backups(
+    request: Request, kind: str | None, body: Mapping[str, Any], path_field: str, bucket: Mapping[str, Any]
+) -> Destination:
+    kind = kind or "Local"
+    if kind.lower() == "s3":
+        return Bucket(bucket)
+    if kind.lower() != "local":
+        raise InvalidArgument(f"Backups are restored from the types Local and S3, not from '{kind[:40]}'")
+    if not body.get(path_field):
+        raise InvalidArgument(f"'{path_field}' must name the folder of the backups")
+    return Folder(body[path_field])
+
+
+def _key(given: Mapping[str, Any], field: str) -> Key | None:
+    return Key(given[field], f"'{field}'") if given.get(field) else None

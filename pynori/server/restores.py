@@ -1,0 +1,143 @@
+"""Restores a backup as a new database of this node, whole or not at all.
+
+The chain is verified first. Then a record reserves the name, and says which node restores it; nobody serves such a
+database. One last change of the record ends the restore. After a failure or a crash that node deletes the database.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import TYPE_CHECKING, Any
+
+from pynori_core.base import EngineError
+from pynori_core.documents import DocumentStore
+
+from pynori import limits
+from pynori.backup.chains import files_to_restore
+from pynori.backup.files import Piece
+from pynori.backup.order import RestoreOrder
+from pynori.backup.restoring import Restoration
+from pynori.backup.working import in_own_thread
+from pynori.cluster.compare_exchange import read_stored
+from pynori.cluster.records import RESTORED_AT, RESTORING_ON, Record, check_name, group_id
+from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
+from pynori.runtime import log
+from pynori.security.keys import Key
+from pynori.server.operations import Operation
+from pynori.server.responsible import all_tasks
+
+if TYPE_CHECKING:
+    from pynori.server.server import Server
+
+
+class Restore:
+    """One restore."""
+
+    def __init__(self, server: Server, name: str, order: RestoreOrder, operation: Operation) -> None:
+        self._server = server
+        self._state = server.state
+        self._databases = server.databases
+        self._name = name
+        self._order = order
+        self._operation = operation
+        self._group = ""  # of the record that reserves the name
+        self._loop = asyncio.get_running_loop()
+        self._told_ms = 0.0
+
+    async def run(self) -> None:
+        """The operation tells how it goes."""
+        try:
+            self._check_name()
+            result = await self._restore()
+        except Exception as error:
+            is_known = isinstance(error, PynoriError | EngineError | OSError)
+            log.error("restore", f"{self._name} was not restored: {error}", error=None if is_known else error)
+            await self._databases.abandon_restores()
+            self._operation.fail(from_engine(error) if isinstance(error, EngineError) else error)
+        else:
+            log.info("restore", f"restored {self._name} from {self._order.backups}", db=self._name)
+            self._operation.complete(result)
+
+    def _check_name(self) -> None:
+        name = check_name(self._name)
+        if self._state.records.has(name):
+            raise AlreadyExists(f"Cannot restore data to an existing database named {name}")
+        if self._databases.files.exist(name) and self._state.files.deleted_here(name) is None:
+            raise AlreadyExists(f"Cannot restore to {name}: a deletion has kept {self._databases.files.path(name)}")
+
+    def _check(self) -> None:
+        """From any thread."""
+        self._operation.check_killed()
+        records, watch = self._state.records, self._server.disk_watch
+        if self._group and not (records.has(self._name) and records.group_id(self._name) == self._group):
+            raise OperationCanceled(f"Database '{self._name}' was deleted during its restore")
+        if watch is not None and watch.last is not None and watch.last.refuses:
+            raise DiskFull("The disk is too full for a restore")
+
+    async def _restore(self) -> dict[str, Any]:
+        files = await asyncio.to_thread(files_to_restore, self._order.backups, self._order.last_file)
+        self._operation.progress = {"Message": f"Verifying {len(files)} files"}
+        restoration = await in_own_thread(partial(Restoration, self._order, files), self._check)
+        async with self._databases.restoring(self._name, self._operation):
+            await self._reserve(restoration.key)
+            await self._put_agreed(restoration)
+            database = await self._databases.files.make(self._name, partial(self._fill, restoration))
+            try:
+                await self._finish(restoration.record)
+            except BaseException:
+                await database.close()
+                raise
+            await self._databases.serve(self._name, database)
+        return restoration.result()
+
+    async def _reserve(self, key: Key | None) -> None:
+        self._check_name()
+        tag = self._state.node_tag
+        record = {
+            "DatabaseName": self._name, "Topology": {"Members": [tag]}, "Encrypted": key is not None, "Disabled": True,
+            "DatabaseState": "RestoreInProgress", RESTORING_ON: tag,
+        }  # fmt: skip
+        self._group = group_id((await self._state.records.create(record, 1))[1])
+        await self._databases.files.remove_indexes(self._name)
+
+    async def _put_agreed(self, restoration: Restoration) -> None:
+        """Identities and compare-exchange values."""
+        state, name = self._state, self._name
+        if count := restoration.cluster_commands:
+            await state.transactions.count_from(name, count)
+        for block in restoration.entries(Piece.IDENTITIES):
+            for start in range(0, len(block), limits.RESTORE_IDENTITIES_STEP):
+                self._check()
+                step = block[start : start + limits.RESTORE_IDENTITIES_STEP]
+                await asyncio.gather(*(state.identities.seed(name, each.decode(), int(last)) for each, last in step))
+        for block in restoration.entries(Piece.VALUES):
+            self._check()
+            changes = [
+                {"key": each.key, "index": 0, "value": each.value.decode(), "expires": each.expires}
+                for each in (read_stored(stored) for _, stored in block)
+            ]
+            # The last value of a block may fill a command by itself.
+            for some in filter(None, (changes[:-1], changes[-1:])):
+                await state.transactions.propose(name, some, [], guarded=False)
+
+    async def _fill(self, restoration: Restoration, store: DocumentStore) -> None:
+        def check() -> None:
+            self._check()
+            if (now_ms := self._server.clock.monotonic_ms()) > self._told_ms + limits.RESTORE_PROGRESS_MS:
+                self._told_ms = now_ms
+                self._loop.call_soon_threadsafe(setattr, self._operation, "progress", restoration.progress())
+
+        await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)
+
+    async def _finish(self, restored: Record) -> None:
+        def change(record: Record) -> None:
+            self._check()
+            record.update(restored, Encrypted=record["Encrypted"], Disabled=False, DatabaseState="Normal")
+            record[RESTORED_AT] = self._state.raft_index
+            del record[RESTORING_ON]
+            for task in all_tasks(record):
+                if self._order.disable_tasks and isinstance(task, dict):
+                    task["Disabled"] = True
+
+        await self._state.records.update(self._name, change)
