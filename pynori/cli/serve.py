@@ -101,6 +101,7 @@ async def _serve(loaded: Loaded) -> None:
     resources.raise_open_files_max()
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
+    server.tasks.start("watch over pressure", server.pressure.run())
     server.metrics.add_source(memory.families)
     server.turns.on_shared = share_disk
     server.want_stop = stopping.set

@@ -50,6 +50,11 @@ class Settings:
     memory_budget_megabytes: int | None = None
     database_idle_seconds: int = 900
     databases_loaded_max: int = 256
+    limit_connections: int = 0
+    limit_requests: int = 0
+    limit_query_megabytes: int = 0
+    limit_script_megabytes: int = 0
+    limit_size_megabytes: int = 0
     embedding_url: str | None = None
     embedding_model: str | None = None
     embedding_key_file: Path | None = None
@@ -104,6 +109,11 @@ def _seconds_or_never() -> Kind:
     return Kind(allowed, lambda text: longest if text in ("0", "-1") else seconds.parse(text))
 
 
+def _limit(low: int) -> Kind:
+    number = _integer(low, 2**31 - 1)
+    return Kind(f"0 for no limit, or {number.allowed}", lambda text: 0 if int(text) == 0 else number.parse(text))
+
+
 def _one_of(*choices: str) -> Kind:
     by_word = {choice.lower(): choice for choice in choices}
 
@@ -156,6 +166,7 @@ def _path(text: str) -> Path:
 SWITCH = Kind("true or false", _switch)
 TEXT = Kind("1 to 256 printable characters", _text)
 FOLDER = Kind("a path", _path)
+MEGABYTES_LIMIT = _limit(limits.SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX // limits.MIB)  # short work is not counted
 SERVER_ADDRESS = _address("http", SERVER.port)
 TCP_ADDRESS = _address("tcp", 0)
 
@@ -434,6 +445,44 @@ OPTIONS: tuple[Option, ...] = (
         ("databases-loaded-max",),
         "With more databases loaded, the server unloads those that were used longest ago. A database that is in use "
         "stays, and one that replicates does not count.",
+    ),
+    Option(
+        "Limits.MaxConnections",
+        "limit_connections",
+        _limit(1),
+        ("limit-connections",),
+        "How many connections one database may have on this node.",
+    ),
+    Option(
+        "Limits.MaxConcurrentRequests",
+        "limit_requests",
+        _limit(1),
+        ("limit-requests",),
+        "How many requests of one database may be under way on this node.",
+    ),
+    Option(
+        "Limits.MaxQueryMemoryInMb",
+        "limit_query_megabytes",
+        MEGABYTES_LIMIT,
+        ("limit-query-memory-mb",),
+        "The memory that the running queries of one database may hold together.",
+        "megabytes",
+    ),
+    Option(
+        "Limits.MaxScriptMemoryInMb",
+        "limit_script_megabytes",
+        MEGABYTES_LIMIT,
+        ("limit-script-memory-mb",),
+        "The memory of one call of a database's script, where that is less than the fixed limits allow.",
+        "megabytes",
+    ),
+    Option(
+        "Limits.MaxSizeInMb",
+        "limit_size_megabytes",
+        MEGABYTES_LIMIT,
+        ("limit-size-mb",),
+        "The size of data, journals and indexes from which one database refuses documents.",
+        "megabytes",
     ),
     Option(
         "Embedding.Url",

@@ -14,7 +14,7 @@ import asyncio
 import functools
 import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any
@@ -54,10 +54,11 @@ from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
-from pynori.errors import Overloaded, PynoriError, from_engine, with_our_errors
+from pynori.errors import DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
+from pynori.runtime.query_memory import QueryMemory
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
@@ -107,6 +108,9 @@ class Database:
         # For answers in one piece. It raises the engine's errors: TooLarge for what has to be streamed.
         self.bounded = DocumentReader(store, size_bytes_max=limits.WHOLE_ANSWER_SIZE_BYTES_MAX)
         self._writer = writer or DocumentWriter(store)
+        self._growth_refused: str | None = self._writer.growth_refused
+        self._size_refused: str | None = None
+        self.query_memory = QueryMemory()
         self._loop = asyncio.get_running_loop()
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
         self._puts = PutStart(self._writer, self._dispatcher)
@@ -453,11 +457,39 @@ class Database:
     @property
     def growth_refused(self) -> str | None:
         """The reason why the disk is too full for new documents, or None. Deletes are never refused."""
-        return self._writer.growth_refused
+        return self._growth_refused
 
     @growth_refused.setter
     def growth_refused(self, reason: str | None) -> None:
-        self._writer.growth_refused = reason
+        self._growth_refused = reason
+        self._tell_refusal()
+
+    @property
+    def size_refused(self) -> str | None:
+        """The same for the database's own limit. It lets pass what another instance or the cluster has accepted."""
+        return self._size_refused
+
+    @size_refused.setter
+    def size_refused(self, reason: str | None) -> None:
+        self._size_refused = reason
+        self._tell_refusal()
+
+    def check_size(self) -> None:
+        """Raises: DiskFull at the database's own limit."""
+        if self._size_refused is not None:
+            raise DiskFull(self._size_refused)
+
+    def _tell_refusal(self) -> None:
+        self._writer.growth_refused = self._growth_refused or self._size_refused
+
+    @contextmanager
+    def _beyond_size_limit(self) -> Iterator[None]:
+        """For one call that hands a batch to the writer."""
+        self._writer.growth_refused = self._growth_refused
+        try:
+            yield
+        finally:
+            self._tell_refusal()
 
     @with_our_errors
     def checkpoint(self) -> None:
@@ -476,6 +508,11 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
         return future
+
+    def submit_accepted(self, batch: Batch) -> asyncio.Future[list[CommandResult]]:
+        """As submit, whatever `size_refused` says."""
+        with self._beyond_size_limit():
+            return self.submit(batch)
 
     def put(
         self, id: str, body: bytes, expected_change_vector: str | None = None
@@ -570,7 +607,8 @@ class Database:
         """Write what `frame_batch` made. A large frame is made in a thread."""
         future: asyncio.Future[Applied] = self._loop.create_future()
         try:
-            self._writer.submit_frame(batch, future, self._dispatcher)
+            with self._beyond_size_limit():
+                self._writer.submit_frame(batch, future, self._dispatcher)
         except EngineError as error:
             raise from_engine(error) from error
         return future
@@ -600,7 +638,8 @@ class Database:
         future: asyncio.Future[CommandResult] = self._loop.create_future()
         try:
             batch.resolve(id, body, versions)
-            self._writer.submit(batch, future, self._dispatcher, True)
+            with self._beyond_size_limit():
+                self._writer.submit(batch, future, self._dispatcher, True)
         except EngineError as error:
             raise from_engine(error) from error
         return future

@@ -108,7 +108,7 @@ class Sweeper:
             if (len(batch) or is_far) and not database.growth_refused:  # a full disk would refuse the position
                 batch.set_position(name, etag)
             if len(batch):
-                await database.submit(batch)
+                await database.submit_accepted(batch)  # expiry makes room
             else:
                 await asyncio.sleep(0)
             self._read_etag = etag

@@ -45,8 +45,11 @@ def check_size(size_bytes: int) -> None:
 class Uploads:
     """The contents for one transaction, one after the other. Close it when the transaction is written."""
 
-    def __init__(self, contents: Contents, inline_bytes_max: int = limits.UPLOAD_STEP_SIZE_BYTES) -> None:
-        """inline_bytes_max: of all contents that travel in their commands."""
+    def __init__(
+        self, contents: Contents, inline_bytes_max: int = limits.UPLOAD_STEP_SIZE_BYTES, *, are_accepted: bool = False
+    ) -> None:
+        """inline_bytes_max: of all contents that travel in their commands. are_accepted: by another instance."""
+        self._are_accepted = are_accepted
         self._contents = contents
         self._inline_bytes_left = inline_bytes_max
         self._holds = ExitStack()
@@ -99,7 +102,7 @@ class Uploads:
         chunks = ((content, number) for content in missing for number in range(content.chunk_count))
         database, steps = self._contents.database, 0
         while len(batch := await asyncio.to_thread(self._next_batch, chunks)):
-            await database.submit(batch)
+            await (database.submit_accepted if self._are_accepted else database.submit)(batch)
             steps += 1
             if steps % limits.UPLOAD_CHECKPOINT_STEPS == 0:
                 await asyncio.to_thread(database.checkpoint)  # changed pages stay in memory until one
@@ -107,6 +110,8 @@ class Uploads:
     async def _spool(self) -> None:
         if reason := self._contents.database.growth_refused:
             raise DiskFull(reason)
+        if not self._are_accepted:
+            self._contents.database.check_size()
         if self._file is None:
             self._file = self._contents.database.temporary_file(limits.UPLOAD_STEP_SIZE_BYTES)
         data, self._waiting = self._waiting, bytearray()

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from dataclasses import replace
 from email.utils import format_datetime
 from weakref import WeakSet
@@ -38,6 +38,7 @@ from pynori.runtime.clock import SystemClock
 from pynori.runtime.tls import Handshakes
 from pynori.server.memory import budget_bytes
 from pynori.server.server import Server
+from pynori.server.tenants.gates import Gate
 
 NOT_TLS = "This server speaks only TLS: begin its address with https, and show a client certificate"
 OVERLOADED = (
@@ -67,6 +68,7 @@ class Listener:
         self.find = router.find
         self.limits = limits
         self.unloaded: Collection[str] = ()
+        self.gates: Mapping[str, Gate] = {}
         size_bytes = limits.budget_bytes or budget_bytes(Settings()) // BUDGET_PARTS
         self.bodies = Budget(size_bytes, "request bodies", limits.budget_wait_ms)
         self.answers = Budget(size_bytes, "answers", limits.budget_wait_ms)
@@ -177,6 +179,10 @@ class Listener:
             if connection.native_database and connection.active_at > lately:
                 yield connection.native_database
 
+    def forget_short_cuts(self) -> None:
+        for connection in self.connections:
+            connection.forget_short_cuts()
+
     def _tick(self) -> None:
         self.moment.now = now = self.loop.time()
         self._heads.clear()
@@ -184,6 +190,10 @@ class Listener:
         self.moment.write_head = self.head(201, JSON)
         for connection in list(self.connections):
             check_time(connection, self.limits, now)
+        if self.gates:
+            self.server.databases.tenants.gates.keep(self.server.state.records.has)
+        for gate in self.gates.values():
+            gate.tidy()
         for name in set(self.databases_in_use()) - {""}:
             if opened := self.server.databases.look_up(name.lower())[0]:
                 self.server.turns.note(opened.database.id)
@@ -282,6 +292,8 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     size_bytes = limits.budget_bytes or budget_bytes(server.settings) // BUDGET_PARTS
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
     listener.unloaded = server.databases.unloaded
+    listener.gates = server.databases.tenants.gates.by_name
+    server.databases.tenants.gates.listeners.append(listener.forget_short_cuts)
     await listener.start(address)
     server.databases.loading.users.append(listener.databases_in_use)
     return listener

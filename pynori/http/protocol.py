@@ -24,6 +24,7 @@ from pynori_core.http import Moment
 
 from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.access import ANYBODY, Caller
+from pynori.http.admission import Admission
 from pynori.http.body import ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.compression import answer_coding, coding_fields, compress, compress_chunks
 from pynori.http.head import (
@@ -114,6 +115,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         self.head_without_offer = b""  # of a request whose offer of another protocol is passed over
 
         # Requests on their way to an answer.
+        self.admission = Admission()
         self.queue = deque[Request]()
         self.task: asyncio.Task[None] | None = None
         self.deferred: Deferred | None = None
@@ -211,6 +213,8 @@ class Connection(ShortCuts, asyncio.Protocol):
             check_head(request, version)
             if request.route.body is not Body.NONE:
                 request.route.admit(request)  # nothing is read that the caller may not send
+                if self.listener.gates and self.current is None and not self.queue:
+                    self.pass_gate(request)
             gzip, zstd = takes_gzip(request), body_coding(request) == ZSTD
         except PynoriError as error:
             self.stop(error)
@@ -315,6 +319,8 @@ class Connection(ShortCuts, asyncio.Protocol):
         """Call the handler; answer at once when it has an answer at once."""
         reply: Reply
         try:
+            if self.listener.gates:
+                self.pass_gate(request)
             reply = self.listener.wait_for_state(request) if request.state_fields else request.route.call(request)
         except Exception as error:
             reply = error_response(error, request.url)
@@ -330,6 +336,11 @@ class Connection(ShortCuts, asyncio.Protocol):
             reply.future.add_done_callback(self.on_deferred)
         else:
             self.task = self.listener.loop.create_task(self.run(request, reply))
+
+    def pass_gate(self, request: Request) -> None:
+        """Raises: Overloaded at a limit of the request's database."""
+        if self.transport is not None:
+            self.admission.enter(self.listener.gates, self, self.transport, request)
 
     def on_deferred(self, future: asyncio.Future[Any]) -> None:
         request, deferred = self.current, self.deferred
@@ -574,6 +585,10 @@ class Connection(ShortCuts, asyncio.Protocol):
     @property
     def idle(self) -> bool:
         return self.current is None and not self.queue and not self.in_head and not self.in_body
+
+    @property
+    def is_at_work(self) -> bool:
+        return not self.closing and (self.current is not None or self.in_body or self.write_paused)
 
     def close_if_done(self) -> None:
         if self.last_request and self.current is None and not self.queue:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import sys
 from abc import abstractmethod
+from collections.abc import Mapping
 from functools import partial
 from typing import Protocol
 
@@ -22,6 +23,7 @@ from pynori.http.request import Body, Request, RequestListener, Route, answering
 from pynori.http.response import Response
 from pynori.http.shapes import error_response
 from pynori.limits import COMPRESSED_SIZE_BYTES_MIN
+from pynori.server.tenants.gates import Gate
 
 # The route of what the native half has begun.
 COUNTED = Route("PUT", "", put, Permission.WRITE)
@@ -29,6 +31,8 @@ COUNTED = Route("PUT", "", put, Permission.WRITE)
 
 class ShortCutListener(RequestListener, Protocol):
     """The listener, as the short cuts know it."""
+
+    gates: Mapping[str, Gate]  # of the databases that limit connections or requests, by lower-case name
 
     def freshness(self, request: Request) -> bytes:
         """Fields that tell the client to ask for the topology or its configuration again."""
@@ -45,6 +49,15 @@ class ShortCuts(Wire):
         self.known_state_fields = False  # of the field block that `Wire` remembers
         self.write_path = ""  # of the writes that `Wire` begins
         self.native_database = ""  # that `Wire` may read or write without a request
+
+    @property
+    @abstractmethod
+    def is_at_work(self) -> bool:
+        """Whether a request is arriving, running or being answered."""
+
+    def forget_short_cuts(self) -> None:
+        """Let the next request take the whole way."""
+        self.known_size = 0
 
     @abstractmethod
     def start(self, request: Request) -> None:
@@ -86,6 +99,9 @@ class ShortCuts(Wire):
             request.route.admit(request)
             opened = request.open_database()
         except PynoriError:
+            return
+        gate = self.listener.gates.get(request.database_name.lower())
+        if gate is not None and not gate.allows_short_cut(self, writes=request.route.permission > Permission.READ):
             return
         prefix = f"{request.method} {request.path}?id=".encode("ascii")
         self.native_database = request.database_name

@@ -12,6 +12,7 @@ a process that can be killed: scripts.py decides. The time of a call is the proc
 from __future__ import annotations
 
 import re
+import sys
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
@@ -76,12 +77,14 @@ class Program:
     """What is compiled. `kinds` in prelude.js says what the kinds, sources and names mean.
 
     realm: the owner. Two realms never share a context, in which one call could leave something for the next.
+    memory_size_bytes_max: the owner's own limit; 0: it has none.
     """
 
     kind: str
     sources: tuple[str, ...]
     names: tuple[str, ...] = ()
     realm: str = ""
+    memory_size_bytes_max: int = 0
 
     def check(self) -> None:
         """Raises JavaScriptError when the program is too large, is no valid text, or has a wrong name."""
@@ -167,7 +170,7 @@ GIVEN_UP = '{"given_up":true}'
 class ScriptContext:
     """One context with one program."""
 
-    __slots__ = ("_context", "_fetch", "_host", "_limits", "_texts", "_thrown", "described", "spoilt")
+    __slots__ = ("_context", "_fetch", "_host", "_limits", "_memory_max", "_texts", "_thrown", "described", "spoilt")
 
     def __init__(self, program: Program, limits: ScriptLimits, fetch: Fetch | None = None) -> None:
         """fetch: for calls of RUN_FETCHING."""
@@ -176,6 +179,7 @@ class ScriptContext:
         program.check()
         self.spoilt = False  # a limit was reached: not to be used again
         self._limits = limits
+        self._memory_max = program.memory_size_bytes_max or sys.maxsize
         self._fetch = fetch
         # Sources as they are compiled, then names, which for an index are sources too.
         sources = [null_safe(source, is_projection=program.kind == "project") for source in program.sources]
@@ -196,7 +200,7 @@ class ScriptContext:
         self._texts = texts
         self._context = quickjs.Context()
         self._context.set_max_stack_size(limits.stack_size_bytes)
-        self._context.set_memory_limit(limits.memory_size_bytes)
+        self._context.set_memory_limit(min(limits.memory_size_bytes, self._memory_max))
         if (fetch := self._fetch) is not None:
             self._context.add_callable("__fetch", lambda part, name: fetch(part, decode_text(name)).decode())
         self._host = self._context.eval(PRELUDE)
@@ -225,7 +229,7 @@ class ScriptContext:
     def allow(self, limits: ScriptLimits) -> None:
         """Set time and memory. The binding calls no Python under a time limit, so a context that fetches has none."""
         self._limits = limits
-        self._context.set_memory_limit(limits.memory_size_bytes)
+        self._context.set_memory_limit(min(limits.memory_size_bytes, self._memory_max))
         self._context.set_time_limit(limits.time_ms / 1_000 if self._fetch is None else -1)
 
     def call(self, operation: str, text: str) -> str:
@@ -260,6 +264,11 @@ class ScriptContext:
             if self._limits.is_guarded:
                 return ScriptTooSlow("the script needs too much memory for the event loop")
             size_bytes = self._limits.memory_size_bytes
+            if self._memory_max < size_bytes:
+                return JavaScriptError(
+                    f"the script needs more memory than Limits.MaxScriptMemoryInMb ({self._memory_max // MIB}). "
+                    "Do less in one call, or ask an operator to raise the limit."
+                )
             return JavaScriptError(f"the script needs more memory than SCRIPT_MEMORY_SIZE_BYTES_MAX ({size_bytes})")
         return JavaScriptError(message.partition("\n")[0])
 

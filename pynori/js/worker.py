@@ -21,6 +21,7 @@ import subprocess
 import sys
 import threading
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any
 
@@ -66,6 +67,7 @@ class WorkOrder(msgspec.Struct, array_like=True):
     names: tuple[str, ...]
     realm: str
     calls: list[ProgramCall]
+    memory_size_bytes_max: int = 0
 
 
 class Answer(msgspec.Struct, array_like=True):
@@ -145,7 +147,8 @@ class ScriptWorker:
         self, program: Program, calls: Sequence[ProgramCall], answers: list[Answer], fetch: Fetch | None = None
     ) -> Any:
         """Append the answers of one turn. Raises WorkerDied, JavaScriptError when the program does not compile."""
-        frame = framed(encode(WorkOrder(program.kind, program.sources, program.names, program.realm, list(calls))))
+        compiled = program.kind, program.sources, program.names, program.realm
+        frame = framed(encode(WorkOrder(*compiled, list(calls), program.memory_size_bytes_max)))
         size = max((len(call.text) for call in calls), default=0)
         wanted = len(answers) + len(calls)
         try:
@@ -220,10 +223,18 @@ class ScriptWorkers:
         self.limits = limits or ScriptLimits()
         self._count_max = count_max
         self._shares = Shares(count_max, self.check)
+        self._memory_limits: dict[str, int] = {}  # by realm
         self._is_stopped = False
         self._lock = threading.Lock()  # over the next two
         self._idle: list[ScriptWorker] = []  # the one that was used last at the end
         self._retiring: threading.Timer | None = None
+
+    def limit_memory(self, realm: str, size_bytes: int) -> None:
+        """Give each call of a realm's programs at most so much memory; 0: what the limits of all allow."""
+        if size_bytes:
+            self._memory_limits[realm] = size_bytes
+        else:
+            self._memory_limits.pop(realm, None)
 
     def define(self, program: Program) -> Any:
         """Compile; returns what the program says of itself. Raises JavaScriptError."""
@@ -271,6 +282,8 @@ class ScriptWorkers:
     def _order(
         self, program: Program, calls: Sequence[ProgramCall], answers: list[Answer], fetch: Fetch | None = None
     ) -> Any:
+        if size_bytes := self._memory_limits.get(program.realm):
+            program = replace(program, memory_size_bytes_max=size_bytes)
         job = jobs.current()
         with self._shares.turn(job.owner if job and job.owner else program.realm):
             worker = self._take()
@@ -363,7 +376,7 @@ def serve(source: IO[bytes], target: IO[bytes], engine: ScriptEngine) -> None:
     fetching = FetchingCalls(source, target, engine.limits)
     while frame := read_frame(source):
         order = decode_order(frame)
-        program = Program(order.kind, order.sources, order.names, order.realm)
+        program = Program(order.kind, order.sources, order.names, order.realm, order.memory_size_bytes_max)
         die_after(engine.limits)
         try:
             described = engine.define(program)

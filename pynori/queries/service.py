@@ -102,8 +102,11 @@ class Prepared:
             raise
         name = way(self.plan) if view is None else view.name
         run = self._running.begin(name, self.request, self._clock.now(), self._clock.monotonic_ms(), self.job)
+        account = self.job.memory = self._database.query_memory.open()
 
         def close() -> None:
+            if account is not None:
+                account.close()
             run.job.close = None
             self._running.end(run)
             documents.close()

@@ -75,7 +75,8 @@ class ContentReceiver:
         self.release()
         offered = _decode(payload)
         self._open.enter_context(self._contents.held(offered))
-        self._uploads = self._open.enter_context(closing(Uploads(self._contents, inline_bytes_max=0)))
+        uploads = Uploads(self._contents, inline_bytes_max=0, are_accepted=True)
+        self._uploads = self._open.enter_context(closing(uploads))
         self._wanted = deque(await self._contents.missing(offered))
         return _encode(self._wanted)
 

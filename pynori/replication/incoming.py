@@ -17,6 +17,7 @@ from pynori.errors import InvalidArgument, PynoriError
 from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver
 from pynori.replication.messages import Accepted
+from pynori.replication.outgoing import INTERNAL
 from pynori.replication.session import Receiver
 from pynori.runtime import log
 from pynori.runtime.channel import Channel
@@ -59,6 +60,7 @@ class IncomingLink:
         self._on_end = on_end
         self._own = own if hello.get("knows_own") else ""
         self._is_extended = bool(hello.get("knows_extensions"))
+        self._is_external = hello.get("kind") != INTERNAL
         self._came = asyncio.Event()
         self._is_lost = False
         self._receiver: Receiver | None = None
@@ -104,12 +106,18 @@ class IncomingLink:
         if self._task is None:
             self._on_end(self)
 
+    def _check_size(self) -> None:
+        """Another database waits at this one's limit. Another instance must not: its deletions would wait too."""
+        if self._is_external:
+            self._database.check_size()
+
     async def _run(self) -> None:
         try:
             while not self._is_lost:
                 self._came.clear()
                 await self._apply_all()
                 if self._asked is not None and not self._is_lost:
+                    self._check_size()
                     self.channel.send(messages.WANTED, await self._contents.answer(*self._asked))
                     self._asked = None
                 await self._came.wait()
@@ -130,6 +138,8 @@ class IncomingLink:
         assert receiver is not None
         while (batch := receiver.next()) is not None and not self._is_lost:
             self._contents.check_complete()
+            if batch.items:
+                self._check_size()
             words = (batch.items, self.source, batch.position, batch.vector)
             if len(batch.items) > limits.REPLICATION_INLINE_SIZE_BYTES:
                 made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *words)

@@ -12,6 +12,7 @@ from contextvars import ContextVar
 from typing import Final, TypeVar
 
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.query_memory import Account
 
 Result = TypeVar("Result")
 ITEMS_UNCHECKED: Final = 256
@@ -23,11 +24,12 @@ _current: ContextVar[Job | None] = ContextVar("job", default=None)
 class Job:
     """owner: whose share of the node the work takes. close: gives back what the job holds between its steps."""
 
-    __slots__ = ("_brake", "_end_ms", "_late", "_reason", "close", "owner")
+    __slots__ = ("_brake", "_end_ms", "_late", "_reason", "close", "memory", "owner")
 
     def __init__(self, owner: str = "") -> None:
         self.owner = owner
         self.close: Callable[[], None] | None = None
+        self.memory: Account | None = None  # of a query whose database has a limit
         self._brake: Callable[[float], None] | None = None
         self._end_ms = math.inf
         self._late: Callable[[], Exception] = TimeoutError

@@ -169,7 +169,7 @@ class ClusterTransactions(Part):
             vectors = self._present([command.id for command in transaction.commands])
         numbered = list(enumerate(transaction.commands, transaction.first))
         due = [each for each in numbered if counted(vectors.get(each[1].id, ""), group) < each[0]]
-        results = await self._database.submit(self._batch(transaction, due, vectors))
+        results = await self._database.submit_accepted(self._batch(transaction, due, vectors))
         applied = dict(zip((number for number, _ in due), results[-len(due) :] if due else (), strict=True))
         return [
             applied.get(number) or Seen(command.id, command.document is None, vectors[command.id])

@@ -68,7 +68,14 @@ def full(server: Server) -> dict[str, Any]:
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
         "problems": problems,
+        "hints": _hints(server),
     }
+
+
+def _hints(server: Server) -> list[str]:
+    """What is worth a look, and leaves the status as it is."""
+    of_limits = [hint for each in server.databases.open_databases() for hint in each.limits.hints()]
+    return server.pressure.hints() + of_limits
 
 
 def _disk(space: DiskSpace | None) -> dict[str, Any] | None:

@@ -28,6 +28,7 @@ from pynori.server.record_checks import why_failed
 from pynori.server.replication import DatabaseReplication
 from pynori.server.revisions import DatabaseRevisions
 from pynori.server.series_policies import SeriesPolicies
+from pynori.server.tenants.part import DatabaseLimits, Tenants
 from pynori.server.time_rules import TimeRules
 
 P = TypeVar("P", bound=Part)
@@ -50,7 +51,7 @@ class OpenDatabase:
 
     def __init__(
         self, database: Database, record: Record, state: ClusterState, index_path: Path | None, threads: IndexThreads,
-        clock: Clock,
+        clock: Clock, tenants: Tenants | None = None,
     ) -> None:  # fmt: skip
         self.database = database
         self.name: str = record["DatabaseName"]
@@ -62,6 +63,7 @@ class OpenDatabase:
         self._parts: list[Part] = []  # in the order in which they open
         self.revisions = self._part(DatabaseRevisions(database, clock))
         self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
+        self.limits = self._part(DatabaseLimits(database, record, self.indexes, tenants or Tenants(), clock))
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
@@ -78,6 +80,7 @@ class OpenDatabase:
         """Open the indexes. When that fails the database is closed."""
         try:
             await self.indexes.open()
+            await self.limits.look()  # before the first write
         except BaseException:
             await self.close()
             raise

@@ -33,6 +33,7 @@ from pynori.server import open_files
 from pynori.server.database_files import DatabaseFiles
 from pynori.server.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.record_checks import why_failed
+from pynori.server.tenants.part import Tenants
 
 
 class OpenDatabases:
@@ -44,6 +45,7 @@ class OpenDatabases:
         # By lower-case name, from the beginning of an unload to the end of the next load.
         self.unloaded: dict[str, UnloadedDatabase] = {}
         self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
+        self.tenants = Tenants()
         self._state = state
         self._clock = clock
         self._open: dict[str, OpenDatabase] = {}  # by lower-case name
@@ -134,7 +136,8 @@ class OpenDatabases:
             if record is None:
                 raise DatabaseDoesNotExist(name)
             opened = OpenDatabase(
-                database, record, self._state, self.files.index_path(name), self._index_threads, self._clock
+                database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
+                tenants=self.tenants,
             )  # fmt: skip
         except BaseException:
             await database.close()

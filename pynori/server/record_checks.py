@@ -24,6 +24,7 @@ from pynori.server.bodies import (
 )
 from pynori.server.revisions import REVISION_FIELDS
 from pynori.server.series_policies import checked_series
+from pynori.server.tenants.settings import check_limits
 from pynori.server.time_rules import checked_configuration
 
 # Fields of a record that switch on what the server would not do: lists of tasks.
@@ -115,6 +116,7 @@ def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
             raise InvalidArgument(f"the setting '{name[:100]}' must be a text, a number, true or false")
     settings = {name: None if value is None else str(value) for name, value in given.items()}
     check_database_settings(settings)
+    check_limits(settings)
     return settings
 
 

@@ -34,9 +34,11 @@ from pynori.server.imports import Imports
 from pynori.server.loading import UnloadRules
 from pynori.server.log_configuration import LogConfiguration
 from pynori.server.operations import Operations
+from pynori.server.pressure import PressureWatch
 from pynori.server.scrubber import Scrubber
 from pynori.server.server_metrics import server_families
 from pynori.server.supervision import Supervision, run_expiry
+from pynori.server.tenants.settings import default_limits
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
 
@@ -104,6 +106,7 @@ class Server:
             embedder=_embedder(settings),
         )
         self.databases = Databases(None if directory is None else directory.databases, state, options, clock, rand)
+        self.databases.tenants.defaults = default_limits(settings)
         self.channels = {
             "raft": state.accept,
             "state": state.accept_state,
@@ -112,6 +115,8 @@ class Server:
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases)
         self.metrics.add_source(lambda: server_families(self.databases, self.state, self.disk_watch))
+        self.pressure = PressureWatch(None if directory is None else directory.path, clock)
+        self.metrics.add_source(self.pressure.families)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
         self.metrics.add_source(self.scrubber.families)
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)

@@ -15,6 +15,7 @@ from pynori.runtime import resources
 from pynori.server.databases import Databases
 from pynori.server.disk_watch import DiskWatch
 from pynori.server.open_database import OpenDatabase
+from pynori.server.tenants.part import limit_families
 
 # name, sentence, field of the database's statistics
 _DATABASE_GAUGES = (
@@ -76,6 +77,7 @@ def server_families(databases: Databases, state: ClusterState, disk: DiskWatch |
             yield GaugeMetricFamily(f"pynori_disk_{name}", sentence, value=value)
     yield from _database_families(opened)
     yield from _replication_families(opened)
+    yield from limit_families(each.limits for each in opened)
     operations = GaugeMetricFamily("pynori_operations_running", "Long operations under way.", labels=["database"])
     repeated = CounterMetricFamily(
         "pynori_patches_repeated",

@@ -19,6 +19,8 @@ from pynori.server.cluster_transactions import Seen
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
     found = request.open_database()
+    if any(isinstance(command, Put) for command in commands):
+        found.database.check_size()  # what the cluster has agreed on cannot be refused
     server = request.server
     transactions_id = found.record["Topology"]["ClusterTransactionIdBase64"]
     restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)

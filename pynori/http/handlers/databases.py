@@ -15,11 +15,13 @@ from pynori.errors import (
     NamedDatabaseDoesNotExist,
     PynoriError,
 )
+from pynori.http.access import Permission
 from pynori.http.record_update import update_record
 from pynori.http.request import Request, one_spelling
 from pynori.http.response import Response, json_response
 from pynori.server.bodies import SWITCH, TEXTS, typed
 from pynori.server.record_checks import checked_settings, checked_topology
+from pynori.server.tenants.settings import stated_limits, with_limits_of
 
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 
@@ -330,9 +332,16 @@ def changed_topology(
 
 
 async def put_settings(request: Request) -> Response:
-    """Replace the settings of the database."""
+    """Replace the settings of the database. Only an operator changes its limits."""
     settings = checked_settings(request.json_object())
-    await request.server.state.records.update(request.database_name, setting(Settings=settings))
+
+    def change(found: dict[str, Any]) -> None:
+        stored = found["Settings"]
+        if not stated_limits(settings).items() <= stated_limits(stored).items():
+            request.require(Permission.OPERATOR, "a change of the database's limits")
+        found["Settings"] = settings if request.may(Permission.OPERATOR) else with_limits_of(stored, settings)
+
+    await request.server.state.records.update(request.database_name, change)
     return Response(204)
 
 

@@ -29,7 +29,11 @@ async def deploy(request: Request, *, scripts_only: bool) -> Response:
     given = request.json_object().get("Indexes")
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
         raise InvalidArgument("the body must hold 'Indexes', a list of definitions")
-    raft_index = await request.open_database().indexes.put(*given, scripts_only=scripts_only)
+    opened = request.open_database()
+    known = {name.lower() for name in opened.record["Indexes"]}
+    if any(str(each.get("Name")).lower() not in known for each in given):  # applications deploy theirs at each start
+        opened.database.check_size()
+    raft_index = await opened.indexes.put(*given, scripts_only=scripts_only)
     return json_response(
         {"Results": [{"Index": each["Name"], "RaftCommandIndex": raft_index} for each in given]}, status=201
     )

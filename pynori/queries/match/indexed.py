@@ -15,6 +15,7 @@ import msgspec
 from pynori_core.index import Ordered, page_of
 
 from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
+from pynori.queries import memory
 from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
@@ -116,6 +117,12 @@ class IndexedQuery:
 
     def found(self, page: Page) -> Found:
         """The rows of the page, and how many results there are."""
+        found = self._find_page(page)
+        entry_size_bytes = memory.ORDERED_SIZE_BYTES if self.plan.query.order_by else memory.ENTRY_SIZE_BYTES
+        memory.hold(min(found.total, page.skip + page.take) * entry_size_bytes)
+        return found
+
+    def _find_page(self, page: Page) -> Found:
         query, index = self.plan.query, self.view.snapshot
         orders = order_of(query)
         if query.where is None and not self._is_fanned_out:

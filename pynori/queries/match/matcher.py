@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 from pynori_core.index import Matches
 
 from pynori.errors import InvalidQuery
+from pynori.queries import memory
 from pynori.queries.match import fulltext, ids
 from pynori.queries.match.entries import NOTHING
 from pynori.queries.match.fulltext import FullText
@@ -65,9 +66,9 @@ class Matcher:
 
     def where(self, node: Expression | None) -> Matches:
         """All entries that fulfil the condition."""
-        if node is None:
-            return self._snapshot.all()
-        return self.match(node, None, False)
+        found = self._snapshot.all() if node is None else self.match(node, None, False)
+        memory.hold(len(found) * memory.ENTRY_SIZE_BYTES)
+        return found
 
     def match(self, node: Expression, within: Matches | None, exact: bool) -> Matches:
         """Entries of `within` (None: of all) that fulfil the condition. exact: letters' case matters."""
@@ -76,7 +77,7 @@ class Matcher:
         if isinstance(node, And):
             return self._and(node, within, exact)
         if isinstance(node, Or):
-            return Matches.union_all([self.match(each, within, exact) for each in node.operands])
+            return self._or(node, within, exact)
         if isinstance(node, Not):
             with self._words.refused():
                 return self._everything(within).minus(self.match(node.operand, within, exact))
@@ -89,6 +90,13 @@ class Matcher:
         if isinstance(node, Literal) and isinstance(node.value, bool):
             return self._everything(within) if node.value else NOTHING
         raise InvalidQuery(f"a condition was expected at position {getattr(node, 'position', 0)}")
+
+    def _or(self, node: Or, within: Matches | None, exact: bool) -> Matches:
+        sets, loans = [], []
+        for each in node.operands:
+            sets.append(self.match(each, within, exact))
+            loans.append(memory.borrow(len(sets[-1]) * memory.ENTRY_SIZE_BYTES))
+        return Matches.union_all(sets)
 
     def _everything(self, within: Matches | None) -> Matches:
         return self._snapshot.all() if within is None else within

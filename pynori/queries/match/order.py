@@ -25,6 +25,7 @@ from pynori_core.scoring import fill_randomly, order_by_columns, scale_column
 
 from pynori.errors import InvalidQuery, LimitExceeded, SorterDoesNotExist
 from pynori.limits import QUERY_SORT_VALUES_MAX, QUERY_SORTED_STEP
+from pynori.queries import memory
 from pynori.queries.match.entries import Column, Ids, column_of, filled
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
@@ -87,6 +88,7 @@ class Orderer:
 
     def _column(self, order: Order, matches: Matches) -> Column:
         """One number for each entry, ascending in the order that the query asks for."""
+        memory.hold(len(matches) * memory.ENTRY_SIZE_BYTES)
         expression = order.expression
         if isinstance(expression, Call) and expression.name in COLUMNS:
             return COLUMNS[expression.name](self, expression, order, matches)
@@ -136,9 +138,11 @@ class Orderer:
         known: dict[tuple[Scalar, bool], int] = {}  # True equals 1 as a key of a dictionary
         for start in range(0, len(matches), QUERY_SORTED_STEP):
             part = matches[start : start + QUERY_SORTED_STEP]
+            before = len(known)
             for index, found in enumerate(self._snapshot.values(part, field), start):
                 value = found[-1 if highest else 0] if found else None
                 codes[index] = known.setdefault((value, isinstance(value, bool)), len(known))
+            memory.hold((len(known) - before) * memory.VALUE_SIZE_BYTES)
             if len(known) > QUERY_SORT_VALUES_MAX:
                 raise LimitExceeded(f"more values to order by than QUERY_SORT_VALUES_MAX ({QUERY_SORT_VALUES_MAX})")
         return [value for value, _ in known], codes

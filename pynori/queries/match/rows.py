@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator
 from typing import TYPE_CHECKING, Any
 
+from pynori.queries import memory
 from pynori.queries.json_text import METADATA, RawObject, cut, decode, encode, fields_of
 
 if TYPE_CHECKING:
@@ -25,7 +26,8 @@ class Row:
     """One result. A group of map-reduce has no id; its `json` is what the reduce gave."""
 
     __slots__ = (
-        "_fields", "_json", "_kept", "_snapshot", "_stored", "distance", "entry", "id", "kept", "loaded", "score",
+        "_fields", "_json", "_kept", "_loan", "_snapshot", "_stored",
+        "distance", "entry", "id", "kept", "loaded", "score",
     )  # fmt: skip
 
     def __init__(
@@ -42,6 +44,12 @@ class Row:
         self.score: float | None = None
         self.distance: float | None = None  # from the point of `order by spatial.distance`
         self.loaded: dict[str, RawObject | list[RawObject] | None] = {}  # by the alias of `load`
+        if stored is not NOT_READ:
+            self._count_document()
+
+    def _count_document(self) -> None:
+        if self._stored is not None and (size := len(self._stored.json)) >= memory.DOCUMENT_SIZE_BYTES_MIN:
+            self._loan = memory.borrow(2 * size)  # with the result that is made of it
 
     @property
     def snapshot(self) -> DocumentSnapshot:
@@ -58,6 +66,7 @@ class Row:
         """The document; None when it was deleted after it was indexed."""
         if self._stored is NOT_READ:
             self._stored = self._snapshot.get(self.id) if self.id else None
+            self._count_document()
         found: StoredDocument | None = self._stored
         return found
 

@@ -9,6 +9,7 @@ from pynori_core.base import xxh3_64_of
 
 from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_DISTINCT_MAX
+from pynori.queries import memory
 
 
 class Distinct:
@@ -30,4 +31,5 @@ class Distinct:
             return False
         if known >= QUERY_DISTINCT_MAX:
             raise LimitExceeded(f"more distinct results than QUERY_DISTINCT_MAX ({QUERY_DISTINCT_MAX})")
+        memory.hold(memory.VALUE_SIZE_BYTES)
         return True

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from pynori_core.base import xxh3_64_of
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
+from pynori.queries import memory
 from pynori.queries.json_text import encode
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.plan.planner import Access
@@ -260,7 +261,8 @@ class Execution:
             if not batch:
                 return
             yield batch
-            size = min(QUERY_ROWS_BATCH, size * 8)
+            if memory.lets_batches_grow():
+                size = min(QUERY_ROWS_BATCH, size * 8)
 
     def _rendered(self, rows: list[Row]) -> Iterable[bytes | list[bytes] | None]:
         """What the projection makes of each row."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from pynori.queries import memory
 from pynori.queries.options import Options
 from pynori.queries.values import Values
 from pynori.rql.ast import Query, included
@@ -26,6 +27,7 @@ class Explanations:
         if self._group_key is not None:
             values = row.values_at(self._group_key)
             key = str(values[0]) if values else key
+        memory.hold(3 * memory.VALUE_SIZE_BYTES)  # key, list and reason
         self.found.setdefault(key, []).append(_reason(row))
 
 

@@ -17,6 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import QUERY_FACET_VALUES_MAX, QUERY_FACETS_MAX
+from pynori.queries import memory
 from pynori.queries.options import Options
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.values import Scalar, Values
@@ -406,6 +407,8 @@ class FirstTerms:
     def add(self, counted: Iterable[tuple[Scalar, int]]) -> None:
         for step in gil.in_steps((term_text(term), count, term) for term, count in counted):
             jobs.check()
+            kept = step[: max(0, self._count - self.terms)]  # each also becomes a row and a text of the answer
+            memory.hold(sum(3 * (memory.VALUE_SIZE_BYTES + len(text)) for text, _, _ in kept))
             self.terms += len(step)
             self.hits += sum(map(itemgetter(1), step))
             self._runs.append(sorted(step, key=self._key, reverse=self._reverse)[: self._count])

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Final
 
 from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_ROWS_BATCH
+from pynori.queries import memory
 from pynori.queries.json_text import encode
 from pynori.queries.match.rows import Row
 from pynori.queries.results.loading import load_documents
@@ -81,7 +82,8 @@ class Filter:
             answers = self._runner.run(left, given)
             passed = {id(row) for row, answer in zip(left, answers, strict=True) if answer == b"true"}
             yield from ((row, id(row) in passed) for row in some)
-            batch = min(QUERY_ROWS_BATCH, batch * 8)
+            if memory.lets_batches_grow():
+                batch = min(QUERY_ROWS_BATCH, batch * 8)
 
     def _is_scripted(self, node: Expression) -> bool:
         return any(isinstance(each, Call) and each.name in self._scripted for each in walk(node))

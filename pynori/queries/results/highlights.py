@@ -14,6 +14,7 @@ from typing import Any
 
 from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_HIGHLIGHT_FRAGMENTS_MAX, QUERY_HIGHLIGHT_SIZE_MAX
+from pynori.queries import memory
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.options import Options
 from pynori.queries.values import Values
@@ -262,7 +263,9 @@ class Highlightings:
                 fragments += fragments_of(text, highlight, wanted, self._analyzer(name))
             if fragments:
                 key = self._key(highlight, id, values_of)
-                self.found[name].setdefault(key, []).extend(fragments[: highlight.fragment_count])
+                kept = fragments[: highlight.fragment_count]
+                memory.hold(sum(memory.VALUE_SIZE_BYTES + len(each) for each in (key, *kept)))
+                self.found[name].setdefault(key, []).extend(kept)
 
     def _key(self, highlight: Highlight, id: str, values_of: Callable[[str], Sequence[Any]]) -> str:
         if highlight.group_key is None:

@@ -16,6 +16,7 @@ from pynori_core.base import ConflictError
 
 from pynori.errors import LimitExceeded
 from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
+from pynori.queries import memory
 from pynori.queries.json_text import RawObject, cut, decode, fields_of, quoted, split_part
 from pynori.queries.match.rows import Row
 from pynori.queries.results.counters import CounterIncludes
@@ -87,11 +88,13 @@ class Includes:
             self._value_keys.update(dict.fromkeys(self._at(row, result, path.parts)))
         if not self.paths and not self._by_scripts:
             return
+        before = len(self._results) + len(self._ids)
         if self._are_whole:
             self._results.add(lower(row.id))
         for path in self.paths:
             for id in self._at(row, result, path.parts):
                 self._ids.setdefault(lower(id), id)
+        memory.hold((len(self._results) + len(self._ids) - before) * memory.VALUE_SIZE_BYTES)
         self._check()
 
     def _at(self, row: Row, result: bytes, parts: tuple[str, ...]) -> list[str]:

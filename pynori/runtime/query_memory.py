@@ -1,0 +1,70 @@
+"""Counts the memory that the queries of one database hold, and refuses what goes beyond its limit.
+
+Each query has an account, which only the thread that runs the query changes. So nothing here takes a lock.
+"""
+
+from __future__ import annotations
+
+from pynori.errors import LimitExceeded, Overloaded
+from pynori.limits import MIB
+
+
+class QueryMemory:
+    """Of one database."""
+
+    def __init__(self) -> None:
+        self.size_bytes_max = 0  # 0: no limit, and nothing is counted
+        self.refusals = 0
+        self.accounts: set[Account] = set()
+
+    @property
+    def held_bytes(self) -> int:
+        return sum(each.held_bytes for each in self.accounts.copy())
+
+    def open(self) -> Account | None:
+        """The account of a query that begins, which has to close it; None without a limit."""
+        return Account(self) if self.size_bytes_max else None
+
+
+class Account:
+    """Of one query. The limit is that of its beginning."""
+
+    __slots__ = ("_memory", "held_bytes", "lent_bytes", "size_bytes_max")
+
+    def __init__(self, memory: QueryMemory) -> None:
+        self.size_bytes_max = memory.size_bytes_max
+        self.held_bytes = 0
+        self.lent_bytes = 0  # the part of them that loans hold
+        self._memory = memory
+        memory.accounts.add(self)
+
+    def hold(self, size_bytes: int) -> None:
+        """Count bytes until the query ends. Raises: LimitExceeded; Overloaded when the query would fit by itself."""
+        if self._memory.held_bytes + size_bytes <= self.size_bytes_max:
+            self.held_bytes += size_bytes
+            return
+        self._memory.refusals += 1
+        limit = f"Limits.MaxQueryMemoryInMb ({self.size_bytes_max // MIB})"
+        way_on = "or ask an operator to raise the limit."
+        if self.held_bytes + size_bytes > self.size_bytes_max:
+            raise LimitExceeded(f"the query needs more memory than {limit}. Narrow it, take a smaller page, {way_on}")
+        raise Overloaded(f"the running queries of this database hold {limit}. Repeat the query later, {way_on}")
+
+    def close(self) -> None:
+        self._memory.accounts.discard(self)
+
+
+class Loan:
+    """Bytes that count as long as this object lives. Raises: as `Account.hold`."""
+
+    __slots__ = ("_account", "_size_bytes")
+
+    def __init__(self, account: Account, size_bytes: int) -> None:
+        self._account, self._size_bytes = account, 0
+        account.hold(size_bytes)
+        account.lent_bytes += size_bytes
+        self._size_bytes = size_bytes
+
+    def __del__(self) -> None:
+        self._account.held_bytes -= self._size_bytes
+        self._account.lent_bytes -= self._size_bytes

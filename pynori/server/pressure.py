@@ -1,0 +1,109 @@
+"""Notices pressure from outside: a host that gives the processors to other machines, and a slow or throttled disk.
+
+It compares the kernel's counters from one look to the next, and writes nothing. What a system does not tell is skipped.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+
+from prometheus_client.core import GaugeMetricFamily
+from prometheus_client.metrics_core import Metric
+
+from pynori import limits
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+
+UNTOLD = (OSError, ValueError, IndexError)
+
+
+@dataclass(frozen=True, slots=True)
+class Sign:
+    """A ratio of two counters. From `threshold` on it is worth the hint."""
+
+    metric: str
+    sentence: str
+    threshold: float
+    hint: str
+
+
+STEAL = Sign(
+    "cpu_steal_ratio", "Share of the processors' time that the host gave to other machines.",
+    limits.PRESSURE_STEAL_PERCENT / 100, "the host gives {value:.0%} of the processors' time to other machines",
+)  # fmt: skip
+WRITE = Sign(
+    "disk_write_seconds", "Mean time of a write to the data directory's device.",
+    limits.PRESSURE_WRITE_MS / 1_000, "the disk {device} is slow: a write takes {value:.2f} s",
+)  # fmt: skip
+STALL = Sign(
+    "io_stall_ratio", "Share of the time in which all work waited for disks.", limits.PRESSURE_STALL_PERCENT / 100,
+    "all work waits for disks {value:.0%} of the time: the disk {device} may be overloaded or throttled",
+)  # fmt: skip
+
+
+class PressureWatch:
+    """directory: of the data; None: it is in memory. root: of /proc and /sys."""
+
+    def __init__(self, directory: Path | None, clock: Clock, root: Path = Path("/")) -> None:
+        self._directory = directory
+        self._clock = clock
+        self._root = root
+        self._device = f"of {directory}"
+        self._counters: dict[Sign, tuple[float, float]] = {}
+        self._values: dict[Sign, float] = {}
+
+    async def run(self) -> None:
+        """Look every PRESSURE_WATCH_MS, until cancelled."""
+        while True:
+            self.look()
+            await asyncio.sleep(limits.PRESSURE_WATCH_MS / 1_000)
+
+    def look(self) -> None:
+        known = self._hints()
+        before, self._counters = self._counters, self._read()
+        self._values = {}
+        for sign, (part, whole) in self._counters.items():
+            if sign in before and whole > before[sign][1]:
+                self._values[sign] = max(0, part - before[sign][0]) / (whole - before[sign][1])
+        for sign, hint in self._hints().items():
+            if sign not in known:
+                log.warn("pressure", hint)
+
+    def hints(self) -> list[str]:
+        """A sentence for each kind of pressure between the last two looks."""
+        return list(self._hints().values())
+
+    def families(self) -> Iterator[Metric]:
+        for sign, value in self._values.items():
+            yield GaugeMetricFamily(f"pynori_{sign.metric}", sign.sentence, value=value)
+
+    def _hints(self) -> dict[Sign, str]:
+        high = ((sign, value) for sign, value in self._values.items() if value >= sign.threshold)
+        return {sign: sign.hint.format(value=value, device=self._device) for sign, value in high}
+
+    def _read(self) -> dict[Sign, tuple[float, float]]:
+        counters: dict[Sign, tuple[float, float]] = {}
+        with contextlib.suppress(*UNTOLD):
+            ticks = [int(each) for each in self._words("proc/stat")[1:9]]  # from user to steal
+            counters[STEAL] = ticks[7], sum(ticks)
+        if self._directory is None:
+            return counters
+        with contextlib.suppress(*UNTOLD):
+            number = self._directory.stat().st_dev
+            folder = f"sys/dev/block/{os.major(number)}:{os.minor(number)}"
+            words = self._words(f"{folder}/stat")
+            counters[WRITE] = int(words[7]) / 1_000, int(words[4])  # milliseconds of writes, and their number
+            self._device = (self._root / folder).resolve().name
+        for file in ("proc/pressure/io", "sys/fs/cgroup/io.pressure"):  # that of a container wins
+            with contextlib.suppress(*UNTOLD):
+                full_us = int(self._words(file)[9].removeprefix("total="))
+                counters[STALL] = full_us / 1_000, self._clock.monotonic_ms()
+        return counters
+
+    def _words(self, file: str) -> list[str]:
+        return (self._root / file).read_text().split()

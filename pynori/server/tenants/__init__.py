@@ -1,0 +1,1 @@
+"""Limits for each database, so that one tenant cannot take the node."""

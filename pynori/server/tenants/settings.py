@@ -1,0 +1,71 @@
+"""The limits of one database: the server's settings `Limits.*`, and those of the same names in its record."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from enum import StrEnum
+
+from pynori.config import OPTIONS, Settings
+from pynori.errors import InvalidArgument
+
+PREFIX = "limits."
+
+
+class Limit(StrEnum):
+    """The names of the settings."""
+
+    CONNECTIONS = "Limits.MaxConnections"
+    REQUESTS = "Limits.MaxConcurrentRequests"
+    QUERY_MEMORY = "Limits.MaxQueryMemoryInMb"
+    SCRIPT_MEMORY = "Limits.MaxScriptMemoryInMb"
+    SIZE = "Limits.MaxSizeInMb"
+
+
+Limits = Mapping[Limit, int]  # 0: none
+_OPTIONS = {each.name.lower(): each for each in OPTIONS if each.name.lower().startswith(PREFIX)}
+
+
+def default_limits(settings: Settings) -> Limits:
+    return {Limit(each.name): getattr(settings, each.field) for each in _OPTIONS.values()}
+
+
+def stated_limits(settings: Mapping[str, object] | None) -> dict[str, str]:
+    """Those of a database's settings that are about limits, by lower-case name."""
+    stated = {name.strip().lower(): str(value) for name, value in (settings or {}).items() if value is not None}
+    return {name: value for name, value in stated.items() if _is_limit(name)}
+
+
+def with_limits_of(stored: Mapping[str, object] | None, given: Mapping[str, object]) -> dict[str, object]:
+    """The given settings, with the stored limits in the place of their own."""
+    others = {name: value for name, value in given.items() if not _is_limit(name)}
+    return others | {name: value for name, value in (stored or {}).items() if _is_limit(name)}
+
+
+def check_limits(settings: Mapping[str, object]) -> None:
+    """Raises: InvalidArgument for a wrong name or value, which would leave the database without its limit."""
+    for name, text in stated_limits(settings).items():
+        _parse(name, text)
+
+
+def limits_of(settings: Mapping[str, object] | None, defaults: Limits) -> Limits:
+    """The limits that hold. A stored value that cannot be used counts as missing."""
+    limits = dict(defaults)
+    for name, text in stated_limits(settings).items():
+        with contextlib.suppress(InvalidArgument):
+            limits.update([_parse(name, text)])
+    return limits
+
+
+def _is_limit(name: str) -> bool:
+    return name.strip().lower().startswith(PREFIX)
+
+
+def _parse(name: str, text: str) -> tuple[Limit, int]:
+    option = _OPTIONS.get(name)
+    if option is None:
+        raise InvalidArgument(f"the setting '{name[:100]}' is none of {', '.join(Limit)}")
+    try:
+        return Limit(option.name), option.kind.parse(text)
+    except ValueError:
+        raise InvalidArgument(f"the setting {option.name} must be {option.kind.allowed}, not '{text[:40]}'") from None
