@@ -1,9 +1,9 @@
-"""Everything that takes much memory, on one server with the budget that it has in a container of 1 GB.
+"""Everything that takes much memory, in one run of one server that is held to 1 GB, as in a container.
 
     python bench/macro/container.py [--documents 1000000]
 
 Printed for each step: the highest memory of the server and its children without mapped files, which is the part for
-which a container kills, and the longest read of another connection. Ends with 1 when the memory reaches 1 GB.
+which a container kills, and the longest read of another connection. Ends with 1 when a process is killed.
 """
 
 from __future__ import annotations
@@ -12,12 +12,14 @@ import argparse
 import contextlib
 import http.client
 import json
+import signal
 import sys
 import tempfile
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+from memory_cap import capped, kills
 from neighbours import NOISES, NOISY_CLIENTS, Request
 from queries import Pynori
 from steps import measured, steps
@@ -71,13 +73,14 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--documents", type=int, default=1_000_000)
     documents = parser.parse_args().documents
+    signal.signal(signal.SIGTERM, signal.default_int_handler)  # the control group has to be removed
     with tempfile.TemporaryDirectory() as folder:
         server = Pynori(Path(folder), f"--memory-budget-mb={CONTAINER_MB // 2}")
-        try:
-            sys.exit(0 if run(server, documents) < CONTAINER_MB else 1)
-        finally:
-            server.process.terminate()
-            server.process.wait()
+        with capped(server.process, CONTAINER_MB) as group:
+            highest = run(server, documents)
+            killed = 0 if group is None else kills(group)
+    print(f"held by {'watching' if group is None else 'a control group'}: {highest} MB at most, {killed} killed")
+    sys.exit(0 if highest < CONTAINER_MB and not killed else 1)
 
 
 if __name__ == "__main__":
