@@ -86,6 +86,7 @@ def test_a_link_goes_on_where_it_stopped(tmp_path: Path) -> None:
         await nodes[1].start()
         await until(lambda: has(nodes[1], "users/1", n=49) and content(nodes[1].server, "before/0") is None)
         (link,) = nodes[1].server.databases.find("db").replication.incoming
+        await until(lambda: link.stored >= 2)  # it counts a batch a moment after readers see it
         assert (link.stored, link.ignored) == (2, 0)
 
     run(tmp_path, steps)
