@@ -666,6 +666,7 @@ class CannotStart(PynoriError):
 _FROM_ENGINE: dict[type[engine.EngineError], type[PynoriError]] = {
     engine.CollectionMismatch: CollectionMismatch,
     engine.InvalidArgument: InvalidArgument,
+    engine.WrongKey: WrongKey,
     engine.DueDateError: OperationFailed,
     engine.JsonError: InvalidJson,
     engine.TooLarge: LimitExceeded,

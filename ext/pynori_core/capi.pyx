@@ -13,6 +13,7 @@ from libc.string cimport memcpy, memset, strcmp, strlen
 from pynori_core.base cimport (
     E_ASSERTION, E_BUSY, E_CLOSED, E_COLLECTION_MISMATCH, E_CONCURRENCY, E_CONFLICT, E_CORRUPT, E_DISK_FULL, E_INVALID,
     E_IO, E_JSON, E_NOT_FOUND, E_NO_MEMORY, E_POISONED, E_TOO_LARGE, E_UNKNOWN_OUTCOME, E_UNSAFE_FILESYSTEM, E_VERSION,
+    E_WRONG_KEY,
     OK, ErrorDetail, ForkMark, Output, atomic_add64, atomic_load32, atomic_load64, atomic_store32, compare_swap32,
     error_clear, error_set, fork_forget, fork_watch, output_append, output_byte, output_init, output_release,
 )
@@ -150,6 +151,8 @@ cdef const char* code_name(int code) noexcept nogil:
         return b"busy"
     if code == E_CLOSED:
         return b"closed"
+    if code == E_WRONG_KEY:
+        return b"wrong key"
     return code_name_of_failure(code)
 
 

@@ -143,6 +143,7 @@ class Database:
         in_memory = directory is None or options.in_memory
         make = functools.partial(
             DocumentStore.create, str(directory or ""), database_id, options.node_tag, in_memory=in_memory,
+            key=None if in_memory else options.key,
             allow_unsafe_filesystem=options.allow_unsafe_filesystem,
         )  # fmt: skip
         store = await _in_thread(make)
@@ -160,7 +161,7 @@ class Database:
     ) -> Database:
         """Open the database in a directory, recovering it first."""
         make = functools.partial(
-            DocumentStore.open, str(directory), options.node_tag,
+            DocumentStore.open, str(directory), options.node_tag, key=options.key,
             allow_unsafe_filesystem=options.allow_unsafe_filesystem,
         )  # fmt: skip
         store = await _in_thread(make)

@@ -23,6 +23,7 @@ from pynori_core.index import IndexStore
 
 from pynori.runtime import log
 from pynori.runtime.folders import finish_removal, leftovers, remove_folder
+from pynori.security.keys import Key
 
 FORMAT = 3  # of what indexes hold: FORMAT.md says what has changed
 OWNER_KEY = "owner"
@@ -48,7 +49,8 @@ class Owner(msgspec.Struct):
 class IndexFolders:
     """The folder for all indexes of a database; None: they are in memory. All methods block."""
 
-    def __init__(self, directory: Path | None, database_id: str) -> None:
+    def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
+        self._key = key
         self._directory = directory
         self._database_id = database_id
 
@@ -64,20 +66,20 @@ class IndexFolders:
         making = final.with_name(f"{HIDDEN}making-{final.name}")
         shutil.rmtree(making, ignore_errors=True)
         # Under another name until it says whom it belongs to.
-        made = IndexStore.create(str(making))
+        made = IndexStore.create(str(making), key=self._key)
         try:
             _write_owner(made, owner)
         finally:
             made.close()
         making.rename(final)
-        return IndexStore.open(str(final)), final
+        return IndexStore.open(str(final), key=self._key), final
 
     def make_beside(self, path: Path | None, suffix: str) -> IndexStore:
         """The environment that goes with the one at `path`; it is made when there is none."""
         if path is None:
             return IndexStore.create(None)
         beside = path.with_name(path.name + suffix)
-        return IndexStore.open(str(beside)) if beside.exists() else IndexStore.create(str(beside))
+        return (IndexStore.open if beside.exists() else IndexStore.create)(str(beside), key=self._key)
 
     def _unused(self, name: str) -> Path:
         """A path that is free. The environment of an index that is being removed may still have its own."""
@@ -89,7 +91,7 @@ class IndexFolders:
 
     def open(self, path: Path) -> tuple[IndexStore, Owner]:
         """The environment in a folder, and its owner. Raises CorruptError and other errors of the engine."""
-        store = IndexStore.open(str(path))
+        store = IndexStore.open(str(path), key=self._key)
         try:
             with store.read() as snapshot:
                 stored = snapshot.meta(OWNER_KEY)

@@ -45,7 +45,7 @@ class IndexOpener:
 
     def __init__(self, database: Database, directory: Path | None, clock: Clock) -> None:
         self._database = database
-        self._folders = IndexFolders(directory, database.id)
+        self._folders = IndexFolders(directory, database.id, database.options.key)
         self._clock = clock
 
     async def existing(self, wanted: Mapping[str, Definition]) -> list[Environment]:

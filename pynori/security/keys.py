@@ -11,6 +11,7 @@ import hmac
 
 from pynori.errors import InvalidArgument
 from pynori.runtime.rand import SystemRand
+from pynori.security.sodium import install_cipher
 
 KEY_SIZE_BYTES = 32
 KEY_FORM = f"{KEY_SIZE_BYTES} bytes, or these as 44 characters of base64"
@@ -41,6 +42,11 @@ class Key:
     def derive(self, purpose: str) -> bytes:
         """The key for one purpose: BLAKE2b of its name, keyed with this key."""
         return hashlib.blake2b(purpose.encode(), key=self.secret, digest_size=KEY_SIZE_BYTES).digest()
+
+    def engine_secret(self) -> bytes:
+        """What the engine asks of a `key=`. Raises: BadRequest when libsodium is not installed."""
+        install_cipher()
+        return self.derive("pynori storage")
 
     def __eq__(self, other: object) -> bool:
         return isinstance(other, Key) and hmac.compare_digest(self.secret, other.secret)

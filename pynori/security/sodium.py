@@ -2,14 +2,34 @@
 
 from __future__ import annotations
 
+import ctypes
 import functools
+import sys
 from types import ModuleType
 
+from pynori_core.storage import cipher_install
+
+from pynori.errors import BadRequest
 from pynori.runtime.extras import require_extra
 from pynori.runtime.rand import SystemRand
 
 NONCE_SIZE_BYTES = 24
 SEAL_SIZE_BYTES = NONCE_SIZE_BYTES + 16  # what `seal` adds: the nonce and the tag
+_AEAD = "crypto_aead_xchacha20poly1305_ietf"
+# In the order of cipher_install's arguments.
+_EXPORTS = (
+    f"{_AEAD}_encrypt_detached", f"{_AEAD}_decrypt_detached", "crypto_generichash", "randombytes_buf", "sodium_memzero",
+)  # fmt: skip
+
+# The test vector of draft-irtf-cfrg-xchacha, A.3.1.
+_VECTOR_PLAIN = (
+    b"Ladies and Gentlemen of the class of '99: If I could offer you only one tip for the future, sunscreen would be "
+    b"it."
+)
+_VECTOR_BOUND = bytes.fromhex("50515253c0c1c2c3c4c5c6c7")
+_VECTOR_NONCE_AND_KEY = bytes(range(0x40, 0x58)), bytes(range(0x80, 0xA0))
+_VECTOR_START = bytes.fromhex("bd6d179d3e83d43b9576579493c0e939")
+_VECTOR_TAG = bytes.fromhex("c0875924c1c7987947deafd8780acf49")
 
 
 @functools.cache
@@ -19,6 +39,33 @@ def sodium() -> ModuleType:
     from nacl import bindings
 
     return bindings
+
+
+@functools.cache
+def install_cipher() -> None:
+    """Hand the engine the functions that PyNaCl's extension exports, after a test with a published vector.
+
+    Raises: BadRequest when PyNaCl is missing, or its build is of no use.
+    """
+    sodium()
+    path = sys.modules["nacl._sodium"].__file__
+    library = ctypes.CDLL(path)
+    if not all(hasattr(library, name) for name in _EXPORTS) or not _gives_the_vector(library):
+        raise BadRequest(f"{path} does not export a working XChaCha20-Poly1305; install the PyNaCl wheel from PyPI")
+    cipher_install(*(ctypes.cast(library[name], ctypes.c_void_p).value or 0 for name in _EXPORTS))
+
+
+def _gives_the_vector(library: ctypes.CDLL) -> bool:
+    """In place, as the engine calls them."""
+    encrypt, decrypt = library[_EXPORTS[0]], library[_EXPORTS[1]]
+    data, tag = ctypes.create_string_buffer(_VECTOR_PLAIN), ctypes.create_string_buffer(len(_VECTOR_TAG))
+    size, bound = ctypes.c_ulonglong(len(_VECTOR_PLAIN)), (_VECTOR_BOUND, ctypes.c_ulonglong(len(_VECTOR_BOUND)))
+    encrypt(data, tag, None, data, size, *bound, None, *_VECTOR_NONCE_AND_KEY)
+    if not data.raw.startswith(_VECTOR_START) or tag.raw != _VECTOR_TAG:
+        return False
+    unsealing = (data, None, data, size, tag, *bound, *_VECTOR_NONCE_AND_KEY)
+    # The second call gets the plain bytes, which are not authentic.
+    return bool(decrypt(*unsealing) == 0 and data.value == _VECTOR_PLAIN and decrypt(*unsealing) != 0)
 
 
 def seal(key: bytes, plain: bytes, place: bytes) -> bytes:

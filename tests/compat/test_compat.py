@@ -88,7 +88,7 @@ def test_golden_files_can_be_salvaged(golden: Path, request: pytest.FixtureReque
 @pytest.mark.parametrize(
     ("offset", "value", "message"),
     [
-        (VERSION, int(NEWEST) + 1, f"format version {int(NEWEST) + 1}"),
+        (VERSION, 3, "format version 3"),  # 2 is that of encrypted files
         (FEATURES_INCOMPATIBLE, 0x40, "features 0x40"),
         (FEATURES_READ_ONLY, 0x2, "features 0x2, with which this build may only read it"),
     ],

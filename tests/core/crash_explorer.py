@@ -21,11 +21,12 @@ from typing import NamedTuple
 
 from pynori_core.storage import MODES, SimDisk, limit_journals
 
-from tests.core.crash_history import DocumentWorld, ExtensionWorld, State, TreeWorld, World
+from tests.core.crash_history import DocumentWorld, EncryptedWorld, ExtensionWorld, State, TreeWorld, World
 from tests.indexes.crash_world import IndexWorld
 
 PROFILES: dict[str, type[World]] = {
     "trees": TreeWorld, "documents": DocumentWorld, "extensions": ExtensionWorld, "indexes": IndexWorld,
+    "encrypted": EncryptedWorld,
 }  # fmt: skip
 SECTORS = (4096, 512)
 ALL, SOME = -1, -2  # changes of names
@@ -188,7 +189,7 @@ def points(node: Node) -> Iterator[tuple[int, int, int]]:
     """(point, waiting units, waiting names) of every place where a crash leaves something new."""
     for point in range(1, node.disk.calls + 1):
         exists, acknowledged, _, units, names = node.disk.at(point)
-        created = node.profile == "trees" or acknowledged > 0
+        created = issubclass(PROFILES[node.profile], TreeWorld) or acknowledged > 0
         if exists and created and (point == node.disk.calls or node.disk.kind(point) != "try"):
             yield point, units, names
 

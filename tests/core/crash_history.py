@@ -27,7 +27,9 @@ from pynori_core.tools import check_documents, check_environment, check_transact
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.revisions import RevisionRule, RevisionRules
+from pynori.security.keys import Key
 from tests.core.carrying import any_command, batch_with, rows_of
+from tests.encrypted import KEY
 
 State = dict[Any, Any]
 NEVER = 1 << 40  # a checkpoint comes when the history says so, not when the journal is long
@@ -84,13 +86,14 @@ class TreeWorld(World):
     )  # fmt: skip
     weights = (6, 8, 6, 3, 4, 4, 1, 1, 2, 5, 4, 2, 1, 3, 1, 1, 2)
     sequence_kinds = ("put", "overwrite", "delete", "big", "checkpoint", "roll", "grow", "close")
+    secret: Key | None = None
 
     def __init__(self, disk: SimDisk, states: dict[int, State] | None = None, last: int = 0) -> None:
         super().__init__(disk, states, last)
         if states is None:
-            self.env = Env.create(disk, checkpoint_bytes=NEVER)
+            self.env = Env.create(disk, checkpoint_bytes=NEVER, key=self.secret)
         else:
-            self.env = Env.open(disk, checkpoint_bytes=NEVER)
+            self.env = Env.open(disk, checkpoint_bytes=NEVER, key=self.secret)
 
     # The parts of a step.
 
@@ -338,14 +341,14 @@ class TreeWorld(World):
 
     def step_close(self, dice: random.Random) -> None:
         self.env.close()
-        self.env = Env.open(self.disk, checkpoint_bytes=NEVER)
+        self.env = Env.open(self.disk, checkpoint_bytes=NEVER, key=self.secret)
 
     def close(self) -> None:
         self.env.close()
 
-    @staticmethod
-    def read(disk: SimDisk, deep: bool) -> tuple[int, State]:
-        env = Env.open(disk, checkpoint_bytes=NEVER)
+    @classmethod
+    def read(cls, disk: SimDisk, deep: bool) -> tuple[int, State]:
+        env = Env.open(disk, checkpoint_bytes=NEVER, key=cls.secret)
         state: State = {}
         with env.read() as txn:
             number = txn.id
@@ -362,6 +365,12 @@ class TreeWorld(World):
         env.close()
         assert not findings, "\n".join(findings)
         return number, state
+
+
+class EncryptedWorld(TreeWorld):
+    """The same in encrypted files."""
+
+    secret = KEY
 
 
 class DocumentWorld(World):

@@ -5,7 +5,7 @@
 The workload writes, replaces and deletes documents, small and large, alone and in batches, makes checkpoints, lets
 journals roll and the file grow, closes and opens again. Call k of all disk calls fails, once or from then on. Each
 outcome must be one of: failed (nothing of it is there), unknown outcome (all or nothing of it is there), environment
-failed. Everything follows from the seed.
+failed. Everything follows from the seed; with every third one the files are encrypted.
 """
 
 import argparse
@@ -19,6 +19,9 @@ from pynori_core.documents import Batch, DocumentReader, DocumentStore
 from pynori_core.storage import Env, FaultHandle
 from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import DocumentWriter
+
+from pynori.security.keys import Key
+from tests.encrypted import KEY
 
 # (name, errno, share of a failing write that is there all the same)
 KINDS = (
@@ -65,6 +68,7 @@ class Job:
     """One run of the workload."""
 
     def __init__(self, disk: FaultHandle, operations: int, seed: int) -> None:
+        self.key = KEY if seed % 3 == 0 else None
         self.disk = disk
         self.operations = operations
         self.dice = random.Random(seed)
@@ -80,9 +84,9 @@ class Job:
     def open(self) -> bool:
         try:
             if self.created:
-                self.store = DocumentStore.open(self.disk, "A")
+                self.store = DocumentStore.open(self.disk, "A", key=self.key)
             else:
-                self.store = DocumentStore.create(self.disk, DATABASE_ID, "A")
+                self.store = DocumentStore.create(self.disk, DATABASE_ID, "A", key=self.key)
                 self.created = True
             self.writer = DocumentWriter(self.store)
         except FAILURES as error:
@@ -201,7 +205,7 @@ class Job:
             self.close()
             if self.failures:
                 raise Broken(f"does not close: {self.failures[0]!r}")
-        check_all(self.disk)
+        check_all(self.disk, self.key)
         if self.disk.live() != (0, 0):
             raise Broken(f"files and maps are left over at the end: {self.disk.live()}")
 
@@ -227,8 +231,8 @@ class Job:
             raise Broken("a poisoned environment wrote")
 
 
-def check_all(disk: FaultHandle) -> None:
-    with Env.open(disk, read_only=True) as env:
+def check_all(disk: FaultHandle, key: Key | None) -> None:
+    with Env.open(disk, read_only=True, key=key) as env:
         txn = env.read()
         findings = check_transaction(txn, env.statistics()["file_pages"])[0] + check_documents(txn)
         txn.close()

@@ -18,6 +18,7 @@ JOBS = [
     *(["seeds", "trees", str(first), "30", "700"] for first in (1000, 1030)),
     ["seeds", "documents", "2000", "20", "500"],
     ["seeds", "extensions", "3000", "8", "300"],
+    ["seeds", "encrypted", "4000", "8", "400"],
 ]
 
 

@@ -16,6 +16,11 @@ def test_every_call_of_the_commit_path_may_fail_in_every_way() -> None:
     assert fault_jobs.sweep(operations=10, seed=2, every=1) > 500
 
 
+def test_calls_on_encrypted_files_may_fail() -> None:
+    """The same with the seals of pages in a file of their own."""
+    assert fault_jobs.sweep(operations=100, seed=3, every=4) > 40
+
+
 def test_the_harness_sees_a_lost_write() -> None:
     """A write that is held for acknowledged and is not there ends the run."""
     job = fault_jobs.Job(FaultHandle(), 20, seed=1)

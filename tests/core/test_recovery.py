@@ -416,7 +416,7 @@ def test_unknown_versions_and_features_are_refused(tmp_path: Path) -> None:
         write_numbers(env, 1, 1, 3)
     data = directory / "data.pynori"
     whole = data.read_bytes()
-    for offset, value, reading in ((8, 2, False), (20, 0x40, False), (16, 0x80, True)):
+    for offset, value, reading in ((8, 3, False), (20, 0x40, False), (16, 0x80, True)):
         content = bytearray(whole)
         for copy in (0, 65536):
             content[copy + offset : copy + offset + 4] = struct.pack("<I", value)

@@ -249,7 +249,7 @@ PAGER = (
         "    return pager.hash_seed ^ (page * 0x9E3779B97F4A7C15ULL)\n",
         "    return pager.hash_seed\n",
         lives="no crash puts a page in another's place, and the number that it carries would tell as well"),
-    one("file not lengthened", "storage/pager", "    result = pager.disk.allocate(pager.file, target << PAGE_SHIFT)\n    if result != 0 and",
+    one("file not lengthened", "storage/pager", "    result = pager_allocate(pager, target)\n    if result != 0 and",
         "    result = 0\n    if result != 0 and"),
     one("neighbours written to the first one's place", "storage/pager",
         "        result = pager.disk.write(pager.file, vectors, used, writes[first].page << PAGE_SHIFT)\n        if result != 0:\n",

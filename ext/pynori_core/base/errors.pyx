@@ -3,7 +3,7 @@
 EngineError
 ├── NotFound, ConcurrencyError, CollectionMismatch, ConflictError     expected
 ├── InvalidArgument ─ DueDateError                                    expected
-├── JsonError, TooLarge, Busy, Closed, ExpressionError                expected
+├── JsonError, TooLarge, Busy, Closed, ExpressionError, WrongKey      expected
 ├── DiskError ─ DiskFull, UnknownOutcome, Poisoned                    the world failed
 ├── CorruptError, VersionError, UnsafeFilesystem, OutOfMemory         the world failed
 └── InvariantError                                                    we are wrong
@@ -125,6 +125,11 @@ class VersionError(EngineError):
     code = E_VERSION
 
 
+class WrongKey(EngineError):
+    """Encrypted files are opened without their key or with another one, or plain files with a key."""
+    code = E_WRONG_KEY
+
+
 class UnsafeFilesystem(EngineError):
     """The folder lies on a file system that does not keep what it promises."""
     code = E_UNSAFE_FILESYSTEM
@@ -140,7 +145,7 @@ cdef dict CLASSES = {
     for kind in (
         NotFound, ConcurrencyError, CollectionMismatch, ConflictError, InvalidArgument, JsonError, TooLarge, Busy,
         Closed, ExpressionError, DiskError, DiskFull, UnknownOutcome, Poisoned, OutOfMemory, CorruptError, VersionError,
-        UnsafeFilesystem, InvariantError,
+        UnsafeFilesystem, WrongKey, InvariantError,
     )
 }
 

@@ -4,7 +4,7 @@ from typing import Any, Literal, Self, final
 
 from pynori_core.base import EngineError
 from pynori_core.encoding import Document
-from pynori_core.storage import DiskHandle
+from pynori_core.storage import DiskHandle, _Key
 
 # ---- change_vector
 
@@ -101,12 +101,13 @@ class DocumentStore:
     @staticmethod
     def create(
         directory: str | DiskHandle | None, database_id: bytes, tag: str, *, in_memory: bool = False,
-        allow_unsafe_filesystem: str | None = None,
+        allow_unsafe_filesystem: str | None = None, key: _Key | None = None,
     ) -> DocumentStore: ...  # fmt: skip
     @staticmethod
     def open(
-        directory: str | DiskHandle, tag: str, *, allow_unsafe_filesystem: str | None = None, read_only: bool = False
-    ) -> DocumentStore: ...
+        directory: str | DiskHandle, tag: str, *, allow_unsafe_filesystem: str | None = None, read_only: bool = False,
+        key: _Key | None = None,
+    ) -> DocumentStore: ...  # fmt: skip
     def close(self) -> None: ...
     def checkpoint(self) -> None: ...
     @property

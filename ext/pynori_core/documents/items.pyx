@@ -14,8 +14,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.encoding cimport MetadataOverlay, document_wrap, json_write_document
 from pynori_core.storage cimport (
-    PAGE_SIZE, EnvOptions, EnvStatistics, env_abort, env_begin_read, env_begin_write, env_checkpoint, env_close,
-    env_commit, env_create, env_end_read, env_failure, env_open, env_statistics,
+    PAGE_SIZE, EnvOptions, EnvStatistics, cipher_secret, env_abort, env_begin_read, env_begin_write, env_checkpoint,
+    env_close, env_commit, env_create, env_end_read, env_failure, env_open, env_statistics,
 )
 from pynori_core.trees cimport (
     SET_ALL, Value, set_contains, table_find, table_row, table_row_ask, table_row_offset, tree_get64,
@@ -52,16 +52,16 @@ cdef class DocumentStore:
 
     @staticmethod
     def create(directory, bytes database_id not None, str tag not None, *, bint in_memory=False,
-               str allow_unsafe_filesystem=None):
+               str allow_unsafe_filesystem=None, key=None):
         """Make a new database in an empty directory (or in memory, or on a DiskHandle); durable when this returns."""
         if len(database_id) != DATABASE_ID_SIZE:
             raise ValueError("a database id has 16 bytes")
-        return store_open(directory, database_id, tag, in_memory, allow_unsafe_filesystem, False)
+        return store_open(directory, database_id, tag, in_memory, allow_unsafe_filesystem, False, key)
 
     @staticmethod
-    def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None, bint read_only=False):
+    def open(directory not None, str tag not None, *, str allow_unsafe_filesystem=None, bint read_only=False, key=None):
         """Open the database in a directory or on a DiskHandle, recovering it first; read_only: in memory alone."""
-        return store_open(directory, None, tag, False, allow_unsafe_filesystem, read_only)
+        return store_open(directory, None, tag, False, allow_unsafe_filesystem, read_only, key)
 
     def close(self):
         """Let the files go. Raises: Busy while a read or a stream is under way; reads are refused from then on."""
@@ -203,7 +203,7 @@ cdef class DocumentStore:
 
 
 cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint in_memory,
-                              str allow_unsafe_filesystem, bint read_only):
+                              str allow_unsafe_filesystem, bint read_only, object key):
     """Create (with a database id) or open; `directory` is a path or a DiskHandle."""
     cdef DocumentStore store = DocumentStore.__new__(DocumentStore)
     cdef DiskHandle disk = directory if isinstance(directory, DiskHandle) else None
@@ -213,6 +213,7 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
     cdef uint32_t tag_number = tag_parse(tag_bytes, <size_t>len(tag_bytes))
     cdef const char* path_text = path
     cdef const uint8_t* id_bytes = NULL
+    cdef bytes secret = cipher_secret(key)
     cdef EnvOptions options
     cdef ErrorDetail error
     cdef int code
@@ -220,6 +221,8 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
     memset(&options, 0, sizeof(EnvOptions))
     options.in_memory = in_memory
     options.read_only = read_only
+    if secret is not None:
+        options.key = secret
     if disk is not None:
         options.disk = disk.disk
         store.disk = disk

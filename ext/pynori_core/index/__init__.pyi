@@ -6,7 +6,7 @@ from typing import Final, Self, final, overload
 from pynori_core.base import CorruptError
 from pynori_core.documents import DocumentSnapshot, DocumentStore, StoredDocument
 from pynori_core.expressions import Program
-from pynori_core.storage import DiskHandle, PendingCommit
+from pynori_core.storage import DiskHandle, PendingCommit, _Key
 
 # ---- matches
 
@@ -258,14 +258,15 @@ class IndexStore:
 
     @staticmethod
     def create(
-        directory: str | os.PathLike[str] | DiskHandle | None, *, scratch_bytes_max: int = 0, checkpoint_bytes: int = 0
-    ) -> IndexStore:
+        directory: str | os.PathLike[str] | DiskHandle | None, *, scratch_bytes_max: int = 0, checkpoint_bytes: int = 0,
+        key: _Key | None = None,
+    ) -> IndexStore:  # fmt: skip
         """None: in memory."""
 
     @staticmethod
     def open(
         directory: str | os.PathLike[str] | DiskHandle, *, read_only: bool = False, scratch_bytes_max: int = 0,
-        checkpoint_bytes: int = 0,
+        checkpoint_bytes: int = 0, key: _Key | None = None,
     ) -> IndexStore:  # fmt: skip
         """Raises CorruptError when the files are damaged, or hold something else than an index."""
 

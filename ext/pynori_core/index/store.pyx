@@ -17,14 +17,14 @@ cdef class IndexStore:
         self.columns = ColumnCache.__new__(ColumnCache)
 
     @staticmethod
-    def create(directory, *, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0):
+    def create(directory, *, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0, key=None):
         """None: in memory."""
         cdef IndexStore store = IndexStore.__new__(IndexStore)
         cdef WriteTxn txn
         cdef IndexTrees trees
         cdef int code
         store.env = Environment.create(directory, scratch_bytes_max=scratch_bytes_max,
-                                       checkpoint_bytes=checkpoint_bytes)
+                                       checkpoint_bytes=checkpoint_bytes, key=key)
         store.env.env.journal.allocates_only = True
         txn = store.env.write()
         code = trees_create(&txn.memory, &trees)
@@ -35,11 +35,12 @@ cdef class IndexStore:
         return store
 
     @staticmethod
-    def open(directory not None, *, bint read_only=False, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0):
+    def open(directory not None, *, bint read_only=False, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0,
+             key=None):
         """Raises CorruptError when the files are damaged, or hold something else than an index."""
         cdef IndexStore store = IndexStore.__new__(IndexStore)
         store.env = Environment.open(directory, read_only=read_only, scratch_bytes_max=scratch_bytes_max,
-                                     checkpoint_bytes=checkpoint_bytes)
+                                     checkpoint_bytes=checkpoint_bytes, key=key)
         store.env.env.journal.allocates_only = True
         try:
             store.read().close()

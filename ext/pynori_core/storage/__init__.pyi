@@ -1,7 +1,7 @@
 import os
 from collections.abc import Callable
 from types import TracebackType
-from typing import Any, Literal, Self, final
+from typing import Any, Literal, Protocol, Self, final
 
 # ---- page_types
 
@@ -17,6 +17,14 @@ class DiskHandle:
 
 def is_vacant(directory: str) -> bool:
     """Whether a directory holds nothing but what a new volume has, or what a creation that was cut off has left."""
+
+# ---- cipher, window
+
+class _Key(Protocol):
+    def engine_secret(self) -> bytes: ...
+
+def cipher_install(encrypt: int, decrypt: int, keyed_hash: int, random: int, wipe: int) -> None: ...
+def decrypted_memory() -> int: ...
 
 # ---- budget, pace, quiet
 
@@ -38,13 +46,13 @@ class Env:
     @staticmethod
     def create(
         directory: str | os.PathLike[str] | DiskHandle | None, *, allow_filesystem: str | None = None,
-        scratch_bytes_max: int = 0, checkpoint_bytes: int = 0, spill_bytes_max: int = 0,
+        scratch_bytes_max: int = 0, checkpoint_bytes: int = 0, spill_bytes_max: int = 0, key: _Key | None = None,
     ) -> Env: ...  # fmt: skip
     @staticmethod
     def open(
         directory: str | os.PathLike[str] | DiskHandle, *, read_only: bool = False, accept_loss_after: int = 0,
         allow_filesystem: str | None = None, scratch_bytes_max: int = 0, checkpoint_bytes: int = 0,
-        spill_bytes_max: int = 0,
+        spill_bytes_max: int = 0, key: _Key | None = None,
     ) -> Env: ...  # fmt: skip
     def close(self) -> None: ...
     def __enter__(self) -> Self: ...

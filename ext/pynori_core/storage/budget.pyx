@@ -4,6 +4,8 @@ An environment's *allowance* is two thirds of what the others leave. So a lone w
 settle at equal shares, and some is always left for one that begins. At half of its allowance an environment starts a
 checkpoint; beyond all of it the writer waits. A transaction that has begun takes what it needs.
 
+Decrypted pages (`window.pyx`) take up to half of the budget.
+
 Without a budget, and with a limit of its own, an environment has `scratch_bytes_max` alone.
 """
 
@@ -40,6 +42,7 @@ cdef ForkMark members_fork_mark
 def set_page_budget(uint64_t size_bytes):
     """Let the page images of all environments of this process share so much memory; 0: each has its own limit."""
     atomic_store64(&budget_bytes, size_bytes)
+    windows_limit(size_bytes // 2)
 
 
 def page_budget():
@@ -58,7 +61,7 @@ cdef uint64_t budget_allowance(Env* env) noexcept nogil:
     cdef uint64_t total, left
     if budget == 0 or env.scratch_bytes_max != SCRATCH_BYTES_DEFAULT:
         return env.scratch_bytes_max
-    total = atomic_load64(&process_reserved_bytes)
+    total = atomic_load64(&process_reserved_bytes) + atomic_load64(&windows_bytes)
     left = max64(budget + atomic_load64(&env.scratch.reserved_bytes), total) - total
     return min(max64(left // 3 * 2, ALLOWANCE_BYTES_MIN), env.scratch_bytes_max)
 

@@ -71,6 +71,7 @@ cdef enum:
     MEMORY_FILES_MAX = 65536
 
 cdef const char* DATA_NAME = "data.pynori"
+cdef const char* SEALS_NAME = "seals.pynori"
 cdef const char* UNSETTLED_NAME = "data.creating"
 cdef const char* FIRST_JOURNAL_NAME = "journal.0000000000000001"
 
@@ -495,7 +496,7 @@ cdef void remove_entry(void* disk, const char* name) noexcept nogil:
 cdef void note_entry(void* kinds, const char* name) noexcept nogil:
     if strcmp(name, UNSETTLED_NAME) == 0:
         (<int*>kinds)[0] |= ENTRY_UNSETTLED
-    elif strcmp(name, FIRST_JOURNAL_NAME) == 0:
+    elif strcmp(name, FIRST_JOURNAL_NAME) == 0 or strcmp(name, SEALS_NAME) == 0:
         (<int*>kinds)[0] |= ENTRY_JOURNAL
     elif strcmp(name, b"lock") and strcmp(name, b"lost+found") and strcmp(name, b".snapshot") and strcmp(name, b".zfs"):
         (<int*>kinds)[0] |= ENTRY_OTHER
@@ -520,6 +521,7 @@ cdef int create_in_place(Disk* disk) noexcept nogil:
     if not path_vacant(real.path):
         return EEXIST              # another process was faster
     real_unlink(disk, FIRST_JOURNAL_NAME)
+    real_unlink(disk, SEALS_NAME)
     descriptor = openat(real.directory, UNSETTLED_NAME, O_RDWR | O_CREAT | O_TRUNC | O_CLOEXEC, 0o600)
     if descriptor < 0:
         return errno

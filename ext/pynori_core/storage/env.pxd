@@ -13,6 +13,7 @@ cdef struct EnvOptions:
     uint64_t checkpoint_bytes      # journal bytes after which a checkpoint begins; 0: default
     uint64_t spill_bytes_max       # disk for page images that a long reader holds, beyond memory; 0: default
     Disk* disk                     # NULL, or what to use in place of the directory; stays the caller's
+    const uint8_t* key             # NULL, or the CIPHER_KEY_SIZE bytes that encrypt the files; see cipher_secret
 
 cdef struct EnvStatistics:         # counters since opening; a snapshot, each field read once
     uint64_t published_txn
@@ -59,3 +60,4 @@ cdef int env_checkpoint(Env* env, ErrorDetail* error) noexcept nogil
 cdef void env_statistics(Env* env, EnvStatistics* out) noexcept nogil
 cdef const uint8_t* env_id(Env* env) noexcept nogil                   # 16 bytes
 cdef uint64_t env_user_txn(Env* env) noexcept nogil                   # last user transaction number that was committed
+cdef const uint8_t* env_key(Env* env) noexcept nogil                  # EnvOptions.key, for a copy; until it is closed

@@ -35,6 +35,7 @@ cdef void release(Env* env) noexcept nogil:
     budget_leave(env)
     fork_forget(&env.fork_mark)
     journal_close(&env.journal)
+    pager_close_window(&env.pager)         # it changes slots
     if env.scratch.slots != NULL:
         scratch_close(&env.scratch, env.published_txn)
     if env.pager.disk != NULL:
@@ -116,6 +117,8 @@ cdef int write_first_pages(Env* env, ErrorDetail* error) noexcept nogil:
         writes[i].hash = pager_hash(&env.pager, PAGE_CATALOG + i, writes[i].data, 1)
     result = pager_write(&env.pager, writes, 2, error)
     if result == OK:
+        result = pager_store_seals(&env.pager, error)
+    if result == OK:
         result = pager_write_header(&env.pager, &env.header, PAGE_HEADER_A, error)
     if result == OK:
         env.header.sequence += 1
@@ -123,9 +126,17 @@ cdef int write_first_pages(Env* env, ErrorDetail* error) noexcept nogil:
     return result
 
 
-cdef int create_files(Env* env, ErrorDetail* error) noexcept nogil:
-    cdef int result = pager_open(&env.pager, env.disk, DISK_CREATE, error)
+cdef int open_pager(Env* env, int flags, const uint8_t* key, ErrorDetail* error) noexcept nogil:
+    cdef int result = pager_open(&env.pager, env.disk, flags, error)
+    env.pager.scratch = &env.scratch
+    return result or pager_take_key(&env.pager, key, error)
+
+
+cdef int create_files(Env* env, const uint8_t* key, ErrorDetail* error) noexcept nogil:
+    cdef int result = open_pager(env, DISK_CREATE, key, error)
     cdef int failed
+    if result == OK:
+        result = pager_open_seals(&env.pager, DISK_CREATE, error)
     if result == OK:
         result = pager_grow(&env.pager, FILE_PAGES_FIRST, error)
     if result != OK:
@@ -166,7 +177,7 @@ cdef int env_create(const char* directory, const EnvOptions* options, Env** env,
     else:
         result = disk_create_real(directory, options.allow_filesystem, &made.disk, error)
     if result == OK:
-        result = create_files(made, error)
+        result = create_files(made, options.key, error)
     if result == OK:
         result = scratch_open(&made.scratch, error)
     if result == OK:
@@ -192,12 +203,14 @@ cdef int env_open(const char* directory, const EnvOptions* options, Env** env, E
     if result == OK:
         result = take_lock(made, directory, error)
     if result == OK:
-        result = pager_open(&made.pager, made.disk, DISK_READ_ONLY if made.read_only else 0, error)
+        result = open_pager(made, DISK_READ_ONLY if made.read_only else 0, options.key, error)
     if result == OK:
         result = pager_load_header(&made.pager, &made.header, error)
     if result == OK:
         pager_identify(&made.pager, made.header.env_id)
-        result = check_header(made, error)
+        result = pager_check_key(&made.pager, &made.header, error) or check_header(made, error)
+    if result == OK:
+        result = pager_open_seals(&made.pager, DISK_READ_ONLY if made.read_only else 0, error)
     if result == OK:
         result = scratch_open(&made.scratch, error)
     if result == OK:
@@ -238,6 +251,8 @@ cdef int set_state(Env* env, ErrorDetail* error) noexcept nogil:
         env.published_txn = env.header.checkpoint_txn
         env.published_user_txn = env.header.user_txn
         env.published_file_pages = env.header.file_pages
+    env.journal.cipher = env.pager.cipher
+    env.scratch.spill.cipher = env.pager.cipher
     env.scratch.spill.disk = env.disk
     env.scratch.spill.bytes_max = env.spill_bytes_max
     env.checkpoint_txn = env.header.checkpoint_txn
@@ -843,3 +858,7 @@ cdef const uint8_t* env_id(Env* env) noexcept nogil:
 
 cdef uint64_t env_user_txn(Env* env) noexcept nogil:
     return atomic_load64(&env.published_user_txn)
+
+
+cdef const uint8_t* env_key(Env* env) noexcept nogil:
+    return NULL if env.pager.cipher == NULL else &env.pager.cipher.given[0]

@@ -42,31 +42,31 @@ cdef class Environment:
 
     @staticmethod
     def create(directory, *, allow_filesystem=None, uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0,
-               uint64_t spill_bytes_max=0):
+               uint64_t spill_bytes_max=0, key=None):
         """A new environment in a directory that does not exist yet; None: in memory, gone when it is closed; a
-        DiskHandle: on that disk, which stays.
+        DiskHandle: on that disk, which stays. With a key it is encrypted.
 
         Raises: DiskError, UnsafeFilesystem; Busy while somebody else is creating it.
         """
         cdef EnvOptions options
         keep = fill_options(&options, directory is None, False, 0, allow_filesystem, scratch_bytes_max,
                             checkpoint_bytes, spill_bytes_max, directory)
-        made = begin_environment(directory, &options, True)
+        made = begin_environment(directory, &options, key, True)
         del keep
         return made
 
     @staticmethod
     def open(directory, *, bint read_only=False, uint64_t accept_loss_after=0, allow_filesystem=None,
-             uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0, uint64_t spill_bytes_max=0):
+             uint64_t scratch_bytes_max=0, uint64_t checkpoint_bytes=0, uint64_t spill_bytes_max=0, key=None):
         """An existing environment, by directory or DiskHandle; recovers what the journals hold.
 
         accept_loss_after: cut the journals behind this transaction although later ones are there (rule D10).
-        Raises: NotFound, Busy (open elsewhere), CorruptError, VersionError, UnsafeFilesystem, DiskError.
+        Raises: NotFound, Busy (open elsewhere), CorruptError, VersionError, UnsafeFilesystem, DiskError, WrongKey.
         """
         cdef EnvOptions options
         keep = fill_options(&options, False, read_only, accept_loss_after, allow_filesystem, scratch_bytes_max,
                             checkpoint_bytes, spill_bytes_max, directory)
-        made = begin_environment(directory, &options, False)
+        made = begin_environment(directory, &options, key, False)
         del keep
         return made
 
@@ -182,12 +182,15 @@ cdef class Environment:
         return number
 
 
-cdef Environment begin_environment(object directory, EnvOptions* options, bint create):
+cdef Environment begin_environment(object directory, EnvOptions* options, object key, bint create):
+    cdef bytes secret = cipher_secret(key)
     cdef Environment made = Environment.__new__(Environment)
     cdef bytes path = b"" if directory is None or isinstance(directory, DiskHandle) else os.fsencode(directory)
     cdef const char* path_text = path
     cdef ErrorDetail error
     cdef int code
+    if secret is not None:
+        options.key = secret
     made.directory = os.fsdecode(path)
     made.disk = directory if isinstance(directory, DiskHandle) else None
     error_clear(&error)

@@ -10,6 +10,9 @@ cdef enum:
     PAGE_SHIFT = 13
     SECTOR_SIZE = 4096             # writes of headers and records are multiples of it, at multiples of it
     FORMAT_VERSION = 1
+    FORMAT_VERSION_SEALED = 2      # FileHeader.version of an encrypted environment
+    SEAL_BLOCK_PAGES = 102         # pages whose seals one SealBlock holds
+    SEAL_BLOCKS_APART = 16         # so many first copies of blocks are followed by their second copies
 
     PAGE_HEADER_A = 0
     PAGE_CATALOG = 1
@@ -19,6 +22,7 @@ cdef enum:
 
     JOURNAL_FLAG_LZ4 = 1           # RecordHeader.flags: the payload is LZ4-compressed
     JOURNAL_FLAG_NEXT = 2          # RecordHeader.flags: no payload; the chain goes on in journal + 1, which must exist
+    JOURNAL_FLAG_SEALED = 4        # RecordHeader.flags: the payload is encrypted, and ends with its Seal
     ENTRY_WHOLE = 1                # PageEntry.flags: ranges are laid over zeros, not over the page's old bytes
     ENTRY_RAW = 2                  # a page inside a run: it has no PageHeader of its own
 
@@ -86,6 +90,15 @@ cdef packed struct TreeHeader:     # 96 bytes, in a catalog page after the PageH
     uint8_t name[40]
     uint64_t rows                  # TREE_SETS, TREE_INDEX: catalog index of their table's rows
 
+cdef packed struct Seal:           # 40 bytes: what XChaCha20-Poly1305 needs beside the encrypted bytes
+    uint8_t nonce[24]
+    uint8_t tag[16]
+
+cdef packed struct SealBlock:      # a sector of seals.pynori
+    uint64_t hash                  # XXH3-64 of the bytes behind it, seeded with the block's number
+    uint64_t sequence              # from 1; the higher of two whole copies wins
+    Seal seals[102]
+
 cdef packed struct FileHeader:     # 512 bytes, the first sector of page 0 and of page 8
     uint64_t magic
     uint32_t version               # FORMAT_VERSION
@@ -104,7 +117,7 @@ cdef packed struct FileHeader:     # 512 bytes, the first sector of page 0 and o
     uint64_t user_txn              # last user transaction number as of the checkpoint
     uint64_t created_ms            # Unix time
     uint64_t page_hashes_root      # reserved: side table of page hashes
-    uint8_t encryption[64]         # reserved, zero
+    uint8_t encryption[64]         # zero; in FORMAT_VERSION_SEALED it begins with the Seal of the bytes before it
     uint8_t reserved[320]
     uint64_t hash                  # XXH3-64 of the bytes before it
 

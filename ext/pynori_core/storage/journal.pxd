@@ -26,6 +26,7 @@ cdef struct JournalFile:
 cdef struct Journal:
     Disk* disk
     uint8_t env_id[16]
+    const Cipher* cipher                   # encrypts the payloads; or NULL
     Mutex mutex                            # guards the lists, next and reserved_bytes
     JournalFile* current
     JournalFile* following                 # made ready for when `current` is full, or NULL

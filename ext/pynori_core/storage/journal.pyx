@@ -317,13 +317,16 @@ cdef void journal_unreserve(Journal* journal, uint64_t bytes_max) noexcept nogil
 
 cdef int append_bytes(Journal* journal, RecordHeader* header, uint8_t* record, ErrorDetail* error) noexcept nogil:
     cdef DiskFile* file = journal.current.file
-    cdef uint64_t size_bytes = record_size(header.stored_size)
+    cdef uint64_t size_bytes
     cdef int result
     header.magic = MAGIC_RECORD
     header.version = FORMAT_VERSION
     memcpy(header.env_id, journal.env_id, 16)
     header.journal = journal.current.number
     header.previous_hash = journal.chain
+    if journal.cipher != NULL and not header.flags & JOURNAL_FLAG_NEXT:
+        record_seal(journal.cipher, header, record + sizeof(RecordHeader))
+    size_bytes = record_size(header.stored_size)
     header.header_hash = record_header_hash(header)
     memcpy(record, header, sizeof(RecordHeader))
     result = disk_write(file, record, size_bytes, journal.offset)
@@ -367,8 +370,9 @@ cdef int roll(Journal* journal, uint64_t txn_id, ErrorDetail* error) noexcept no
 
 
 cdef int journal_append(Journal* journal, RecordHeader* header, uint8_t* record, ErrorDetail* error) noexcept nogil:
+    cdef uint64_t seal_size = 0 if journal.cipher == NULL else sizeof(Seal)
     cdef int result
-    if record_size(header.stored_size) > room(journal.current, journal.offset):
+    if record_size(header.stored_size + seal_size) > room(journal.current, journal.offset):
         result = roll(journal, header.txn_id - 1, error)
         if result != OK:
             return result

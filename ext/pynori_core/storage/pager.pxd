@@ -3,6 +3,9 @@
 A window larger than the file is mapped at once, so that growth needs no new map; when the file outgrows the window a
 window twice as large is mapped, and the old ones stay until close, because readers hold addresses in them. Pages are
 verified by reading them through a descriptor, where a bad sector is an error and not a signal.
+
+An encrypted file is not mapped. A window of decrypted pages (`window.pyx`) takes the place of the map, reads and writes
+here take plain pages, and the seals lie in a file of their own (`seals.pyx`).
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -35,9 +38,20 @@ cdef struct Pager:
     uint32_t env_id_short
     uint64_t hash_seed             # of this environment
     uint64_t verified_pages        # counted
+    Cipher* cipher                 # NULL, as the two below, unless the file is encrypted
+    void* seals
+    void* window
+    Scratch* scratch               # whose slots say which pages of the window are there
 
 # Opens `data.pynori`; the header is not looked at. `pager_identify` must follow before pages are verified.
 cdef int pager_open(Pager* pager, Disk* disk, int flags, ErrorDetail* error) noexcept nogil
+# For an encrypted file, before `pager_identify`.
+cdef int pager_take_key(Pager* pager, const uint8_t* key, ErrorDetail* error) noexcept nogil
+cdef int pager_open_seals(Pager* pager, int flags, ErrorDetail* error) noexcept nogil
+# E_WRONG_KEY unless the pager has the key of a whole header, or neither has one. After `pager_identify`.
+cdef int pager_check_key(Pager* pager, const FileHeader* header, ErrorDetail* error) noexcept nogil
+# Whether no copy of a block of seals is damaged.
+cdef bint pager_seals_whole(Pager* pager, uint64_t block) noexcept nogil
 cdef void pager_identify(Pager* pager, const uint8_t* env_id) noexcept nogil
 cdef int pager_map(Pager* pager, ErrorDetail* error) noexcept nogil
 cdef int pager_close(Pager* pager, ErrorDetail* error) noexcept nogil

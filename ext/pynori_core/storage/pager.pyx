@@ -1,17 +1,18 @@
 """Map, growth, verification and headers of the data file."""
 
-from libc.errno cimport ENODATA, ENOMEM
-from libc.stdlib cimport calloc, free
+from libc.errno cimport ENODATA, ENOMEM, errno
+from libc.stdlib cimport calloc, free, malloc
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_VERSION, OK, atomic_add64, atomic_load64, atomic_store64, atomic_store_pointer, error_clear, error_set,
-    hash64, load32, max64,
+    E_CORRUPT, E_VERSION, E_WRONG_KEY, OK, atomic_add64, atomic_load64, atomic_store64, atomic_store_pointer,
+    error_clear, error_set, hash64, load32, max64,
 )
 
 cdef enum:
     HASH_ALGORITHM_XXH3 = 1
     VERIFY_PAGES = 4               # pages of a run that are read and hashed at a time, on the stack
+    SEALED_WRITE_PAGES = 32        # neighbours that are encrypted and written at a time
 
 
 cdef int pager_open(Pager* pager, Disk* disk, int flags, ErrorDetail* error) noexcept nogil:
@@ -32,6 +33,8 @@ cdef void pager_identify(Pager* pager, const uint8_t* env_id) noexcept nogil:
     memcpy(pager.env_id, env_id, 16)
     pager.env_id_short = load32(env_id)
     pager.hash_seed = hash64(env_id, 16, 0)
+    if pager.cipher != NULL:
+        cipher_derive(pager.cipher, env_id)
 
 
 cdef int pager_map(Pager* pager, ErrorDetail* error) noexcept nogil:
@@ -42,7 +45,10 @@ cdef int pager_map(Pager* pager, ErrorDetail* error) noexcept nogil:
     map.size_bytes = PAGER_WINDOW_BYTES_MIN
     while map.size_bytes < (pager.file_pages << PAGE_SHIFT) * 2:
         map.size_bytes *= 2
-    result = pager.disk.map(pager.file, map.size_bytes, &map.base)
+    if pager.cipher == NULL:
+        result = pager.disk.map(pager.file, map.size_bytes, &map.base)
+    else:
+        result = pager_view(pager, map)
     if result != 0:
         free(map)
         return disk_error(error, result, b"map", DATA_NAME, 0)
@@ -56,13 +62,19 @@ cdef int pager_close(Pager* pager, ErrorDetail* error) noexcept nogil:
     cdef PagerMap* map = pager.map
     cdef PagerMap* older
     cdef int result
+    pager_close_window(pager)
     while map != NULL:
         older = map.older
         guard_remove(map.base)
-        pager.disk.unmap(pager.file, map.base, map.size_bytes)
+        if pager.cipher == NULL:
+            pager.disk.unmap(pager.file, map.base, map.size_bytes)
         free(map)
         map = older
     pager.map = NULL
+    seals_close(<Seals*>pager.seals)
+    cipher_release(pager.cipher)
+    pager.seals = NULL
+    pager.cipher = NULL
     if pager.file == NULL:
         return OK
     result = pager.disk.close(pager.file)
@@ -80,10 +92,10 @@ cdef int pager_grow(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept n
     target += step if step < PAGER_GROWTH_PAGES_MAX else PAGER_GROWTH_PAGES_MAX
     if target < pages:
         target = pages
-    result = pager.disk.allocate(pager.file, target << PAGE_SHIFT)
+    result = pager_allocate(pager, target)
     if result != 0 and target > pages:
         target = pages             # a nearly full disk may still hold what is asked for
-        result = pager.disk.allocate(pager.file, target << PAGE_SHIFT)
+        result = pager_allocate(pager, target)
     if result != 0:
         return disk_error(error, result, b"grow", DATA_NAME, target << PAGE_SHIFT)
     if pager.map != NULL and target << PAGE_SHIFT > pager.map.size_bytes:
@@ -92,6 +104,11 @@ cdef int pager_grow(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept n
             return result
     atomic_store64(&pager.file_pages, target)
     return OK
+
+
+cdef int pager_allocate(Pager* pager, uint64_t pages) noexcept nogil:
+    cdef int result = 0 if pager.seals == NULL else seals_grow(<Seals*>pager.seals, pages)
+    return result or pager.disk.allocate(pager.file, pages << PAGE_SHIFT)
 
 
 cdef int pager_map_larger(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept nogil:
@@ -151,7 +168,14 @@ cdef int pager_read(Pager* pager, uint64_t page, uint32_t pages, uint8_t* buffer
     result = pager.disk.read(pager.file, buffer, <uint64_t>pages << PAGE_SHIFT, page << PAGE_SHIFT)
     if result == ENODATA:
         return corrupt(page, b"is cut off: the file is shorter than its header says", error)
-    return OK if result == 0 else disk_error(error, result, b"read", DATA_NAME, page << PAGE_SHIFT)
+    if result != 0:
+        return disk_error(error, result, b"read", DATA_NAME, page << PAGE_SHIFT)
+    return pager_unseal(pager, page, pages, buffer, error)
+
+
+cdef int pager_prepare(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:
+    """After OK the page, and of a run all of it, may be read through the map."""
+    return pager_verify(pager, page, error) if pager.cipher == NULL else pager_lend(pager, page, error)
 
 
 cdef int pager_verify(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:
@@ -196,6 +220,8 @@ cdef int pager_write(Pager* pager, PagerWrite* writes, int count, ErrorDetail* e
     cdef iovec vectors[PAGER_WRITE_PAGES_MAX * 2]
     cdef int first = 0
     cdef int i, used, result
+    if pager.cipher != NULL:
+        return pager_write_sealed(pager, writes, count, error)
     while first < count:
         used = 0
         i = first
@@ -229,21 +255,140 @@ cdef int pager_read_back(Pager* pager, uint64_t page, const uint8_t* data, Error
         pager.disk.close(file)
     if result != 0:
         return disk_error(error, result, b"read back", DATA_NAME, page << PAGE_SHIFT)
+    result = pager_unseal(pager, page, 1, buffer, error)
+    if result != OK:
+        return result
     if memcmp(buffer + 8, data + 8, PAGE_SIZE - 8) != 0:
         return corrupt(page, b"reads back different from what was written", error)
     return OK
 
 
 cdef int pager_sync(Pager* pager, ErrorDetail* error) noexcept nogil:
-    cdef int result
-    if pager.file.durable:
-        return OK
+    cdef int result = pager_store_seals(pager, error)
+    if result != OK or pager.file.durable:
+        return result
     result = pager.disk.sync(pager.file, DISK_SYNC_DATA)
     return OK if result == 0 else disk_error(error, result, b"sync", DATA_NAME, 0)
 
 
 cdef void pager_prefetch(Pager* pager, uint64_t page, uint32_t pages) noexcept nogil:
     pager.disk.prefetch(pager.file, page << PAGE_SHIFT, <uint64_t>pages << PAGE_SHIFT)
+
+
+# An encrypted file.
+
+cdef int pager_take_key(Pager* pager, const uint8_t* key, ErrorDetail* error) noexcept nogil:
+    if key == NULL:
+        return OK
+    pager.cipher = cipher_make(key)
+    return OK if pager.cipher != NULL else disk_error(error, ENOMEM, b"keep the key of", DATA_NAME, 0)
+
+
+cdef int pager_open_seals(Pager* pager, int flags, ErrorDetail* error) noexcept nogil:
+    cdef int result = OK if pager.cipher == NULL else seals_open(pager.disk, flags, <Seals**>&pager.seals, error)
+    if pager.seals == NULL or flags & DISK_READ_ONLY:
+        return result
+    result = seals_grow(<Seals*>pager.seals, pager.file_pages)     # a crash may have kept the data file's growth alone
+    return OK if result == 0 else disk_error(error, result, b"grow", SEALS_NAME, 0)
+
+
+cdef int pager_store_seals(Pager* pager, ErrorDetail* error) noexcept nogil:
+    """From here on the pages that were written can be read."""
+    return OK if pager.seals == NULL else seals_store(<Seals*>pager.seals, error)
+
+
+cdef bint pager_seals_whole(Pager* pager, uint64_t block) noexcept nogil:
+    return pager.seals == NULL or seals_are_whole(<Seals*>pager.seals, block)
+
+
+cdef int pager_unseal(Pager* pager, uint64_t first, uint32_t pages, uint8_t* data, ErrorDetail* error) noexcept nogil:
+    cdef Seal found
+    cdef uint64_t page
+    cdef int result
+    if pager.cipher == NULL:
+        return OK
+    for page in range(first, first + pages):
+        result = seals_find(<Seals*>pager.seals, page, &found, error)
+        if result != OK:
+            return result
+        if memcmp(&found, ZEROS, sizeof(Seal)) == 0:
+            return corrupt(page, b"has no seal: it was never written, or seals.pynori is damaged", error)
+        if not cipher_unseal(pager.cipher, KEY_PAGES, data, PAGE_SIZE, &page, sizeof(page), &found):
+            return corrupt(page, b"fails authentication: it is damaged, or was exchanged for another", error)
+        data += PAGE_SIZE
+    return OK
+
+
+cdef int pager_write_sealed(Pager* pager, PagerWrite* writes, int count, ErrorDetail* error) noexcept nogil:
+    cdef uint8_t* buffer = <uint8_t*>malloc(SEALED_WRITE_PAGES * PAGE_SIZE)
+    cdef int result = ENOMEM if buffer == NULL else 0
+    cdef uint64_t first = 0
+    cdef uint64_t used
+    cdef int i = 0
+    while i < count and result == 0:
+        first, used = writes[i].page, 0
+        while result == 0 and i < count and used < SEALED_WRITE_PAGES and writes[i].page == first + used:
+            result = pager_seal(pager, &writes[i], buffer + used * PAGE_SIZE)
+            i, used = i + 1, used + 1
+        if result == 0:
+            result = disk_write(pager.file, buffer, used * PAGE_SIZE, first << PAGE_SHIFT)
+    free(buffer)
+    return OK if result == 0 else disk_error(error, result, b"write", DATA_NAME, first << PAGE_SHIFT)
+
+
+cdef int pager_seal(Pager* pager, const PagerWrite* write, uint8_t* sealed) noexcept nogil:
+    cdef Seal* made = seals_add(<Seals*>pager.seals, write.page)
+    if made == NULL:
+        return ENOMEM
+    memcpy(sealed, write.data, PAGE_SIZE)
+    if not write.raw:
+        (<PageHeader*>sealed).hash = write.hash
+    if pager.window != NULL:
+        window_replace(<PageWindow*>pager.window, write.page, sealed)
+    cipher_seal(pager.cipher, KEY_PAGES, sealed, PAGE_SIZE, &write.page, sizeof(write.page), made)
+    return 0
+
+
+cdef int pager_view(Pager* pager, PagerMap* map) noexcept nogil:
+    if pager.window == NULL:
+        pager.window = window_make(pager)
+        if pager.window == NULL:
+            return errno
+        (<PageWindow*>pager.window).fill = pager_fill
+        (<PageWindow*>pager.window).forget = pager_forget
+    return window_view(<PageWindow*>pager.window, map.size_bytes, &map.base)
+
+
+cdef void pager_close_window(Pager* pager) noexcept nogil:
+    window_release(<PageWindow*>pager.window)
+    pager.window = NULL
+
+
+cdef int pager_fill(void* pager, uint64_t page, uint8_t* plain, ErrorDetail* error) noexcept nogil:
+    return pager_read(<Pager*>pager, page, 1, plain, error)
+
+
+cdef void pager_forget(void* pager, uint64_t page) noexcept nogil:
+    scratch_forget_verified((<Pager*>pager).scratch, page)
+
+
+cdef int pager_lend(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:
+    """As pager_verify, in the window. The hash of a run shows that its pages belong together."""
+    cdef const uint8_t* data = window_lend(<PageWindow*>pager.window, page, error)
+    cdef PageHeader header
+    cdef uint64_t hash, inner
+    if data == NULL or pager_check_image(pager, page, data, error) != OK:
+        return error.code
+    header = (<const PageHeader*>data)[0]
+    if not page_traits(header.type).run:
+        return OK
+    hash = pager_hash(pager, page, data, 1)
+    for inner in range(page + 1, page + header.run_pages):
+        data = window_lend(<PageWindow*>pager.window, inner, error)
+        if data == NULL:
+            return error.code
+        hash = hash64(data, PAGE_SIZE, hash)
+    return OK if hash == header.hash else corrupt(page, b"is a run without the hash of its bytes", error)
 
 
 # Headers.
@@ -286,16 +431,36 @@ cdef int pager_load_header(Pager* pager, FileHeader* header, ErrorDetail* error)
         return E_CORRUPT
     memcpy(header, &copy_a if valid_a and (not valid_b or copy_a.sequence > copy_b.sequence) else &copy_b,
            sizeof(FileHeader))
-    if header.version != FORMAT_VERSION or header.page_size != PAGE_SIZE \
+    if not FORMAT_VERSION <= header.version <= FORMAT_VERSION_SEALED or header.page_size != PAGE_SIZE \
             or header.hash_algorithm != HASH_ALGORITHM_XXH3:
-        error_set(error, E_VERSION, "%s: format version %u with pages of %u bytes; this build knows version %d",
-                  DATA_NAME, header.version, header.page_size, FORMAT_VERSION)
+        error_set(error, E_VERSION, "%s: format version %u with pages of %u bytes; this build knows 1 to %d",
+                  DATA_NAME, header.version, header.page_size, FORMAT_VERSION_SEALED)
         return E_VERSION
     if header.features_incompatible != 0:
         error_set(error, E_VERSION, "%s: needs features 0x%x, which this build does not know", DATA_NAME,
                   header.features_incompatible)
         return E_VERSION
     return OK
+
+
+cdef inline uint64_t header_bound_size(const FileHeader* header) noexcept nogil:
+    """Bytes of the header that its seal covers."""
+    return <uint64_t>(&header.encryption[0] - <const uint8_t*>header)
+
+
+cdef int pager_check_key(Pager* pager, const FileHeader* header, ErrorDetail* error) noexcept nogil:
+    if header.version != FORMAT_VERSION_SEALED:
+        if pager.cipher == NULL:
+            return OK
+        error_set(error, E_WRONG_KEY, "the files are not encrypted, yet a key was given")
+    elif pager.cipher == NULL:
+        error_set(error, E_WRONG_KEY, "the files are encrypted, and no key was given")
+    elif cipher_unseal(pager.cipher, KEY_HEADERS, <uint8_t*>header, 0, header, header_bound_size(header),
+                       <const Seal*>header.encryption):
+        return OK
+    else:
+        error_set(error, E_WRONG_KEY, "the files are encrypted with another key")
+    return E_WRONG_KEY
 
 
 cdef int pager_write_header(Pager* pager, FileHeader* header, uint64_t which, ErrorDetail* error) noexcept nogil:
@@ -305,6 +470,9 @@ cdef int pager_write_header(Pager* pager, FileHeader* header, uint64_t which, Er
     header.version = FORMAT_VERSION
     header.page_size = PAGE_SIZE
     header.hash_algorithm = HASH_ALGORITHM_XXH3
+    if pager.cipher != NULL:
+        header.version = FORMAT_VERSION_SEALED
+        cipher_seal(pager.cipher, KEY_HEADERS, sector, 0, header, header_bound_size(header), <Seal*>header.encryption)
     header.hash = header_hash(header)
     memset(sector, 0, sizeof(sector))
     memcpy(sector, header, sizeof(FileHeader))

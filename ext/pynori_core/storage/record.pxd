@@ -56,6 +56,8 @@ cdef struct RecordCursor:          # walks the pages of a payload
     const uint8_t* ranges
 
 cdef bint record_payload_valid(const RecordHeader* header, const uint8_t* stored) noexcept nogil
+# Decrypts a valid payload in place, and makes the header that of the plain record. False: it is not authentic.
+cdef bint record_unseal(const Cipher* cipher, RecordHeader* header, uint8_t* stored) noexcept nogil
 # Stands before the first page of a valid payload, which is decompressed into `plain` where that is needed.
 cdef int record_open(RecordCursor* cursor, const RecordHeader* header, const uint8_t* stored, RecordBuffer* plain,
                      ErrorDetail* error) noexcept nogil

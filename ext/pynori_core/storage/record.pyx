@@ -71,7 +71,7 @@ cdef void record_release(RecordEncoder* encoder) noexcept nogil:
 
 
 cdef uint64_t record_bound(uint64_t pages) noexcept nogil:
-    return record_size(pages * RECORD_PAGE_BYTES_MAX)
+    return record_size(pages * RECORD_PAGE_BYTES_MAX + sizeof(Seal))
 
 
 cdef int record_reserve(RecordEncoder* encoder, uint64_t pages) noexcept nogil:
@@ -254,12 +254,41 @@ cdef uint8_t* encode_finish(RecordEncoder* encoder, RecordHeader* header) noexce
                               <int>(plain_sectors - SECTOR_SIZE - sizeof(RecordHeader)))
         if packed > 0:
             data = encoder.packed.data
-            payload = data + sizeof(RecordHeader)
             header.flags = JOURNAL_FLAG_LZ4
             header.stored_size = <uint64_t>packed
+    encode_hash(header, data + sizeof(RecordHeader))
+    return data
+
+
+cdef void encode_hash(RecordHeader* header, uint8_t* payload) noexcept nogil:
     hash128(payload, header.stored_size, 0, &header.payload_hash_low, &header.payload_hash_high)
     memset(payload + header.stored_size, 0, record_size(header.stored_size) - sizeof(RecordHeader) - header.stored_size)
-    return data
+
+
+# Encrypting. The hashes are those of the encrypted bytes, so a torn record is known without the key.
+
+cdef inline uint64_t record_bound_size(const RecordHeader* header) noexcept nogil:
+    """Bytes of the header that its seal covers: all before the hashes."""
+    return <uint64_t>(<const uint8_t*>&header.payload_hash_low - <const uint8_t*>header)
+
+
+cdef void record_seal(const Cipher* cipher, RecordHeader* header, uint8_t* payload) noexcept nogil:
+    """For a header that is complete but for its own hash."""
+    cdef uint64_t size = header.stored_size
+    header.flags |= JOURNAL_FLAG_SEALED
+    header.stored_size += sizeof(Seal)
+    cipher_seal(cipher, KEY_RECORDS, payload, size, header, record_bound_size(header), <Seal*>(payload + size))
+    encode_hash(header, payload)
+
+
+cdef bint record_unseal(const Cipher* cipher, RecordHeader* header, uint8_t* stored) noexcept nogil:
+    cdef uint64_t size = header.stored_size - sizeof(Seal)
+    if not header.flags & JOURNAL_FLAG_SEALED or not cipher_unseal(
+            cipher, KEY_RECORDS, stored, size, header, record_bound_size(header), <Seal*>(stored + size)):
+        return False
+    header.flags &= ~JOURNAL_FLAG_SEALED
+    header.stored_size = size
+    return True
 
 
 # Headers.
@@ -274,11 +303,12 @@ cdef bint record_header_valid(const RecordHeader* header, const uint8_t* env_id)
 
 
 cdef bint record_sizes_valid(const RecordHeader* header) noexcept nogil:
+    cdef uint64_t size = header.stored_size - (sizeof(Seal) if header.flags & JOURNAL_FLAG_SEALED else 0)
     if header.version != FORMAT_VERSION or header.plain_size > RECORD_PLAIN_BYTES_MAX:
         return False
     if header.flags & JOURNAL_FLAG_LZ4:
-        return 0 < header.stored_size <= header.plain_size
-    return header.stored_size == header.plain_size
+        return 0 < size <= header.plain_size
+    return size == header.plain_size
 
 
 # Decoding.

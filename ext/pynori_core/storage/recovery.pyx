@@ -181,7 +181,8 @@ cdef bint continues(Recovery* recovery, const RecordHeader* header) noexcept nog
 
 cdef int refuse_unknown(Recovery* recovery, const RecordHeader* header, ErrorDetail* error) noexcept nogil:
     """A whole record in its place that a newer build wrote must not be taken for a torn one."""
-    cdef unsigned int flags = header.flags & ~<unsigned int>(JOURNAL_FLAG_LZ4 | JOURNAL_FLAG_NEXT)
+    cdef unsigned int sealed = 0 if recovery.env.pager.cipher == NULL else JOURNAL_FLAG_SEALED
+    cdef unsigned int flags = header.flags & ~(JOURNAL_FLAG_LZ4 | JOURNAL_FLAG_NEXT | sealed)
     if header.previous_hash != recovery.chain or not record_header_valid(header, recovery.env.pager.env_id) \
             or (header.version == FORMAT_VERSION and flags == 0):
         return OK
@@ -220,11 +221,21 @@ cdef int follow(Recovery* recovery, ErrorDetail* error) noexcept nogil:
             return error.code
         if not record_payload_valid(&header, data + sizeof(RecordHeader)):
             return OK
-        result = replay(recovery, &header, data + sizeof(RecordHeader), error)
+        result = replay_stored(recovery, header, <uint8_t*>data + sizeof(RecordHeader), error)
         if result != OK:
             return result
         recovery.offset += record_size(header.stored_size)
     return OK
+
+
+cdef int replay_stored(Recovery* recovery, RecordHeader header, uint8_t* stored, ErrorDetail* error) noexcept nogil:
+    """A record with the right hashes was not torn: if its seal fails, somebody has changed it."""
+    if recovery.env.pager.cipher == NULL or record_unseal(recovery.env.pager.cipher, &header, stored):
+        return replay(recovery, &header, stored, error)
+    error_set(error, E_CORRUPT, "%s: the record of transaction %llu at offset %llu fails authentication",
+              recovery.reader.file.name, <unsigned long long>header.txn_id, <unsigned long long>recovery.offset)
+    error.offset = recovery.offset
+    return E_CORRUPT
 
 
 cdef int replay(Recovery* recovery, const RecordHeader* header, const uint8_t* stored,
@@ -384,6 +395,8 @@ cdef int flush_images(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     cdef void** slot
     cdef PageVersion* version
     cdef int result = flush_versions(env, UINT64_MAX, &pages, error)
+    if result == OK:
+        result = pager_store_seals(&env.pager, error)      # later records may need these pages
     if result != OK:
         return result
     page = scratch_next_dirty(&env.scratch, 0)

@@ -29,8 +29,6 @@ cdef extern from *:
     #endif
     }
     """
-    void* memory_take "pyn_memory_take"(size_t size, int populate) noexcept nogil
-    void memory_give "pyn_memory_give"(void* memory, size_t size) noexcept nogil
     void memory_discard "pyn_memory_discard"(void* memory, size_t size) noexcept nogil
     void poison "pyn_poison"(void* memory, size_t size) noexcept nogil
 
@@ -126,6 +124,13 @@ cdef void** scratch_slot(Scratch* scratch, uint64_t page) noexcept nogil:
         return NULL
     chunk = slot_chunk(scratch, page >> SLOT_CHUNK_SHIFT)
     return NULL if chunk == NULL else &chunk[page & (SLOT_CHUNK_PAGES - 1)]
+
+
+cdef void scratch_forget_verified(Scratch* scratch, uint64_t page) noexcept nogil:
+    """The next reader of the page in the map asks the pager for it. On any thread."""
+    cdef void** chunk = <void**>atomic_load_pointer(<void**>&scratch.slots[page >> SLOT_CHUNK_SHIFT])
+    if chunk != NULL:
+        compare_swap_pointer(&chunk[page & (SLOT_CHUNK_PAGES - 1)], <void*>SLOT_VERIFIED, <void*>SLOT_UNVERIFIED)
 
 
 cdef inline uint64_t* dirty_word(void** chunk, uint64_t page) noexcept nogil:

@@ -3,6 +3,7 @@
 A piece is ordinary memory to whoever uses it: the map of a file without a name, whose blocks were allocated before, so
 that a full disk is found here and not while somebody writes. The system moves its pages to the disk and back as it
 sees fit. Each chunk is a file of its own, and the disk has it back when its last piece is given back.
+In an encrypted environment a piece lies in a window (`window.pyx`), which moves sealed pages to that map and back.
 
 All of it belongs to whoever holds the writer's lock.
 """
@@ -19,9 +20,14 @@ cdef struct SpillChunk:
     uint32_t pieces
     uint32_t free_count
     uint32_t* free                 # numbers of the pieces that nobody has; behind the struct
+    uint8_t* stored                # the map of the file: `base`, unless it is encrypted
+    const Cipher* cipher           # NULL, as the two below, unless it is encrypted
+    void* window
+    Seal* seals                    # by page; all zeros: the file does not have the page
 
 cdef struct Spill:
     Disk* disk
+    const Cipher* cipher           # or NULL
     uint64_t bytes_max             # of the disk
     uint64_t reserved_bytes        # taken from it
     uint64_t used_bytes            # in pieces that somebody has

@@ -1,8 +1,9 @@
 """Chunks of equal pieces over files without names."""
 
 from libc.stdlib cimport calloc, free
+from libc.string cimport memcpy, memset
 
-from pynori_core.base cimport atomic_add64, max64
+from pynori_core.base cimport E_CORRUPT, OK, ErrorDetail, atomic_add64, error_set, load64, max64
 
 
 cdef SpillChunk* chunk_make(Spill* spill, uint64_t piece_bytes) noexcept nogil:
@@ -10,6 +11,8 @@ cdef SpillChunk* chunk_make(Spill* spill, uint64_t piece_bytes) noexcept nogil:
     cdef uint32_t pieces = <uint32_t>(size_bytes // piece_bytes)
     cdef SpillChunk* chunk
     cdef uint32_t number
+    if spill.cipher != NULL:
+        size_bytes = (size_bytes + unit_bytes - 1) & ~(unit_bytes - 1)
     if spill.disk == NULL or spill.reserved_bytes + size_bytes > spill.bytes_max:
         return NULL
     chunk = <SpillChunk*>calloc(1, sizeof(SpillChunk) + pieces * sizeof(uint32_t))
@@ -19,7 +22,12 @@ cdef SpillChunk* chunk_make(Spill* spill, uint64_t piece_bytes) noexcept nogil:
         free(chunk)
         return NULL
     guard_add(chunk.base, size_bytes, b"a file of spilled pages")
+    atomic_add64(&spill.reserved_bytes, size_bytes)
+    chunk.stored = chunk.base
     chunk.size_bytes = size_bytes
+    if spill.cipher != NULL and not chunk_encrypt(chunk, spill.cipher):
+        chunk_release(spill, chunk)
+        return NULL
     chunk.piece_bytes = piece_bytes
     chunk.pieces = pieces
     chunk.free_count = pieces
@@ -28,13 +36,44 @@ cdef SpillChunk* chunk_make(Spill* spill, uint64_t piece_bytes) noexcept nogil:
         chunk.free[number] = pieces - 1 - number
     chunk.next = spill.chunks
     spill.chunks = chunk
-    atomic_add64(&spill.reserved_bytes, size_bytes)
     return chunk
 
 
+cdef bint chunk_encrypt(SpillChunk* chunk, const Cipher* cipher) noexcept nogil:
+    cdef PageWindow* window = window_make(chunk)
+    chunk.cipher = cipher
+    chunk.window = window
+    chunk.seals = <Seal*>calloc(chunk.size_bytes >> PAGE_SHIFT, sizeof(Seal))
+    if window == NULL or chunk.seals == NULL:
+        return False
+    window.fill = chunk_fill
+    window.drain = chunk_drain
+    return window_view(window, chunk.size_bytes, &chunk.base) == 0
+
+
+cdef int chunk_fill(void* owner, uint64_t page, uint8_t* plain, ErrorDetail* error) noexcept nogil:
+    cdef SpillChunk* chunk = <SpillChunk*>owner
+    if load64(chunk.seals[page].nonce) == 0 and load64(chunk.seals[page].tag) == 0:
+        memset(plain, 0, PAGE_SIZE)
+        return OK
+    memcpy(plain, chunk.stored + (page << PAGE_SHIFT), PAGE_SIZE)
+    if cipher_unseal(chunk.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &chunk.seals[page]):
+        return OK
+    error_set(error, E_CORRUPT, "a file of spilled pages is damaged")
+    return E_CORRUPT
+
+
+cdef void chunk_drain(void* owner, uint64_t page, uint8_t* plain) noexcept nogil:
+    cdef SpillChunk* chunk = <SpillChunk*>owner
+    cipher_seal(chunk.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &chunk.seals[page])
+    memcpy(chunk.stored + (page << PAGE_SHIFT), plain, PAGE_SIZE)
+
+
 cdef void chunk_release(Spill* spill, SpillChunk* chunk) noexcept nogil:
-    guard_remove(chunk.base)
-    spill.disk.unspill(spill.disk, chunk.base, chunk.size_bytes)
+    window_release(<PageWindow*>chunk.window)
+    free(chunk.seals)
+    guard_remove(chunk.stored)
+    spill.disk.unspill(spill.disk, chunk.stored, chunk.size_bytes)
     atomic_add64(&spill.reserved_bytes, -chunk.size_bytes)
     free(chunk)
 

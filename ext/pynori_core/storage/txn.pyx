@@ -34,7 +34,7 @@ cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
     version = <PageVersion*>atomic_load_pointer(slot)
     if <uint64_t>version <= SLOT_VERIFIED:
         if version == <PageVersion*>SLOT_UNVERIFIED:
-            if pager_verify(&env.pager, page, &txn.error) != OK:
+            if pager_prepare(&env.pager, page, &txn.error) != OK:
                 return NULL
             compare_swap_pointer(slot, <void*>SLOT_UNVERIFIED, <void*>SLOT_VERIFIED)
         return txn.map_base + (page << PAGE_SHIFT)
@@ -47,7 +47,7 @@ cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
                       <unsigned long long>page, <unsigned long long>version.txn_id)
         return version.data
     if not atomic_load32(&last.flags) & VERSION_MAP_VERIFIED:
-        if pager_verify(&env.pager, page, &txn.error) != OK:
+        if pager_prepare(&env.pager, page, &txn.error) != OK:
             return NULL
         atomic_or32(&last.flags, VERSION_MAP_VERIFIED)
     return txn.map_base + (page << PAGE_SHIFT)

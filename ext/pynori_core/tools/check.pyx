@@ -11,25 +11,26 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from pynori_core.base cimport error_clear, hash64
 from pynori_core.storage cimport (
     BITMAP_PAGES, MAGIC_FILE, PAGE_BITMAP_FIRST, PAGE_CATALOG, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT, SECTOR_SIZE,
-    DiskHandle, Environment, FileHeader, Transaction, bitmap_page, bitmap_test, txn_page,
+    SEAL_BLOCK_PAGES, DiskHandle, Environment, FileHeader, Transaction, bitmap_page, bitmap_test, pager_seals_whole,
+    txn_page,
 )
 from pynori_core.base import CorruptError
 
 
-def check(directory):
+def check(directory, key=None):
     """Findings of one environment that nobody has open, as texts; an empty list when all is well.
 
     directory: a path, or a DiskHandle.
-    Raises: Busy when it is open; NotFound, DiskError, VersionError when its files cannot be read.
+    Raises: Busy when it is open; NotFound, DiskError, VersionError, WrongKey when its files cannot be read.
     """
     disk = directory if isinstance(directory, DiskHandle) else DiskHandle(os.fspath(directory))
     findings = check_headers(disk)
     try:
-        env = Environment.open(disk, read_only=True)
+        env = Environment.open(disk, read_only=True, key=key)
     except CorruptError as error:
         return [*findings, f"I7 violated: {error}" if "journal" in str(error) else f"I4 violated: {error}"]
     with env:
-        findings += check_environment(env)
+        findings += check_seals(env) + check_environment(env)
     return findings[:FINDINGS_MAX]
 
 
@@ -58,6 +59,16 @@ def check_headers(DiskHandle disk not None):
         elif any(content[sizeof(FileHeader):]):
             findings.append(f"I4: header copy {name} (page {page}) is followed by bytes that are not zero")
     return findings
+
+
+cdef list check_seals(Environment owner):
+    """E2. A crash may have torn a copy, which the recovery writes again."""
+    cdef uint64_t block
+    if owner.env.published_txn != owner.env.checkpoint_txn:
+        return []
+    return [f"E2 violated: seals.pynori: a copy of block {block} does not have the hash of its bytes"
+            for block in range(owner.env.published_file_pages // SEAL_BLOCK_PAGES + 1)
+            if not pager_seals_whole(&owner.env.pager, block)]
 
 
 cdef int check_free_space(Transaction owner, bytearray owned, uint64_t file_pages, list findings,

@@ -510,9 +510,9 @@ def check_index(Transaction owner not None):
     return checker.findings[:FINDINGS_MAX]
 
 
-def dump_terms(directory, str name not None):
+def dump_terms(directory, str name not None, key=None):
     """The terms of a field with the number of their entries, at most TERM_LINES_MAX lines."""
-    with Environment.open(directory, read_only=True) as env, env.read() as txn:
+    with Environment.open(directory, read_only=True, key=key) as env, env.read() as txn:
         yield from terms_lines(txn, name)
 
 

@@ -25,7 +25,7 @@ from pynori_core.storage cimport (
     PAGE_TRAITS, PAGE_TYPES, PAGE_TYPE_BITMAP, PAGE_TYPE_CATALOG, PAGE_TYPE_LEAF, PAGE_TYPE_RUN, SECTOR_SIZE,
     BranchEntry, DiskHandle, Environment, FileHeader, LeafEntry, PageHeader, RecordHeader, RunReference, Transaction,
     TreeHeader, bitmap_count_used, catalog_tree, journal_number, page_traits, record_header_valid,
-    record_payload_valid, record_size, record_sizes_valid,
+    record_payload_valid, record_size, record_sizes_valid, FORMAT_VERSION_SEALED,
 )
 from pynori_core.trees cimport (
     IndexEntry, Value, branch_entry, branch_key, leaf_entry, leaf_key, leaf_value, page_sound, table_find, tree_get64,
@@ -60,7 +60,7 @@ def dump_header(directory):
 
 def header_lines(bytes content not None):
     cdef const FileHeader* copy = <const FileHeader*><const char*>content
-    yield f"  format version     {copy.version}"
+    yield f"  format version     {copy.version}" + (", encrypted" if copy.version == FORMAT_VERSION_SEALED else "")
     yield (f"  features           compatible 0x{copy.features_compatible:x}, read only 0x{copy.features_read_only:x}, "
            f"incompatible 0x{copy.features_incompatible:x}")
     yield f"  environment id     {copy.env_id[:16].hex()}"
@@ -136,14 +136,16 @@ def payload_whole(DiskHandle disk not None, str name not None, uint64_t offset, 
 
 # Pages.
 
-def dump_page(directory, uint64_t number):
+def dump_page(directory, uint64_t number, key=None):
     """Lines about one page as of the last transaction; if it does not verify, as it lies in the data file."""
     cdef bytes content
     try:
-        with Environment.open(directory, read_only=True) as env, env.read() as txn:
+        with Environment.open(directory, read_only=True, key=key) as env, env.read() as txn:
             content = txn.page(number)
     except CorruptError as error:
         yield f"not to be trusted: {error}"
+        if key is not None:
+            return
         content = DiskHandle(os.fspath(directory)).read("data.pynori", number << PAGE_SHIFT, PAGE_SIZE)
     yield from page_lines(content)
 
@@ -217,23 +219,23 @@ def preview(bytes value not None):
 
 # Trees and documents.
 
-def dump_tree(directory, str name not None):
+def dump_tree(directory, str name not None, key=None):
     """A tree's counters, then its entries in order, at most LINES_MAX."""
-    with Environment.open(directory, read_only=True) as env, env.read() as txn:
+    with Environment.open(directory, read_only=True, key=key) as env, env.read() as txn:
         view = txn.tree(name.encode())
         for what, count in view.statistics().items():
             yield f"{what}: {count}"
-        for index, (key, value) in enumerate(view.items()):
+        for index, (entry, value) in enumerate(view.items()):
             if index == LINES_MAX:
                 yield f"and {len(view) - LINES_MAX} more"
                 return
-            shown = key if isinstance(key, int) else preview(bytes(key))
+            shown = entry if isinstance(entry, int) else preview(bytes(entry))
             yield f"  {shown} = {len(value)} bytes {preview(bytes(value[:PREVIEW_SIZE + 1]))}"
 
 
-def dump_document(directory, str id not None):
+def dump_document(directory, str id not None, key=None):
     """The newest row of a document: where it lies, its change vector, and its JSON."""
-    with Environment.open(directory, read_only=True) as env, env.read() as txn:
+    with Environment.open(directory, read_only=True, key=key) as env, env.read() as txn:
         yield from document_lines(txn, id.encode())
 
 

@@ -58,8 +58,8 @@ cdef class Salvage:
     cdef list lost_rows                # (etag, why)
     cdef list lost_pages
 
-    def __init__(self, directory):
-        self.wreck = Wreck(directory)
+    def __init__(self, directory, key=None):
+        self.wreck = Wreck(directory, key)
         memset(&self.memory, 0, sizeof(Txn))
         self.decoding = &self.memory
         self.trees = {}

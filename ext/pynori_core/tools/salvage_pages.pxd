@@ -26,7 +26,9 @@ cdef class Wreck:
     cdef dict images                       # page -> (transaction, bytes): from the journals
     cdef dict inner                        # inner page of a run in `images` -> its first page
 
-    cdef int open_data(self) except -1
+    cdef int open_data(self, bytes secret) except -1
+    cdef int check_key(self, list headers, list records) except -1
+    cdef bytearray plain_record(self, JournalRecord record)
     cdef int scan_journal(self, str name, uint64_t number, list found) except -1
     cdef int replay(self, list records) except -1
     cdef int gap(self, uint64_t first, uint64_t end) except -1

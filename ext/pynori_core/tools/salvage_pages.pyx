@@ -10,15 +10,16 @@ import os
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
-from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, error_clear, hash64
+from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, error_clear, hash64, raise_error
 from pynori_core.storage cimport (
     DISK_READ_ONLY, ENTRY_RAW, ENTRY_WHOLE, MAGIC_FILE, MAGIC_RECORD, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT,
     PAGE_SIZE, RUN_PAGES_MAX, SECTOR_SIZE, FileHeader, PageHeader, RecordHeader, journal_number, page_traits,
     page_type_known, pager_close, pager_identify, pager_open, pager_read, pager_verify, record_apply,
     record_buffer_release, record_header_valid, record_next, record_open, record_payload_valid, record_size,
-    record_sizes_valid,
+    record_sizes_valid, JOURNAL_FLAG_SEALED, cipher_secret, pager_check_key, pager_open_seals, pager_take_key,
+    record_unseal,
 )
-from pynori_core.base import CorruptError
+from pynori_core.base import CorruptError, WrongKey
 
 DATA_NAME = "data.pynori"
 SCAN_BYTES = 1 << 20               # of a journal, read at a time
@@ -35,7 +36,7 @@ cdef class JournalRecord:
 cdef class Wreck:
     """An environment that nobody has open, opened for salvage; `close` it. Nothing is written."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, key=None):
         self.disk = directory if isinstance(directory, DiskHandle) else DiskHandle(os.fspath(directory))
         self.notes = []
         self.lost_pages = []
@@ -45,13 +46,17 @@ cdef class Wreck:
         self.images = {}
         self.inner = {}
         self.checkpoint_txn = 0
-        self.open_data()
+        self.open_data(cipher_secret(key))
         headers = self.headers()
         found = self.scan_journals()
         self.env_id = self.choose_id(headers, found)
         pager_identify(&self.pager, <const uint8_t*><const char*>self.env_id)
-        self.checkpoint_txn = max((txn_id for id, txn_id in headers if id == self.env_id), default=0)
-        self.replay([record for id, record in found if id == self.env_id and record.is_whole])
+        own = [header for id, header in headers if id == self.env_id]
+        whole = [record for id, record in found if id == self.env_id and record.is_whole]
+        self.check_key(own, whole)
+        for header in own:
+            self.checkpoint_txn = max(self.checkpoint_txn, (<const FileHeader*><const char*>header).checkpoint_txn)
+        self.replay([record for record in whole if key is None or self.plain_record(record) is not None])
         last = max((record.txn_id for id, record in found if id == self.env_id), default=0)
         self.gap(self.last_txn + 1, last + 1)
 
@@ -61,15 +66,17 @@ cdef class Wreck:
     def close(self):
         cdef ErrorDetail ignored
         error_clear(&ignored)
-        if self.is_open:
-            self.is_open = False
-            pager_close(&self.pager, &ignored)
+        self.is_open = False
+        pager_close(&self.pager, &ignored)
 
-    cdef int open_data(self) except -1:
+    cdef int open_data(self, bytes secret) except -1:
         """The data file; without one the journals may still hold something."""
         cdef ErrorDetail error
         error_clear(&error)
-        if pager_open(&self.pager, self.disk.disk, DISK_READ_ONLY, &error) == OK:
+        pager_open(&self.pager, self.disk.disk, DISK_READ_ONLY, &error)
+        if secret is not None and pager_take_key(&self.pager, secret, &error) != OK:
+            raise MemoryError()
+        if error.code == OK and pager_open_seals(&self.pager, DISK_READ_ONLY, &error) == OK:
             self.is_open = True
         else:
             self.pager.file_pages = 0
@@ -79,7 +86,7 @@ cdef class Wreck:
     # ---- whose pages these are
 
     def headers(self):
-        """(environment id, checkpoint transaction) of each whole copy of the file header."""
+        """(environment id, bytes) of each whole copy of the file header."""
         cdef const FileHeader* header
         cdef bytes content
         found = []
@@ -91,7 +98,7 @@ cdef class Wreck:
                 continue
             header = <const FileHeader*><const char*>content
             if header.magic == MAGIC_FILE and header.hash == hash64(header, sizeof(FileHeader) - 8, 0):
-                found.append((header.env_id[:16], header.checkpoint_txn))
+                found.append((header.env_id[:16], content))
             else:
                 self.notes.append(f"header copy {name} is not whole")
         return found
@@ -116,7 +123,31 @@ cdef class Wreck:
                 weights[id] += ID_PAGES_MAX * (pager_verify(&self.pager, page, &error) == OK)
         return max(candidates, key=lambda id: weights[id])
 
+    cdef int check_key(self, list headers, list records) except -1:
+        """Raises WrongKey unless a whole header or a whole record agrees with the key, or with having none."""
+        cdef ErrorDetail error
+        error_clear(&error)
+        for header in headers:
+            if pager_check_key(&self.pager, <const FileHeader*><const char*>header, &error) == OK:
+                return 0
+        for record in records:
+            if self.plain_record(record) is not None:
+                return 0
+        if headers:
+            raise_error(&error)
+        if records:
+            raise WrongKey("the key of the journals is missing, or is not the one that was given")
+        return 0
+
     # ---- journals
+
+    cdef bytearray plain_record(self, JournalRecord record):
+        """Header and payload, decrypted; None: the key does not fit it."""
+        cdef bytearray content = bytearray(self.disk.read(record.name, record.offset, record.size))
+        cdef RecordHeader* header = <RecordHeader*><char*>content
+        if self.pager.cipher == NULL:
+            return None if header.flags & JOURNAL_FLAG_SEALED else content
+        return content if record_unseal(self.pager.cipher, header, <uint8_t*>(header + 1)) else None
 
     def scan_journals(self):
         """(environment id, JournalRecord) of every record in every journal that has a whole header."""
@@ -198,7 +229,10 @@ cdef class Wreck:
     cdef int replay_record(self, JournalRecord record, uint64_t whole_from, RecordBuffer* plain) except -1:
         cdef ErrorDetail error
         cdef RecordCursor cursor
-        cdef bytes content = self.disk.read(record.name, record.offset, record.size)
+        cdef bytearray content = self.plain_record(record)
+        if content is None:
+            self.notes.append(f"{record}: makes no sense")
+            return 0
         cdef const uint8_t* data = <const uint8_t*><const char*>content
         cdef int code
         error_clear(&error)
@@ -318,8 +352,6 @@ cdef class Wreck:
             page += count
 
     cdef bint blank(self, uint64_t page) except -1:
-        cdef ErrorDetail error
         cdef bytearray content = bytearray(PAGE_SIZE)
-        error_clear(&error)
-        return page < self.pager.file_pages \
-            and pager_read(&self.pager, page, 1, <uint8_t*><char*>content, &error) == OK and not any(content)
+        return page < self.pager.file_pages and self.is_open and self.disk.disk.read(
+            self.pager.file, <char*>content, PAGE_SIZE, page << PAGE_SHIFT) == 0 and not any(content)

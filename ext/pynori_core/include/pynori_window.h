@@ -1,0 +1,66 @@
+/* What storage/window.pyx needs of the system: memory that stays in this process, and the handler of SIGSEGV. */
+#ifndef PYNORI_WINDOW_H
+#define PYNORI_WINDOW_H
+
+#include <errno.h>
+#include <fcntl.h>
+#include <signal.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <string.h>
+#include <sys/mman.h>
+
+/* Neither a core dump nor a child gets these bytes. */
+static inline void pyn_memory_conceal(void *memory, size_t size) {
+    (void)madvise(memory, size, MADV_DONTDUMP);
+    (void)madvise(memory, size, MADV_DONTFORK);
+}
+
+static inline void pyn_punch_hole(int descriptor, uint64_t offset, uint64_t size) {
+    (void)fallocate(descriptor, FALLOC_FL_PUNCH_HOLE | FALLOC_FL_KEEP_SIZE, (off_t)offset, (off_t)size);
+}
+
+/* How many stretches of equal protection the system allows a process. */
+static inline uint64_t pyn_mappings_max(void) {
+    unsigned long count = 0;
+    FILE *file = fopen("/proc/sys/vm/max_map_count", "re");
+    if (file == NULL || fscanf(file, "%lu", &count) != 1) count = 65530;
+    if (file != NULL) fclose(file);
+    return count;
+}
+
+static int (*pyn_fault_mend)(void *address);
+static struct sigaction pyn_fault_previous;
+
+static void pyn_fault_handle(int number, siginfo_t *info, void *context) {
+    int saved = errno;
+    int mended = info->si_code == SEGV_ACCERR && pyn_fault_mend(info->si_addr);
+    errno = saved;
+    if (mended) return;
+    /* A handler that came between two of our installations raises the signal again, and must not get it back. */
+    if (info->si_code <= 0 || pyn_fault_previous.sa_handler == SIG_DFL || pyn_fault_previous.sa_handler == SIG_IGN) {
+        signal(number, SIG_DFL);
+        raise(number);
+    } else if (pyn_fault_previous.sa_flags & SA_SIGINFO) {
+        pyn_fault_previous.sa_sigaction(number, info, context);
+    } else {
+        pyn_fault_previous.sa_handler(number);
+    }
+}
+
+/* Makes ours the first handler, also when another one has taken its place. `mend` answers 0 for foreign addresses. */
+static void pyn_fault_claim(int (*mend)(void *address)) {
+    struct sigaction action;
+    sigaction(SIGSEGV, NULL, &action);
+    if (action.sa_sigaction == pyn_fault_handle) return;
+    pyn_fault_previous = action;
+    pyn_fault_mend = mend;
+    memset(&action, 0, sizeof action);
+    action.sa_sigaction = pyn_fault_handle;
+    action.sa_flags = SA_SIGINFO | SA_ONSTACK;
+    sigfillset(&action.sa_mask);
+    sigdelset(&action.sa_mask, SIGBUS);
+    sigaction(SIGSEGV, &action, NULL);
+}
+
+#endif
