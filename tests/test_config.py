@@ -204,6 +204,7 @@ def test_each_spelling_on_the_page_works(option: Option) -> None:
     """A setting is found under each of its names, on the command line, in the environment and in a settings file."""
     default = str(option.default)
     text = default if option.default is not None else "7" if "number" in option.kind.allowed else "127.0.0.1:7"
+    text = "AB" * 20 if "thumbprints" in option.kind.allowed else text
     value = option.kind.parse(text)
     for spelling in option.spellings:
         assert f"`--{spelling}`" in page() and f"`{variable_of(spelling)}`" in page()
@@ -212,7 +213,7 @@ def test_each_spelling_on_the_page_works(option: Option) -> None:
             ([], {variable_of(spelling): text}),
             ([], {"PYNORI_SETTINGS": json.dumps({spelling: text})}),
         ):
-            if option.field.startswith("certificate_"):
+            if option.field.startswith(("certificate_", "admin_thumbprints")):
                 arguments += ["--url=https://127.0.0.1:7", *(["--cert=x"] * (option.field != "certificate_path"))]
             loaded = load(arguments, env, search=False)
             assert getattr(loaded.settings, option.field) == value

@@ -30,6 +30,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "compact": ("compact", "Rewrite the files of a closed database without free space."),
     "salvage": ("salvage", "Save the documents of a database that does not open."),
     "inspect": ("inspect", "Print what the files of a closed database hold."),
+    "audit": ("audit", "Verify the audit log of a server."),
     "routes": ("routes", "List the HTTP routes."),
     "options": ("options", "List the settings of the server."),
     "version": ("version", "Print the versions of program, file format and protocol."),

@@ -32,6 +32,9 @@ class Settings:
     log_directory: Path | None = None
     shutdown_grace_seconds: int = limits.SHUTDOWN_GRACE_MS // 1_000
     unsecured_access: str = "Local"
+    admin_thumbprints: tuple[str, ...] | None = None
+    audit_directory: Path | None = None
+    audit_kept_hours: int = 365 * 24
     allow_unsafe_filesystem: str | None = None
     disk_free_warn_percent: int = limits.DISK_FREE_WARN_PERCENT
     disk_free_refuse_percent: int = limits.DISK_FREE_REFUSE_PERCENT
@@ -155,6 +158,20 @@ def _embedding_url(text: str) -> str:
     if scheme not in ("http", "https") or not host or "@" in host or " " in rest:
         raise ValueError(text)
     return f"{scheme}://{host}/{'v1/embeddings' if path in ('', 'v1', 'v1/') else path}"
+
+
+def thumbprint(text: str, sizes: tuple[int, ...] = (40, 64)) -> str:
+    """The upper-case digits of a certificate's hash, as openssl or a browser shows it. Raises: ValueError."""
+    # Windows puts an invisible mark before the digits.
+    digits = bytes.fromhex(text.rpartition("=")[2].replace(":", "").replace("\u200e", "")).hex().upper()
+    if len(digits) not in sizes:
+        raise ValueError(text)
+    return digits
+
+
+def _thumbprints(text: str) -> tuple[str, ...]:
+    parts = (each.strip("[]'\" ") for each in text.replace(",", ";").split(";"))  # a file may have a list
+    return tuple(map(thumbprint, filter(None, parts)))
 
 
 def _path(text: str) -> Path:
@@ -297,6 +314,29 @@ OPTIONS: tuple[Option, ...] = (
         ("unsecured-access-allowed",),
         "Who may reach the server without TLS. Local allows only this machine. An address that other machines reach "
         "needs PrivateNetwork or PublicNetwork.",
+    ),
+    Option(
+        "Security.WellKnownCertificates.Admin",
+        "admin_thumbprints",
+        Kind("SHA-1 or SHA-256 thumbprints, separated by semicolons", _thumbprints),
+        ("admin-certificates",),
+        "Client certificates that are cluster admins on this node without a registration.",
+    ),
+    Option(
+        "Security.AuditLog.FolderPath",
+        "audit_directory",
+        FOLDER,
+        ("audit-dir",),
+        "The folder of this node's audit log. Without it, a secured server uses the folder Audit in DataDir, and an "
+        "unsecured one keeps no such log.",
+    ),
+    Option(
+        "Security.AuditLog.RetentionTimeInHrs",
+        "audit_kept_hours",
+        _integer(1, 100 * 365 * 24),
+        ("audit-retention",),
+        "The server deletes the files of the audit log that are older than this.",
+        "hours",
     ),
     Option(
         "AllowUnsafeFilesystem",

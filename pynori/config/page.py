@@ -167,6 +167,11 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("SCRIPT_LOAD_ROUNDS_MAX", "compare-exchange values in a chain, in a C# map", "Shorten the chain."),
         Limit("SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX", "documents of one call", "Load fewer documents."),
     ),
+    "Client certificates": (
+        Limit("CERTIFICATES_MAX", "registered certificates", "Delete those that have expired."),
+        Limit("CERTIFICATE_SIZE_BYTES_MAX", "one certificate", "Give it fewer names."),
+        Limit("CERTIFICATE_NAME_SIZE_MAX", "characters of its name", "Shorten the name."),
+    ),
     "Clusters": (
         Limit("CLUSTER_NODES_MAX", "nodes of one cluster", "Start another cluster, and replicate to it."),
         Limit("DATABASES_MAX", "databases of one cluster", "Start another cluster."),

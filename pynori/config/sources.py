@@ -181,7 +181,8 @@ def _check_tls(settings: Settings, origins: Mapping[str, str]) -> None:
     """Addresses and certificate must agree. Raises: BadSetting."""
     for option in OPTIONS:
         value, origin = getattr(settings, option.field), origins[option.field]
-        if option.field.startswith("certificate_") and value and value != option.default and not settings.secured:
+        needs_tls = option.field.startswith("certificate_") or option.field == "admin_thumbprints"
+        if needs_tls and value and value != option.default and not settings.secured:
             raise BadSetting(f"{option.name} (from {origin}) needs Security.Certificate.Path")
         if option.kind is SERVER_ADDRESS and value and Address.parse(value).is_secure != settings.secured:
             if settings.secured:

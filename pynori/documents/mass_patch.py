@@ -53,7 +53,7 @@ class MassPatch:
     def __init__(self, database: Database, script: PatchScript) -> None:
         self._database = database
         self._script = script
-        self._program = script.program(database.name)
+        self._program = script.program(f"patches/{database.id}")
         self._plain = PlainCalls(database.scripts, self._program, script.arguments)
         self._pause = 0  # parts for which no batch is tried, since the last try was in vain
 

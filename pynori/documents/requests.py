@@ -158,7 +158,7 @@ class Patcher:
         """Run the script once; in a child process when it takes long. Raises JavaScriptError."""
         if job is not None:
             job.check()
-        program = script.program(self._database.name)
+        program = script.program(f"patches/{self._database.id}")
         outcome = self._scripts.call_short(program, input, load, self._value_of)
         if outcome is not None:
             return outcome

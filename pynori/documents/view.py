@@ -21,6 +21,7 @@ from pynori.errors import InvalidArgument, PynoriError
 class PreparedDatabase(Protocol):
     """The part of a database that preparing uses."""
 
+    id: str
     name: str
     node_tag: str
 

@@ -37,15 +37,34 @@ class Caller:
     id: str = ""  # owns the operations that the caller begins; a renewed certificate keeps it
     name: str = ""  # under which the certificate is registered
     thumbprint: str = ""  # of the certificate; "": the server asks for none
+    certificate: bytes = field(default=b"", repr=False)  # DER
+    address: str = ""  # host and port, where an audit log wants them
+
+    def held(self, database_name: str) -> Permission:
+        """The highest permission of the caller for a database; "": for the server."""
+        if database_name and self.server < OPERATOR:
+            return self.databases.get(database_name.lower(), Permission.NONE)
+        return self.server
 
     def holds(self, permission: Permission, database_name: str) -> bool:
         """Whether the caller has this permission for a database; "": for the server."""
-        held = self.server
-        if database_name and held < OPERATOR:
-            held = self.databases.get(database_name.lower(), Permission.NONE)
-        return held >= permission
+        return self.held(database_name) >= permission
+
+    def may_follow(self, database_name: str, owner: str) -> bool:
+        """Whether the caller may see and end an operation. owner: the id of who began it; "": the server did."""
+        if self.server >= OPERATOR:
+            return True
+        return owner == self.id if owner else self.holds(Permission.DATABASE_ADMIN, database_name)
 
 
 OPERATOR = Permission.OPERATOR  # looked up with every request
-# Every caller of a server that asks for no certificates.
+# By the words of the clients: what a certificate holds for the server, and for a database.
+CLEARANCES = {
+    "ValidUser": Permission.READ,
+    "Operator": Permission.OPERATOR,
+    "ClusterAdmin": Permission.CLUSTER_ADMIN,
+    "ClusterNode": Permission.CLUSTER_ADMIN,
+}
+ACCESSES = {"Read": Permission.READ, "ReadWrite": Permission.WRITE, "Admin": Permission.DATABASE_ADMIN}
+# Every caller of a server that asks for no certificates and keeps no audit log. Its requests pass unchecked.
 ANYBODY = Caller(Permission.CLUSTER_ADMIN)

@@ -19,7 +19,8 @@ Paths and shapes are those of RavenDB's HTTP API, so that its clients work uncha
 `/livez`, `/readyz`, `/metrics`, `/debug/routes` and [import](import.md#over-http) are Pynori's own. Paths and keys of
 query strings ignore letter case.
 
-- *needs* is the permission that the server asks for. Without TLS every caller holds all permissions.
+- *needs* is the permission that the server asks for. Without TLS every caller holds all permissions. With TLS every
+  route needs a known certificate, and a few need [more for some requests](security.md#permissions).
 - *body* says whether a route takes a body: `whole`, at most 128 MB, or `stream`, of any size.
 
 ## Compression

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 
 from pynori import limits
-from pynori.errors import BadRequest, Forbidden, LimitExceeded, UnsupportedEncoding
+from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
 from pynori.http.body import GZIP, ZSTD, body_too_large
 from pynori.http.request import Body, Request
 from pynori.runtime.channel import UPGRADE
@@ -43,8 +43,8 @@ def check_head(request: Request, version: str) -> None:
     origin = fields.get(b"origin")
     reads = request.method in ("GET", "HEAD") and b"upgrade" not in fields
     if origin is not None and not reads and origin.partition(b"://")[2] != host:
-        # A browser attaches certificates to whatever page asks it to; only pages of this server may change things.
-        raise Forbidden("a page of another origin may not change anything on this server")
+        # This holds without TLS too. A secured server also refuses the reads of such a page: origins.py.
+        request.refuse("a page of another origin may not change anything on this server")
 
 
 def takes_gzip(request: Request) -> bool:

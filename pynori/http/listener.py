@@ -13,9 +13,11 @@ from __future__ import annotations
 
 import asyncio
 import socket
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from dataclasses import replace
 from email.utils import format_datetime
+from functools import partial
+from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from prometheus_client.core import CounterMetricFamily, Metric
@@ -23,6 +25,8 @@ from pynori_core.http import Moment, now_us
 
 from pynori.config import Settings
 from pynori.errors import BadRequest, Overloaded, PynoriError
+from pynori.http.access import ANYBODY, Permission
+from pynori.http.audit import address_of
 from pynori.http.budget import Budget
 from pynori.http.deadlines import ListenerLimits, check_time
 from pynori.http.protocol import Connection
@@ -36,9 +40,13 @@ from pynori.runtime import sockets
 from pynori.runtime.address import Address
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.tls import Handshakes
+from pynori.server.audit import AuditLog
 from pynori.server.memory import budget_bytes
 from pynori.server.server import Server
 from pynori.server.tenants.gates import Gate
+
+if TYPE_CHECKING:
+    from pynori.http.door import Door
 
 NOT_TLS = "This server speaks only TLS: begin its address with https, and show a client certificate"
 OVERLOADED = (
@@ -77,6 +85,8 @@ class Listener:
         self.moment = Moment()  # as of the last tick: exact enough for deadlines
         self.connections: set[Connection] = set()
         self.handshakes: Handshakes | None = None
+        self.door: Door | None = None
+        self.audit: AuditLog | None = None
         self.refused = 0  # connections above the limit
         self._given_away = WeakSet[asyncio.Transport]()  # to protocols that are not HTTP
         self._requests_ended = 0  # requests of connections that are gone
@@ -92,10 +102,15 @@ class Listener:
 
     async def start(self, address: Address) -> None:
         """Listen at an address. Raises: as `sockets.listen`."""
+        accept: Callable[[], asyncio.Protocol] = partial(Connection, self)
         if address.is_secure and self.server.tls is not None:
+            from pynori.http.door import Door
+
+            self.door = Door(self.server, partial(Connection, self), self._last_answer)
+            accept = self.door.arrival
             self.handshakes = Handshakes(self.server.tls.begin_session, self._last_answer(BadRequest(NOT_TLS)))
             self.server.metrics.add_source(self._handshake_families)
-        self.address, self._sockets = await sockets.listen(address, lambda: Connection(self), self.handshakes)
+        self.address, self._sockets = await sockets.listen(address, accept, self.handshakes)
 
     @property
     def secured(self) -> bool:
@@ -129,6 +144,8 @@ class Listener:
             connection.abort()
         if self.handshakes is not None:
             self.handshakes.close()
+        if self.door is not None:
+            self.door.close()
         for transport in self._given_away:
             transport.abort()
         self._ticker.cancel()
@@ -143,6 +160,8 @@ class Listener:
             transport.close()
             return
         self.connections.add(connection)
+        if self.audit is not None and connection.caller is ANYBODY:
+            connection.caller = replace(ANYBODY, address=address_of(transport))
         if self._is_frozen:
             transport.set_protocol(_Deaf(connection))
         raw = transport.get_extra_info("socket")
@@ -255,7 +274,7 @@ class Listener:
             lines += b"Refresh-Topology: true\r\n"
         if older(request.etag(b"client-configuration-etag"), configuration_etag):
             lines += b"Refresh-Client-Configuration: true\r\n"
-        return lines
+        return lines if lines and request.may(Permission.READ) else b""  # they tell that the database exists
 
     def _etags_of(self, database_name: str) -> tuple[int, int]:
         """Etags of the topology and of the client configuration, read again when the cluster's state has moved."""
@@ -294,6 +313,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener.unloaded = server.databases.unloaded
     listener.gates = server.databases.tenants.gates.by_name
     server.databases.tenants.gates.listeners.append(listener.forget_short_cuts)
+    listener.audit = server.audit
     await listener.start(address)
     server.databases.loading.users.append(listener.databases_in_use)
     return listener

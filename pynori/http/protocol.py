@@ -102,7 +102,7 @@ class Connection(ShortCuts, asyncio.Protocol):
     def __init__(self, listener: ConnectionListener) -> None:
         super().__init__(listener.moment)
         self.listener = listener
-        self.caller: Caller = ANYBODY  # the same for all requests; the native half relies on it
+        self.caller: Caller = ANYBODY  # after the first request, only `change_caller` sets it
 
         # The message that is being parsed.
         self.parser = httptools.HttpRequestParser(self)
@@ -127,6 +127,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         self.paused_at = 0.0
         self.peer_done = False  # the peer sends no more
         self.upgrading: Upgrade | None = None  # agreed to; the parser has not come to the end of the request
+        self.upgraded: Request | None = None  # that has asked for it
         self.behind_upgrade = b""  # what came behind the request that asks for an upgrade
         self.close_deadline = 0.0
         self.window_at = 0.0  # begin of the window over which the body's rate is measured, or of the head
@@ -315,6 +316,16 @@ class Connection(ShortCuts, asyncio.Protocol):
             self.queue.append(request)
             self.update_reading()
 
+    def change_caller(self, caller: Caller) -> bool:
+        """Go on with other permissions. False: a request under way has lost some, so the connection must end."""
+        before, self.caller = self.caller, caller
+        self.forget_short_cuts()
+        under_way = [each for each in (self.current, self.upgraded) if isinstance(each, Request)]
+        for request in (*under_way, self.request, *self.queue):
+            if request is not None:
+                request.caller = caller
+        return all(caller.held(each.database_name) >= before.held(each.database_name) for each in under_way)
+
     def start(self, request: Request) -> None:
         """Call the handler; answer at once when it has an answer at once."""
         reply: Reply
@@ -492,6 +503,7 @@ class Connection(ShortCuts, asyncio.Protocol):
 
     def upgrade(self, request: Request, upgrade: Upgrade) -> None:
         """Leave HTTP once the parser knows where the request ends. A request that asked for no upgrade gets a 426."""
+        self.upgraded = request
         if request.fields.get(b"upgrade", b"").lower() != upgrade.name.encode("ascii"):
             fields = field("Upgrade", upgrade.name)
             self.respond(request, Response(426, b"", fields, close=True))

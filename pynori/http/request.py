@@ -15,8 +15,10 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass, replace
 from enum import Enum
+from functools import partial
+from hashlib import sha256
 from types import CoroutineType
-from typing import Any, Protocol, TypeVar
+from typing import Any, NoReturn, Protocol, TypeVar
 from unicodedata import normalize
 from urllib.parse import unquote_to_bytes
 
@@ -34,12 +36,15 @@ from pynori.errors import (
     OperationFailed,
     PynoriError,
 )
-from pynori.http.access import Caller, Permission
+from pynori.http.access import ANYBODY, Caller, Permission
+from pynori.http.audit import AuditLine
 from pynori.http.body import BodyStream
 from pynori.http.budget import Budget, Claim
+from pynori.http.origins import is_cross_site
 from pynori.http.response import Answer, Reply, Response, settle
 from pynori.limits import REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
 from pynori.runtime.address import at_host
+from pynori.server.audit import AuditLog
 from pynori.server.open_database import OpenDatabase
 from pynori.server.server import Server
 
@@ -124,7 +129,13 @@ class Route:
 
     def call(self, request: Request) -> Reply:
         """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
-        self.admit(request)
+        if request.caller is not ANYBODY:
+            self.admit(request)
+            if self.is_audited and (line := request.begin_audit()):
+                return line.follow(partial(self._run, request))
+        return self._run(request)
+
+    def _run(self, request: Request) -> Reply:
         unloaded = request.listener.unloaded
         if unloaded and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
@@ -174,7 +185,9 @@ class Route:
         return refusal
 
     def admit(self, request: Request) -> None:
-        """Raises: Forbidden when the caller lacks the route's permission for the database in the path."""
+        """Raises: Forbidden when the caller lacks the route's permission, or the page of another site asks."""
+        if request.caller.thumbprint and is_cross_site(request.fields, self.path):
+            request.refuse("the page of another site has sent this request, as 'Origin' or 'Sec-Fetch-Site' shows")
         request.require(self.permission)
 
 
@@ -205,6 +218,7 @@ class RequestListener(Protocol):
     server: Server
     routes: tuple[Route, ...]
     unloaded: Collection[str]  # the lower-case names of the databases that a request has to load first
+    audit: AuditLog | None
     bodies: Budget
     answers: Budget
 
@@ -223,6 +237,7 @@ class Request:
 
     __slots__ = (
         "_query",
+        "audit_line",
         "began_us",
         "body",
         "caller",
@@ -232,7 +247,6 @@ class Request:
         "keep_alive",
         "listener",
         "method",
-        "notes",
         "path",
         "query_text",
         "route",
@@ -268,7 +282,7 @@ class Request:
         self.keep_alive = True
         self.state_fields = False  # it carries fields that concern the cluster's state
         self.unread = False  # a part of it will never be read
-        self.notes: dict[str, Any] | None = None  # for its line of the audit log; None: it gets none
+        self.audit_line: AuditLine | None = None
         self._query: Query | None = None
 
     @property
@@ -295,12 +309,39 @@ class Request:
         if not self.caller.holds(permission, name):
             where = f"the database '{name[:200]}'" if name and permission < Permission.OPERATOR else "the server"
             who = f"the certificate '{self.caller.name}'" if self.caller.name else "the caller"
-            raise Forbidden(f"{who} lacks the permission '{permission.text}' for {where}, which {action} needs")
+            self.refuse(f"{who} lacks the permission '{permission.text}' for {where}, which {action} needs")
+
+    def refuse(self, reason: str) -> NoReturn:
+        """Raises: Forbidden, which the audit log hears of."""
+        refusal = Forbidden(reason)
+        if self.audit_line is None and (line := self.begin_audit()):
+            line.write(refusal)
+        raise refusal
+
+    def raft_request_id(self) -> str:
+        """The id under which the cluster makes this change once, and repeats its answer; "": the client gave none.
+
+        The cluster has one table of ids, so that of a certificate holds for its caller and its database alone.
+        """
+        given = self.text(REQUEST_ID)
+        if not given or not self.caller.id:
+            return given
+        return sha256(f"{self.caller.id}/{self.database_name.lower()}/{given}".encode()).hexdigest()[:32]
+
+    def begin_audit(self) -> AuditLine | None:
+        """Give the request a line, if the server keeps an audit log."""
+        if (log := self.listener.audit) is not None:
+            try:
+                query = self.query
+            except InvalidArgument:
+                query = {}
+            self.audit_line = AuditLine(log, self.caller, f"{self.method} {self.route.path}", self.database_name, query)
+        return self.audit_line
 
     def note(self, **details: Any) -> None:
         """Add to the request's line in the audit log what its body names. Never pass a secret."""
-        if self.notes is not None:
-            self.notes.update(details)
+        if self.audit_line is not None:
+            self.audit_line.details.update(details)
 
     def release(self) -> None:
         """Give a large body and its part of the budget back."""

@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 import re
-from typing import Any
+from typing import Any, Protocol
 
 from pynori.http.access import Permission
-from pynori.http.request import Request
 
 # Names of fields that hold a secret, in RavenDB's connection strings and backup settings.
 SECRET_NAME = re.compile(
@@ -17,7 +16,13 @@ SECRET_NAME = re.compile(
 USER_OF_URL = re.compile(r"(?<=://)[^/?#\s]*@")
 
 
-def shown_to(request: Request, value: Any) -> Any:
+class Asker(Protocol):
+    """A request."""
+
+    def may(self, permission: Permission) -> bool: ...
+
+
+def shown_to(request: Asker, value: Any) -> Any:
     """JSON values as the caller may see them: below an operator, with null in the place of each secret."""
     return value if request.may(Permission.OPERATOR) else without_secrets(value)
 

@@ -30,7 +30,10 @@ class Credential:
         return b"".join(each.pem for each in (self.certificate, *self.chain)) + self.key_pem(password)
 
     def key_pem(self, password: str | None = None) -> bytes:
-        return self.key.private_bytes(Encoding.PEM, PrivateFormat.PKCS8, _encryption(password))
+        # The Node client finds only an "RSA PRIVATE KEY". That form protects poorly with a password.
+        is_plain_rsa = isinstance(self.key, rsa.RSAPrivateKey) and not password
+        form = PrivateFormat.TraditionalOpenSSL if is_plain_rsa else PrivateFormat.PKCS8
+        return self.key.private_bytes(Encoding.PEM, form, _encryption(password))
 
     def pfx(self, password: str | None = None) -> bytes:
         chain = [each.x509 for each in self.chain]

@@ -20,6 +20,7 @@ from pynori.errors import CannotStart
 from pynori.runtime.folders import sync_directory
 
 FORMAT = 1
+AUDIT = "Audit"  # the folder of a secured server's audit log, unless a setting names another one
 
 
 class DataDirectory:

@@ -31,6 +31,7 @@ def full(server: Server) -> dict[str, Any]:
     """The body of `/health`; `status` is healthy, passive, degraded (see `problems`) or unhealthy."""
     problems = server.databases.problems()
     problems += server.scrubber.problems() + open_files.problems()
+    problems += [] if server.audit is None else server.audit.problems()
     space = None if server.disk_watch is None else server.disk_watch.measure()
     if space is not None and space.warns:
         doing = "documents are refused" if space.refuses else "documents are still taken"
@@ -76,6 +77,16 @@ def _hints(server: Server) -> list[str]:
     """What is worth a look, and leaves the status as it is."""
     of_limits = [hint for each in server.databases.open_databases() for hint in each.limits.hints()]
     return server.pressure.hints() + of_limits
+
+
+def of_databases(whole: dict[str, Any], names: list[str]) -> dict[str, Any]:
+    """The body of `/health` without what concerns the machine, or other databases than these."""
+    own = tuple(f"database {name.lower()}: " for name in names)
+    problems = [each for each in whole["problems"] if each == NO_MAJORITY or each.lower().startswith(own)]
+    status = "healthy" if whole["status"] == "degraded" and not problems else whole["status"]
+    hints = [each for each in whole["hints"] if each.lower().startswith(own)]
+    public = {key: whole[key] for key in ("node_id", "node_tag", "uptime_seconds")}
+    return {"status": status, **public, "databases": len(names), "problems": problems, "hints": hints}
 
 
 def _disk(space: DiskSpace | None) -> dict[str, Any] | None:

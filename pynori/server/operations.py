@@ -165,6 +165,11 @@ class Operations(Part):
         operation = self._find(id)
         return None if operation is None else operation.state()
 
+    def owner(self, id: int) -> str | None:
+        """The `owner` of an operation; None when there is none of this id."""
+        operation = self._find(id)
+        return None if operation is None else operation.owner
+
     def kill(self, id: int) -> None:
         """Ask an operation to end, if it has not. Raises: OperationFailed when there is none of this id."""
         self._sweep()

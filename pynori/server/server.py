@@ -27,7 +27,8 @@ from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.tasks import Tasks
-from pynori.server.data_directory import DataDirectory
+from pynori.server.audit import AuditLog
+from pynori.server.data_directory import AUDIT, DataDirectory
 from pynori.server.databases import Databases
 from pynori.server.disk_watch import DiskWatch
 from pynori.server.imports import Imports
@@ -89,6 +90,7 @@ class Server:
         self.data_directory = directory
         self.state = state
         self.tasks = Tasks()
+        self.audit = _audit_log(settings, directory, clock)
         self.operations = Operations(clock)
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.nodes = Nodes(state)
@@ -182,6 +184,8 @@ class Server:
         if server.disk_watch is not None:
             await server.disk_watch.look()
             server.tasks.start("watch over the disk", server.disk_watch.run())
+        if server.audit is not None:
+            server.tasks.start("audit log", server.audit.run())
         if settings.scrub_megabytes_per_second:
             server.tasks.start("scrubber", server.scrubber.run())
         return server
@@ -229,6 +233,8 @@ class Server:
             raise from_engine(error) from error
         finally:
             self.scripts.close()
+            if self.audit is not None:
+                self.audit.close()
             if self.data_directory is not None:
                 self.data_directory.release()
 
@@ -246,6 +252,11 @@ def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
     tls = NodeTls(settings)
     check_at_start(tls, settings, clock)
     return tls
+
+
+def _audit_log(settings: Settings, directory: DataDirectory | None, clock: Clock) -> AuditLog | None:
+    folder = settings.audit_directory or (directory.path / AUDIT if directory and settings.secured else None)
+    return None if folder is None else AuditLog(folder, settings.audit_kept_hours, clock)
 
 
 def _embedder(settings: Settings) -> Embedder | None:

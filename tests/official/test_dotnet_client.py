@@ -13,6 +13,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.access.conftest import started
 from tests.e2e.test_cluster import Process
 from tests.official.manual import first_program
 from tests.published import peer
@@ -62,6 +63,14 @@ def test_failover(program: Path, nodes: list[Process]) -> None:
             obey(by_url[line.split()[1]])
             print("done", file=client.stdin, flush=True)
         assert client.stdout.read() == "passed ThePreferredNodeDies\n"
+
+
+def test_certificates(program: Path, certificates, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The client makes, edits, deletes and registers a certificate, and works with it."""
+    monkeypatch.setenv("CLIENT_CERTIFICATE", str(certificates.server_pfx_path))
+    monkeypatch.setenv("SSL_CERT_FILE", str(certificates.authority_path))
+    with started(certificates) as node:
+        assert run(program, "Certificates", node.url) == "passed ATenantComesAndGoes\n"
 
 
 def test_the_first_program_of_the_manual(store, tmp_path: Path) -> None:

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pynori.cluster.commands import (
+    certificates,
     compare_exchange,
     configuration,
     databases,
@@ -58,6 +59,10 @@ def is_known(name: str, version: int, fields: Fields) -> bool:
 COMMANDS: dict[tuple[str, int], Command] = {
     (command.name, command.version): command
     for command in (
+        Command("certificate.put", 1, certificates.put),
+        Command("certificate.renewed", 1, certificates.renewed),
+        Command("certificate.edit", 1, certificates.edit),
+        Command("certificate.delete", 1, certificates.delete),
         Command("cluster.bootstrap", 1, nodes.bootstrap),
         Command("cluster.node", 1, nodes.put_node),
         Command("client_configuration.put", 1, configuration.put_client_configuration),

@@ -12,12 +12,13 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster import topology
-from pynori.cluster.commands import node_certificates
+from pynori.cluster.commands import certificates, node_certificates
 from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.driver import Driver
 from pynori.cluster.gossip import Gossip
 from pynori.cluster.listeners import Listeners
 from pynori.cluster.raft.types import Membership
+from pynori.cluster.state.certificates import Certificates
 from pynori.cluster.state.client_configuration import ClientConfiguration
 from pynori.cluster.state.compare_exchange import CompareExchange
 from pynori.cluster.state.database_records import DatabaseRecords
@@ -58,6 +59,7 @@ class ClusterState(Replica):
         self.files = InstanceFiles(self)
         self.definitions = Definitions(self)
         self.client_configuration = ClientConfiguration(self, self.records)
+        self.certificates = Certificates(self)
         self.identities = Identities(self)
         self.compare_exchange = CompareExchange(self, clock)
         self.transactions = ClusterWideTransactions(self, clock)
@@ -193,7 +195,8 @@ class ClusterState(Replica):
         if self.tables["records"]:
             count = len(self.tables["records"])
             raise OperationFailed(f"This node has databases, {count} of them: it is a cluster of its own")
-        if set(self.tables["cluster"]) - {"identity", "topology", node_certificates.KEY, SETTINGS}:
+        keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
+        if keys - {"identity", "topology", node_certificates.KEY, SETTINGS}:
             raise OperationFailed("This node has server-wide settings: it is a cluster of its own")
         if self._is_moving or old.is_busy:
             raise OperationFailed("This node is being changed at the moment; try again")

@@ -65,7 +65,7 @@ async def post(request: Request) -> Response:
     opened = request.open_database()
     operations = opened.operations
     id = request.number("id", 0) or operations.next_id()
-    operation = operations.start(id, "BulkInsert", "Bulk Insert")
+    operation = operations.start(id, "BulkInsert", "Bulk Insert", request.caller.id)
     stream = request.stream
     assert stream is not None
     watch = asyncio.ensure_future(end_when_killed(operation, stream))

@@ -18,11 +18,13 @@ from websockets.server import ServerProtocol
 
 from pynori import limits
 from pynori.errors import BadRequest, InvalidArgument, PynoriError
+from pynori.http.access import ANYBODY, Caller
 from pynori.http.head import WEBSOCKET
 from pynori.http.request import Request
 from pynori.http.response import Upgrade, encode_json, field
 from pynori.runtime import log
 from pynori.server.changes.feed import NAME_SEPARATOR, ChangeFeed
+from pynori.server.operations import Operation
 
 FEATURES = b'{"TopologyChange":true,"AggressiveCachingChange":true}'
 HANDSHAKE_FIELDS = (b"connection", b"upgrade", b"sec-websocket-key", b"sec-websocket-version")
@@ -49,7 +51,8 @@ def connect(request: Request) -> Upgrade:
     if answer.status_code != 101:
         raise BadRequest(f"the request is no WebSocket handshake: {handshake.handshake_exc}")
     accept = field("Sec-WebSocket-Accept", answer.headers["Sec-WebSocket-Accept"])
-    return Upgrade(WEBSOCKET, ChangesConnection(opened.changes, opened.name, request.base_url()), accept)
+    connection = ChangesConnection(opened.changes, opened.name, request.base_url(), request.caller)
+    return Upgrade(WEBSOCKET, connection, accept)
 
 
 class ChangesConnection(asyncio.Protocol):
@@ -57,8 +60,9 @@ class ChangesConnection(asyncio.Protocol):
 
     _transport: asyncio.Transport
 
-    def __init__(self, feed: ChangeFeed, database_name: str, url: str) -> None:
+    def __init__(self, feed: ChangeFeed, database_name: str, url: str, caller: Caller = ANYBODY) -> None:
         self.url = url
+        self._caller = caller
         self._feed = feed
         self._database_name = database_name
         self._loop = asyncio.get_running_loop()
@@ -110,6 +114,9 @@ class ChangesConnection(asyncio.Protocol):
         run(self, subject, NAME_SEPARATOR.join(command.params) if command.params else name)
 
     # ---- messages
+
+    def may_follow(self, operation: Operation) -> bool:
+        return self._caller.may_follow(self._database_name, operation.owner)
 
     def send(self, message: bytes) -> None:
         """Send a JSON object with the next message, unless it repeats the one before it."""

@@ -5,13 +5,15 @@ from __future__ import annotations
 import msgspec
 
 from pynori.errors import InvalidArgument
+from pynori.http.access import Permission
 from pynori.http.request import Request
 from pynori.http.response import Response, Upgrade, field
+from pynori.replication.outgoing import EXTERNAL, OPERATION
 from pynori.runtime.channel import UPGRADE
 
 
 def open_channel(request: Request) -> Upgrade | Response:
-    """Open a channel between two nodes for the operation that the caller names."""
+    """Open a channel between nodes. It needs cluster admin; external replication needs database admin."""
     # Before anything is begun for the caller: an operation may change this node.
     if request.fields.get(b"upgrade", b"").lower() != UPGRADE.encode("ascii"):
         return Response(426, b"", field("Upgrade", UPGRADE), close=True)
@@ -23,4 +25,10 @@ def open_channel(request: Request) -> Upgrade | Response:
         hello = msgspec.json.decode(request.fields.get(b"pynori-hello", b"{}"), type=dict)
     except (msgspec.DecodeError, msgspec.ValidationError) as error:
         raise InvalidArgument(f"the field 'Pynori-Hello' is no JSON object: {error}") from None
+    database_name = hello.get("database")
+    if name == OPERATION and hello.get("kind") == EXTERNAL and isinstance(database_name, str):
+        request.database_name = database_name  # the channel ends when the caller loses this database
+        request.require(Permission.DATABASE_ADMIN, "replication into it")
+    else:
+        request.require(Permission.CLUSTER_ADMIN, "a channel between nodes")
     return Upgrade(UPGRADE, accept(hello))

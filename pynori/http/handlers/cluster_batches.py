@@ -11,7 +11,7 @@ from pynori.documents.view import key
 from pynori.http.commands import AnyCommand, Delete, Put, ValueCommand
 from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.http.proposal import Proposal
-from pynori.http.request import REQUEST_ID, Request
+from pynori.http.request import Request
 from pynori.http.response import Response, encode_json
 from pynori.server.cluster_transactions import Seen
 
@@ -34,7 +34,7 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     documents = proposal.documents
     agreement = server.state.transactions.propose(
         request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),
-        request.text(REQUEST_ID),
+        request.raft_request_id(),
     )  # fmt: skip
     if documents:
         index, applied = await found.transactions.run(agreement)

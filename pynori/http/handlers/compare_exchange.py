@@ -12,7 +12,7 @@ import msgspec
 from pynori.cluster.compare_exchange import ExchangeOutcome, StoredValue
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, InvalidJson
-from pynori.http.request import REQUEST_ID, Request
+from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse, encode_json, json_response
 from pynori.runtime.clock import wire_ticks
 
@@ -72,7 +72,7 @@ async def put(request: Request) -> Response:
     text, expires = value_of(request.body)
     outcome = await request.server.state.compare_exchange.put(
         request.database_name, request.required("key"), request.number("index", 0), text, expires,
-        request.text(REQUEST_ID),
+        request.raft_request_id(),
     )  # fmt: skip
     return json_response(outcome_shape(outcome))
 
@@ -81,7 +81,7 @@ async def delete(request: Request) -> Response:
     """Delete a compare-exchange value if its index is still `index`."""
     request.open_database()
     outcome = await request.server.state.compare_exchange.delete(
-        request.database_name, request.required("key"), request.number("index", 0), request.text(REQUEST_ID)
+        request.database_name, request.required("key"), request.number("index", 0), request.raft_request_id()
     )
     return json_response(outcome_shape(outcome))
 

@@ -19,11 +19,14 @@ from pynori.http.access import Permission
 from pynori.http.record_update import update_record
 from pynori.http.request import Request, one_spelling
 from pynori.http.response import Response, json_response
+from pynori.http.secrets import shown_to
 from pynori.server.bodies import SWITCH, TEXTS, typed
 from pynori.server.record_checks import checked_settings, checked_topology
 from pynori.server.tenants.settings import stated_limits, with_limits_of
 
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
+# Parts of a record without secrets, in which users may give any name to a field or a collection.
+DEFINITIONS = ("Indexes", "AutoIndexes", "IndexesHistory", "Revisions", "TimeSeries", "ConflictSolverConfig")
 
 
 async def create(request: Request) -> Response:
@@ -33,6 +36,7 @@ async def create(request: Request) -> Response:
     if not isinstance(name, str) or not name:
         raise InvalidArgument("the request names no database by 'name' or 'DatabaseName'")
     record["DatabaseName"] = name = one_spelling(name)
+    request.note(database=name)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
     if etag.isdecimal() and int(etag) and (found := records.get(name)):
         index = await records.update(name, lambda stored: update_record(stored, record, int(etag)))
@@ -63,6 +67,7 @@ async def delete(request: Request) -> Response:
     body = typed(request.json_object(), HardDelete=SWITCH, FromNodes=TEXTS)
     names = name_list(body)
     nodes = body.get("FromNodes") or None
+    request.note(databases=names, nodes=nodes, hard=bool(body.get("HardDelete")))
     databases = request.server.databases
     raft_index = await databases.delete(names, bool(body.get("HardDelete")), nodes)
     wait_s = seconds(body.get("TimeToWaitForConfirmation"), limits.DATABASE_DELETED_WAIT_MS / 1_000)
@@ -99,7 +104,8 @@ def record(request: Request) -> Response:
 
 def record_of_path(request: Request) -> Response:
     """Return the record of the database."""
-    return json_response(with_deployments(record_of(request)))
+    found = with_deployments(record_of(request))
+    return json_response(shown_to(request, found) | {name: found[name] for name in DEFINITIONS if name in found})
 
 
 def with_deployments(record: dict[str, Any]) -> dict[str, Any]:
@@ -121,18 +127,19 @@ def record_of(request: Request) -> dict[str, Any]:
 
 
 def list_all(request: Request) -> Response:
-    """Return all databases, or the one that `name` names."""
+    """Return the databases that the caller may read, or the one that `name` names."""
     name = one_spelling(request.text("name"))
     state = request.server.state
     if name:
         found = state.records.get(name)
-        if found is None:
+        if found is None or not request.may(Permission.READ, name):
             missing = DatabaseDoesNotExist(name)
             fields = "".join(f"{key}: {value}\r\n" for key, value in missing.headers().items())
             return Response(404, fields=fields.encode("ascii"))
         return json_response(database_info(request, found["DatabaseName"]))
     start = request.number("start", 0)
-    names = request.server.databases.names()[start:][: request.number("pagesize", 2**31 - 1)]
+    readable = [each for each in request.server.databases.names() if request.may(Permission.READ, each)]
+    names = readable[start:][: request.number("pagesize", 2**31 - 1)]
     if request.flag("namesonly"):
         return json_response({"Databases": names})
     return json_response({"Databases": [database_info(request, name) for name in names]})
@@ -208,14 +215,17 @@ async def disable(request: Request) -> Response:
 
 
 async def set_disabled(request: Request, disabled: bool) -> Response:
-    results = []
-    for name in name_list(request.json_object()):
+    results: list[dict[str, Any]] = []
+    names = name_list(request.json_object())
+    request.note(databases=names)
+    for name in names:
         reason = None
         try:
             await request.server.databases.set_disabled(name, disabled)
         except PynoriError as error:
             reason = error.message
         results.append({"Name": name, "Success": reason is None, "Reason": reason, "Disabled": disabled})
+    request.note(failed=[each["Name"] for each in results if not each["Success"]])
     return json_response({"Status": results})
 
 
@@ -225,6 +235,7 @@ def compact(request: Request) -> Response:
     name = body.get("DatabaseName")
     if not isinstance(name, str) or not name:
         raise InvalidArgument("the body must hold 'DatabaseName', a string")
+    request.note(database=name)
     server = request.server
     operation = server.operations.start(
         server.operations.next_id(), "DatabaseCompact", f"Compacting database: {name}"
@@ -243,6 +254,7 @@ async def set_lock(request: Request) -> Response:
     if mode not in LOCK_MODES:
         raise InvalidArgument(f"'Mode' must be one of {', '.join(LOCK_MODES)}")
     names = name_list(body)
+    request.note(databases=names, mode=mode)
     for name in names:
         named_record(request, name)
     for name in names:
@@ -334,6 +346,7 @@ def changed_topology(
 async def put_settings(request: Request) -> Response:
     """Replace the settings of the database. Only an operator changes its limits."""
     settings = checked_settings(request.json_object())
+    request.note(settings=list(settings), limits=stated_limits(settings))
 
     def change(found: dict[str, Any]) -> None:
         stored = found["Settings"]

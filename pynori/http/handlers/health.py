@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pynori.http.access import Permission
 from pynori.http.request import Request
 from pynori.http.response import TEXT, Response, json_response
 from pynori.server import health
@@ -16,8 +17,12 @@ def quick(request: Request) -> Response:
 
 
 def full(request: Request) -> Response:
-    """Return the health of the node, its databases and its disk."""
-    return json_response(health.full(request.server))
+    """Return the health of the node, its databases and its disk. Below an operator, only of the caller's databases."""
+    found = health.full(request.server)
+    if request.may(Permission.OPERATOR):
+        return json_response(found)
+    own = [name for name in request.server.databases.names() if request.may(Permission.READ, name)]
+    return json_response(health.of_databases(found, own))
 
 
 def metrics(request: Request) -> Response:

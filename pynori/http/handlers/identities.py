@@ -19,7 +19,7 @@ from pynori.documents.database import Database
 from pynori.documents.numbers import exists, free_from
 from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
-from pynori.http.request import REQUEST_ID, Request
+from pynori.http.request import Request
 from pynori.http.response import Response, json_response
 from pynori.runtime import gil
 from pynori.text.filters import lower
@@ -31,7 +31,7 @@ Result = TypeVar("Result")
 async def take_next(request: Request) -> Response:
     """Take the next number of an identity."""
     database = request.open_database().database
-    value = await take_free(request, database, request.required("name"), request.text(REQUEST_ID))
+    value = await take_free(request, database, request.required("name"), request.raft_request_id())
     return json_response({"NewIdentityValue": value})
 
 
@@ -111,7 +111,7 @@ async def resolve_repeatably(
 
     place: of the command within the request. Each number is taken under an id that follows from the request's.
     """
-    whole = request.text(REQUEST_ID)
+    whole = request.raft_request_id()
     if not whole:
         return await resolve_identity(request, database, name, beside)
     identities = request.server.state.identities
@@ -134,7 +134,7 @@ async def resolve_all_repeatably(
     request: Request, database: Database, names: Mapping[int, str], beside: Container[bytes]
 ) -> dict[int, str]:
     """As `resolve_repeatably` for the names at several places. The cluster agrees on their numbers in ranges."""
-    if not request.text(REQUEST_ID):
+    if not request.raft_request_id():
         return dict(zip(names, await resolve_identities(request, database, list(names.values()), beside), strict=True))
     places_of: dict[str, list[int]] = {}
     for place, name in names.items():
@@ -154,7 +154,7 @@ async def _take_repeatably(
 
     A place whose number is not free takes another one under an id of its own, by which a repetition knows it.
     """
-    identities, whole = request.server.state.identities, request.text(REQUEST_ID)
+    identities, whole = request.server.state.identities, request.raft_request_id()
     prefix = name.removesuffix(IDENTITY_SUFFIX) + database.options.identity_parts_separator
     stem, rest = _stem_of(whole), places[1:]
 
@@ -212,7 +212,7 @@ async def seed(request: Request) -> Response:
         raise InvalidArgument("Query string value 'value' is mandatory, but wasn't specified.")
     value = request.number("value", 0, minimum=-(2**63))
     now = await request.server.state.identities.seed(
-        request.database_name, name, value, request.flag("force"), request.text(REQUEST_ID)
+        request.database_name, name, value, request.flag("force"), request.raft_request_id()
     )
     return json_response({"NewSeedValue": now})
 

@@ -29,6 +29,7 @@ async def deploy(request: Request, *, scripts_only: bool) -> Response:
     given = request.json_object().get("Indexes")
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
         raise InvalidArgument("the body must hold 'Indexes', a list of definitions")
+    request.note(indexes=[each.get("Name") for each in given])
     opened = request.open_database()
     known = {name.lower() for name in opened.record["Indexes"]}
     if any(str(each.get("Name")).lower() not in known for each in given):  # applications deploy theirs at each start

@@ -29,7 +29,8 @@ def state_of_server(request: Request) -> Response:
 
 def kill(request: Request) -> Response:
     """Cancel an operation of the database."""
-    request.open_database().operations.kill(operation_id(request))
+    operations = request.open_database().operations
+    operations.kill(own_id(request, operations))
     return Response(204)
 
 
@@ -44,8 +45,17 @@ def next_id_response(request: Request, operations: Operations) -> Response:
 
 
 def state_response(request: Request, operations: Operations) -> Response:
-    found = operations.state(operation_id(request))
+    found = operations.state(own_id(request, operations))
     return Response(404) if found is None else json_response(found)
+
+
+def own_id(request: Request, operations: Operations) -> int:
+    """The id that the request names. Raises: Forbidden when the operation is somebody else's."""
+    id = operation_id(request)
+    owner = operations.owner(id)
+    if owner is not None and not request.caller.may_follow(request.database_name, owner):
+        request.refuse(f"operation {id} was not begun with this certificate")
+    return id
 
 
 def operation_id(request: Request) -> int:

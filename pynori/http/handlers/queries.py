@@ -181,7 +181,7 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
         needs_indexes=request.flag("throwontimeoutinwaitforindexes", True),
     )
     id = request.number("operationid", 0) or opened.operations.next_id()
-    operation = opened.operations.start(id, kind, asked.text[:200])
+    operation = opened.operations.start(id, kind, asked.text[:200], request.caller.id)
 
     async def run() -> None:
         killed = asyncio.ensure_future(operation.killed.wait())

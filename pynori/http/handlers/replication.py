@@ -10,6 +10,7 @@ import msgspec
 from pynori import limits
 from pynori.documents.database import Database, Version
 from pynori.errors import InvalidArgument
+from pynori.http.access import Permission
 from pynori.http.handlers.databases import named_record
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse, encode_json, json_response
@@ -79,8 +80,9 @@ def solver(request: Request) -> Response:
 
 
 async def put_solver(request: Request) -> Response:
-    """Set the rules that resolve a database's conflicts. They also resolve the conflicts that exist."""
-    name = request.required("name")
+    """Set the rules that resolve a database's conflicts, also those that exist. It needs database admin."""
+    name = request.named_database()
+    request.require(Permission.DATABASE_ADMIN, database_name=name)
     given = named_record(request, name)["ConflictSolverConfig"]
     config = {**given, **checked_solver(request.json_object(), request.server.scripts.engine)}
     index = await request.server.state.records.update(name, lambda record: record.update(ConflictSolverConfig=config))

@@ -9,9 +9,11 @@ from typing import Any
 
 from pynori.cluster.records import Record
 from pynori.errors import InvalidArgument
+from pynori.http.access import Permission
 from pynori.http.handlers.databases import record_of
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
+from pynori.http.secrets import shown_to
 from pynori.server.ongoing import (
     CONNECTION_STRINGS,
     TASK_TYPES,
@@ -36,6 +38,7 @@ async def put_connection_string(request: Request) -> Response:
     name = given.get("Name")
     if not isinstance(name, str) or not name:
         raise InvalidArgument("a connection string must have a 'Name'")
+    request.note(connection_string=name)
     if list_name == "RavenConnectionStrings":
         urls = checked_connection_string(given).get("TopologyDiscoveryUrls")
         if not given.get("Database") or not urls:
@@ -53,20 +56,21 @@ async def get_connection_strings(request: Request) -> Response:
     record = record_of(request)
     name = request.text("connectionstringname")
     if not name:
-        return json_response({list_name: record[list_name] for list_name in CONNECTION_STRINGS.values()})
+        return json_response(shown_to(request, {each: record[each] for each in CONNECTION_STRINGS.values()}))
     wanted = string_list(request.text("type"))
     found = record[wanted].get(name)
     if found is None and await request.server.databases.catch_up(request.database_name):
         found = record_of(request)[wanted].get(name)
     answer: dict[str, Any] = {list_name: {} for list_name in CONNECTION_STRINGS.values()}
     answer[wanted] = {} if found is None else {name: found}
-    return json_response(answer)
+    return json_response(shown_to(request, answer))
 
 
 async def delete_connection_string(request: Request) -> Response:
     """Remove a connection string that no task uses."""
     name, string_type = request.required("connectionstring"), request.required("type")
     list_name = string_list(string_type)
+    request.note(connection_string=name)
 
     def change(record: Record) -> None:
         for kind in TASK_TYPES:
@@ -101,6 +105,9 @@ async def put(request: Request) -> Response:
     def change(record: Record) -> None:
         nonlocal task_id
         check_names(record, kind, task)
+        string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName"))
+        if string is not None and not string.get("Database"):
+            request.require(Permission.OPERATOR, "a task that names the database at the other end")
         task_id = put_task(record, kind, task, state.raft_index + 1)
         check_versions(state, record)
 
@@ -161,6 +168,7 @@ async def set_state(request: Request) -> Response:
 
 def changed(request: Request, index: int, task_id: int) -> Response:
     """The answer to a change of a task; `ResponsibleNode` is null when the task is gone."""
+    request.note(task=task_id)
     node = responsible_node(record_of(request), task_id)
     return json_response({"RaftCommandIndex": index, "TaskId": task_id, "ResponsibleNode": node or None})
 
@@ -183,6 +191,5 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
         "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": url, "ResponsibleNode": node or None},
         "MentorNode": task.get("MentorNode") or None,
         "PinToMentorNode": bool(task.get("PinToMentorNode")),
-        "Error": error,
-        **kind.shape(record, task),
+        **shown_to(request, {"Error": error, **kind.shape(record, task)}),
     }

@@ -6,7 +6,8 @@ from typing import Any
 
 import pynori
 from pynori.cluster.topology import PROMOTABLE, WATCHER
-from pynori.errors import DatabaseDoesNotExist
+from pynori.errors import BadRequest, DatabaseDoesNotExist
+from pynori.http.access import Permission
 from pynori.http.request import Request
 from pynori.http.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.runtime.address import Address
@@ -35,6 +36,7 @@ def license_status(request: Request) -> Response:
 def database(request: Request) -> Response:
     """Return the nodes of a database, from which a client chooses."""
     name = request.named_database()
+    request.require(Permission.READ, database_name=name)
     state = request.server.state
     if not state.records.has(name):
         raise DatabaseDoesNotExist(name)
@@ -72,6 +74,17 @@ async def demote_node(request: Request) -> Response:
     return Response(204)
 
 
+def reelect(request: Request) -> Response:
+    """Ask the leader to hand the lead to the member that is behind the least. Send it to the leader."""
+    state = request.server.state
+    if not state.driver.is_leader:
+        leader = state.node_urls("").get(state.leader_tag, "not elected yet")
+        raise BadRequest(f"only the leader can step down, and the leader is {leader}")
+    if not state.driver.step_down():
+        raise BadRequest("no other member is within reach to take the lead")
+    return Response(204)
+
+
 def node_info(request: Request) -> Response:
     """Return what this node is and what it runs on."""
     return json_response({**request.server.state.shapes.node_info(), "Certificate": _certificate(request)})
@@ -91,7 +104,9 @@ def tcp_of_database(request: Request) -> Response:
 def tcp_of_task(request: Request) -> Response:
     """Return the address of the node that is responsible for a subscription."""
     if request.flag("verify-database"):
-        request.server.databases.find(request.named_database("database"))
+        name = request.named_database("database")
+        request.require(Permission.READ, database_name=name)
+        request.server.databases.find(name)
     return json_response(tcp_address(request))
 
 

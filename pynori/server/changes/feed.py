@@ -49,6 +49,9 @@ class Watcher(Protocol):
     def end(self, reason: str) -> None:
         """Close the connection."""
 
+    def may_follow(self, operation: Operation) -> bool:
+        """Whether the client may hear of this operation."""
+
 
 class ChangeFeed(Part):
     """The watchers of an open database."""
@@ -186,7 +189,8 @@ class ChangeFeed(Part):
 
     def operation_changed(self, operation: Operation) -> None:
         """Report the progress or the end of an operation."""
-        if watchers := self._watching(("operations", ""), ("operation", str(operation.id))):
+        watching = self._watching(("operations", ""), ("operation", str(operation.id)))
+        if watchers := {watcher for watcher in watching if watcher.may_follow(operation)}:
             _publish(watchers, "OperationStatusChange", {"OperationId": operation.id, "State": operation.state()})
 
     def follow(self, record: Record) -> None:

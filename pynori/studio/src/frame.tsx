@@ -3,7 +3,7 @@ import { useEffect, useRef } from "preact/hooks";
 import { count } from "./format";
 import { documentLink } from "./parts/basics";
 import { go, link, linkWithin, route } from "./route";
-import { type Collections, type Database, isConnected, refresh, urlOf, useAnswer } from "./server";
+import { type Caller, type Collections, type Database, isConnected, isTenant, refresh, urlOf, useAnswer } from "./server";
 
 export interface Health {
   status: string;
@@ -78,7 +78,8 @@ export function Sidebar({ known }: { known?: Collections }) {
   );
 }
 
-export function Foot({ health }: { health?: Health }) {
+export function Foot({ health, caller }: { health?: Health; caller?: Caller }) {
+  const links = { Health: "health", ...(isTenant(caller) ? {} : { Metrics: "metrics" }), Routes: "debug/routes" };
   const version = useAnswer<{ PynoriVersion: string }>({ path: "build/version" }).value?.PynoriVersion;
   return (
     <footer class="bar quiet">
@@ -86,9 +87,8 @@ export function Foot({ health }: { health?: Health }) {
         <span class={health.problems.length ? "badge warning" : "badge"}>Node {health.node_tag} is {health.status}</span>
       )}
       <span class="grow">{health?.problems.join(" · ")}</span>
-      {health && Object.entries({ Health: "health", Metrics: "metrics", Routes: "debug/routes" }).map(
-        ([title, path]) => <a href={urlOf(path)}>{title}</a>,
-      )}
+      {health && Object.entries(links).map(([title, path]) => <a href={urlOf(path)}>{title}</a>)}
+      {caller && <span>Certificate <bdi>{caller.Name}</bdi>, valid until {caller.NotAfter.slice(0, 10)}</span>}
       <span>Pynori {version} · read-only</span>
     </footer>
   );

@@ -7,7 +7,7 @@ import { Documents } from "./pages/Documents";
 import { Query } from "./pages/Query";
 import { KnownCollections } from "./parts/basics";
 import { route } from "./route";
-import { type Collections, type Database, databasePath, useAnswer } from "./server";
+import { type Caller, type Collections, type Database, databasePath, useAnswer } from "./server";
 
 const PAGES = new Map([
   ["databases/documents", Documents],
@@ -33,11 +33,14 @@ function Studio() {
   const listed = useAnswer<{ Databases: Database[] }>({ path: "databases" });
   const answered = useAnswer<Health>({ path: "health", alsoAnswers: 503 }).value;
   const health = answered?.problems && answered; // a server that is stopping answers 503 with an error
+  const caller = useAnswer<Caller>({ path: "certificates/whoami" }).value;
   return (
     <>
       <Head databases={listed.value?.Databases ?? []} />
-      {database ? <Workspace database={database} /> : <Databases answer={listed} isNode={Boolean(health)} />}
-      <Foot health={health} />
+      {database ? <Workspace database={database} /> : (
+        <Databases answer={listed} isNode={Boolean(health)} caller={caller} />
+      )}
+      <Foot health={health} caller={caller} />
     </>
   );
 }

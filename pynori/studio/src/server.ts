@@ -32,6 +32,15 @@ export interface Collections {
   Collections: Record<string, number>;
 }
 
+/** The certificate that the browser shows to a secured server. */
+export interface Caller {
+  Name: string;
+  SecurityClearance: string;
+  NotAfter: string;
+}
+
+export const isTenant = (caller?: Caller) => caller?.SecurityClearance === "ValidUser";
+
 export const isConnected = signal(true);
 const round = signal(0);
 
@@ -46,7 +55,9 @@ export function databasePath(database: string, path: string, given: Record<strin
 /** Relative to the page, so that a proxy may serve the node under a path. */
 export const urlOf = (path: string) => new URL(`../${path}`, location.href).href;
 
-export const asCurl = ({ path, body }: Call) => `curl ${shellWord(urlOf(path))}${body ? ` -d ${shellWord(body)}` : ""}`;
+const CURL = location.protocol === "https:" ? "curl --cert client.pem" : "curl";
+
+export const asCurl = ({ path, body }: Call) => `${CURL} ${shellWord(urlOf(path))}${body ? ` -d ${shellWord(body)}` : ""}`;
 
 async function ask<Value>({ path, body, alsoAnswers }: Call, abort: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;

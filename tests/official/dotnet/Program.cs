@@ -8,6 +8,7 @@ global using System.IO.Compression;
 global using System.Linq;
 global using System.Net.Http;
 global using System.Reflection;
+global using System.Security.Cryptography.X509Certificates;
 global using System.Threading;
 global using System.Threading.Tasks;
 global using Newtonsoft.Json;
@@ -38,9 +39,11 @@ global using Raven.Client.Exceptions.Database;
 global using Raven.Client.Exceptions.Documents.Compilation;
 global using Raven.Client.Exceptions.Documents.Indexes;
 global using Raven.Client.Exceptions.Documents.Patching;
+global using Raven.Client.Exceptions.Security;
 global using Raven.Client.Http;
 global using Raven.Client.ServerWide;
 global using Raven.Client.ServerWide.Operations;
+global using Raven.Client.ServerWide.Operations.Certificates;
 global using static Checks;
 
 static class Program
@@ -53,7 +56,10 @@ static class Program
 
     static bool Holds(MethodInfo scenario, string[] urls)
     {
-        using var store = new DocumentStore { Urls = urls, Database = $"dotnet-{Guid.NewGuid():N}" }.Initialize();
+        var file = Environment.GetEnvironmentVariable("CLIENT_CERTIFICATE"); // a PFX, for a secured server
+        var certificate = file == null ? null : X509CertificateLoader.LoadPkcs12FromFile(file, null);
+        var database = $"dotnet-{Guid.NewGuid():N}";
+        using var store = new DocumentStore { Urls = urls, Database = database, Certificate = certificate }.Initialize();
         store.Maintenance.Server.Send(new CreateDatabaseOperation(new DatabaseRecord(store.Database), urls.Length));
         try
         {

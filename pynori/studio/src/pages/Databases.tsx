@@ -2,7 +2,7 @@
 import { counted, size } from "../format";
 import { Empty, Heading, Pending } from "../parts/basics";
 import { link } from "../route";
-import { type Answer, type Database, urlOf } from "../server";
+import { type Answer, type Caller, type Database, isTenant, urlOf } from "../server";
 
 function Card({ database }: { database: Database }) {
   const { Name, State, LoadError, DocumentsCount, TotalSize, NodesTopology } = database;
@@ -24,15 +24,26 @@ function Card({ database }: { database: Database }) {
   );
 }
 
-/** isNode: a server answers, not a program that shows its own database. */
-export function Databases({ answer, isNode }: { answer: Answer<{ Databases: Database[] }>; isNode: boolean }) {
+interface Given {
+  answer: Answer<{ Databases: Database[] }>;
+  /** A server answers, not a program that shows its own database. */
+  isNode: boolean;
+  caller?: Caller;
+}
+
+export function Databases({ answer, isNode, caller }: Given) {
   const databases = answer.value?.Databases;
   const address = urlOf(encodeURIComponent(databases?.[0]?.Name ?? "Shop"));
+  const open = `pynori.open("${address}"${caller ? ', certificate="client.pem"' : ""})`;
   return (
     <main class="start">
       <Heading title="Databases" />
       {!databases ? <Pending answer={answer} /> : databases.length ? (
         <ul class="cards">{databases.map((each) => <Card key={each.Name} database={each} />)}</ul>
+      ) : isTenant(caller) ? (
+        <Empty title="This certificate has no database">
+          <p>An operator can give it access to one.</p>
+        </Empty>
       ) : (
         <Empty title="There is no database yet">
           <p>Run the lines below, or start the server with <code>pynori serve --sample</code>.</p>
@@ -42,7 +53,7 @@ export function Databases({ answer, isNode }: { answer: Answer<{ Databases: Data
         <>
           <h2>Connect from Python</h2>
           <pre class="panel json">
-            {`import pynori\n\nwith pynori.open("${address}") as db:\n    db.collection("Notes").put({"text": "Hello"})`}
+            {`import pynori\n\nwith ${open} as db:\n    db.collection("Notes").put({"text": "Hello"})`}
           </pre>
         </>
       )}

@@ -1,0 +1,33 @@
+"""`pynori audit`: verify the chain of hashes through the files of an audit log."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from pynori.cli import exit_codes
+from pynori.cli.terminal import end, show
+
+
+@click.command
+@click.argument("folder", type=click.Path(path_type=Path))
+def command(folder: Path) -> None:
+    """Verify that no line within an audit log was changed or removed.
+
+    FOLDER is the folder of the log, or the data directory that holds it.
+    """
+    from pynori.server.audit import FILES, verify
+    from pynori.server.data_directory import AUDIT
+
+    try:
+        files = sorted(folder.glob(FILES)) or sorted((folder / AUDIT).glob(FILES))
+        problems = list(verify(files))
+    except OSError as error:
+        end(exit_codes.FAILED, f"{error.filename} cannot be read: {error.strerror}")
+    if not files:
+        end(exit_codes.NOT_FOUND, f"{folder} holds no audit log that this user can read")
+    show(*problems)
+    if problems:
+        end(exit_codes.PROBLEMS_FOUND, "the audit log is not whole")
+    show(f"The audit log is whole from {files[0].name} to {files[-1].name}.")

@@ -1,0 +1,74 @@
+"""Commands about client certificates. Each registration is a value of the table `cluster`, see TABLES.md.
+
+The commands themselves protect the certificates of cluster admins, so a node that is behind cannot overlook one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.commands.view import Fields, View
+from pynori.errors import Forbidden, InvalidArgument, LimitExceeded
+
+PREFIX = "certificate/"  # of a key; the identity follows
+CLUSTER_CLEARANCES = ("ClusterAdmin", "ClusterNode")
+
+
+def put(view: View, fields: Fields, index: int) -> None:
+    """Register a certificate in the place of the one with its identity. fields: registration, by_cluster_admin."""
+    registration = fields["registration"]
+    key = PREFIX + registration["identity"]
+    earlier = view.get("cluster", key)
+    if earlier is None and len(view.keys("cluster", PREFIX)) >= limits.CERTIFICATES_MAX:
+        raise LimitExceeded(f"the cluster has CERTIFICATES_MAX ({limits.CERTIFICATES_MAX}) certificates")
+    _check_clearance(fields, earlier or registration, registration)
+    view.put("cluster", key, _with_renewals(registration, _thumbprints(earlier) if earlier else []))
+
+
+def renewed(view: View, fields: Fields, index: int) -> None:
+    """A client has shown a renewal. fields: identity, thumbprint."""
+    key = PREFIX + fields["identity"]
+    if known := view.get("cluster", key):
+        view.put("cluster", key, _with_renewals(known, [fields["thumbprint"], *known["renewals"]]))
+
+
+def edit(view: View, fields: Fields, index: int) -> None:
+    """fields: thumbprint, rights, by_cluster_admin."""
+    key = _key_of(view, fields["thumbprint"])
+    if key is None:
+        raise InvalidArgument(f"the cluster has no certificate with the thumbprint '{fields['thumbprint']}'")
+    earlier = view.get("cluster", key)
+    edited = {**earlier, "rights": dict(fields["rights"])}
+    _check_clearance(fields, earlier, edited)
+    view.put("cluster", key, edited)
+
+
+def delete(view: View, fields: Fields, index: int) -> None:
+    """fields: thumbprint, by_cluster_admin. A certificate that is not there is no error."""
+    key = _key_of(view, fields["thumbprint"])
+    if key is not None:
+        _check_clearance(fields, view.get("cluster", key))
+        view.delete("cluster", key)
+
+
+def _thumbprints(registration: Mapping[str, Any]) -> list[str]:
+    return [registration["thumbprint"], *registration["renewals"]]
+
+
+def _with_renewals(registration: Mapping[str, Any], thumbprints: list[str]) -> dict[str, Any]:
+    others = [each for each in dict.fromkeys(thumbprints) if each != registration["thumbprint"]]
+    return {**registration, "renewals": others[: limits.CERTIFICATE_RENEWALS_KEPT]}
+
+
+def _key_of(view: View, thumbprint: str) -> str | None:
+    keys = view.keys("cluster", PREFIX)
+    return min((key for key in keys if thumbprint in _thumbprints(view.get("cluster", key))), default=None)
+
+
+def _check_clearance(fields: Fields, *registrations: Mapping[str, Any]) -> None:
+    for each in registrations:
+        clearance = each["rights"]["clearance"]
+        if clearance in CLUSTER_CLEARANCES and not fields["by_cluster_admin"]:
+            raise Forbidden(f"only a cluster admin may give, change or remove the clearance {clearance}")

@@ -1,0 +1,87 @@
+"""The routes of client certificates. `http/certificate_registry.py` does the work, and needs the extra `security`."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+from urllib.parse import quote
+
+from pynori.config.options import thumbprint
+from pynori.errors import BadRequest, InvalidArgument
+from pynori.http.certificate_bodies import definition_of, given_end, given_rights
+from pynori.http.request import Request
+from pynori.http.response import Response, field, json_response
+
+if TYPE_CHECKING:
+    from pynori.http.certificate_registry import Registry
+
+
+async def generate(request: Request) -> Response:
+    """Make and register a client certificate, and return it with its key as a zip archive."""
+    known, definition = registry_of(request), definition_of(request)
+    end = given_end(definition, request.server.clock.now())
+    stem, archive = await known.generate(given_rights(definition), end, definition.get("Password"))
+    fields = field("Content-Disposition", f"attachment; filename={quote(stem)}.zip")
+    return Response(200, archive, fields + field("Cache-Control", "no-store"), b"application/octet-stream")
+
+
+async def put(request: Request) -> Response:
+    """Register a client certificate. It replaces one with the same key and issuer."""
+    known, definition = registry_of(request), definition_of(request)
+    if not definition.get("Certificate"):
+        raise InvalidArgument("the body must hold 'Certificate': PEM, or the base64 of a DER, PEM or PFX file")
+    await known.upload(given_rights(definition), definition["Certificate"], definition.get("Password"))
+    return Response(201)
+
+
+async def edit(request: Request) -> Response:
+    """Replace the name, the clearance and the permissions of a certificate, or disable it."""
+    known, definition = registry_of(request), definition_of(request)
+    await known.edit(checked_thumbprint(definition.get("Thumbprint") or ""), given_rights(definition))
+    return Response(201)
+
+
+async def delete(request: Request) -> Response:
+    """Remove a certificate and its renewals. All nodes cut its connections."""
+    await registry_of(request).delete(checked_thumbprint(request.required("thumbprint")))
+    return Response(204)
+
+
+def get(request: Request) -> Response:
+    """Return all certificates, or those that `name` or `thumbprint` names."""
+    server, name, wanted = request.server, request.text("name").lower(), request.text("thumbprint")
+    found = registry_of(request).all() if server.secured else []
+    if wanted:
+        found = [each for each in found if each.is_named_by(wanted.replace(":", "").strip().upper())]
+        if not found:
+            return Response(404)
+    found = [each for each in found if name in ("", each.rights.name.lower())]
+    page = found[request.number("start", 0) :][: request.number("pagesize", len(found))]
+    results = [registry_of(request).describe(each, request.flag("metadataonly")) for each in page]
+    return json_response({
+        "Results": results,
+        "LoadedServerCert": server.tls and server.tls.credential.certificate.thumbprint,
+        "WellKnownAdminCerts": server.settings.admin_thumbprints,
+        "WellKnownIssuers": [],
+    })  # fmt: skip
+
+
+def who_am_i(request: Request) -> Response:
+    """Return the caller's certificate with its rights; nothing on a server without TLS."""
+    return json_response(registry_of(request).describe_caller()) if request.caller.certificate else Response(204)
+
+
+def registry_of(request: Request) -> Registry:
+    """Raises: BadRequest on a server without TLS."""
+    if not request.server.secured:
+        raise BadRequest("this server asks for no certificates; start it with Security.Certificate.Path")
+    from pynori.http.certificate_registry import Registry
+
+    return Registry(request)
+
+
+def checked_thumbprint(text: str) -> str:
+    """A mistyped thumbprint must not pass for that of a certificate which is gone. Raises: InvalidArgument."""
+    try:
+        return thumbprint(text, sizes=(40,))
+    except ValueError:
+        raise InvalidArgument(f"a thumbprint is a SHA-1 hash of 40 hexadecimal digits, not '{text[:100]}'") from None

@@ -1,0 +1,151 @@
+"""The audit log: one JSON object a line, one file a day.
+
+Each line holds the SHA-256 of the line before it, also across files and restarts, so `verify` finds a line that was
+changed or removed. A log that cannot be written does not stop the work: `/health` reports it.
+
+Anybody can cause refusals without end. So such lines have a budget for each caller and minute, and a later line counts
+those that were left out. What an administrator has done is never left out.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import os
+from collections import Counter
+from collections.abc import Iterator
+from datetime import timedelta
+from pathlib import Path
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import CannotStart
+from pynori.runtime import log
+from pynori.runtime.clock import Clock, wire_time
+
+FILE_NAME = "audit-%Y-%m-%d.log"
+FILES = "audit-????-??-??.log"
+PERIOD_S = 60
+
+
+class AuditLog:
+    """The log of one node. It belongs to the event loop."""
+
+    def __init__(self, folder: Path, kept_hours: int, clock: Clock) -> None:
+        """Raises: CannotStart."""
+        self._folder = folder
+        self._kept = timedelta(hours=kept_hours)
+        self._clock = clock
+        self._previous: str | None = None  # the hash of the last line; None: it has to be read from the files
+        self._name = ""  # of the newest file
+        self._failure = ""
+        self._lost_count = 0
+        self._frequent = Counter[tuple[str, str]]()  # lines of this period, by event and caller
+        self.write("start")
+        if self._failure:
+            raise CannotStart(f"{self._failure}; Security.AuditLog.FolderPath names another folder")
+
+    def write(self, event: str, /, **fields: Any) -> None:
+        """Add a line. Fields without a value are left out, and long values are cut."""
+        now = self._clock.now()
+        line = {"time": wire_time(now), "event": event}
+        given = {**fields, "lost_lines": self._lost_count or None}
+        line |= {name: _shortened(value) for name, value in given.items() if value not in (None, "", {})}
+        try:
+            if self._previous is None:
+                self._resume()
+            if (name := now.strftime(FILE_NAME)) > self._name:  # a clock that goes back keeps the order of the files
+                self._name = name
+                self._remove_before((now - self._kept).strftime(FILE_NAME))
+            text = log.one_line(msgspec.json.encode({**line, "previous": self._previous}).decode()).encode()
+            with open(self._folder / self._name, "ab", opener=_open_private) as file:
+                file.write(text + b"\n")
+        except OSError as error:
+            self._failed(error)
+        else:
+            self._previous, self._failure, self._lost_count = _hash(text), "", 0
+
+    def write_frequent(self, event: str, caller: str, /, **fields: Any) -> None:
+        """As `write`, within the budget of the registered caller with this name; "": of all others."""
+        self._frequent[event, caller] += 1
+        if self._frequent[event, caller] <= limits.AUDIT_FREQUENT_LINES_MAX:
+            self.write(event, **fields)
+
+    def end_period(self) -> None:
+        """Say how many lines were left out, and renew the budgets."""
+        for (event, caller), count in self._frequent.items():
+            if count > limits.AUDIT_FREQUENT_LINES_MAX:
+                self.write("left out", of=event, name=caller, count=count - limits.AUDIT_FREQUENT_LINES_MAX)
+        self._frequent.clear()
+
+    async def run(self) -> None:
+        while True:
+            await asyncio.sleep(PERIOD_S)
+            self.end_period()
+
+    def close(self) -> None:
+        self.end_period()
+        self.write("stop")
+
+    def problems(self) -> list[str]:
+        return [f"{self._failure}; lost lines: {self._lost_count}"] if self._failure else []
+
+    def _resume(self) -> None:
+        """Find the last line. One that a crash or a full disk has cut gets its line end, and stays in the chain."""
+        self._folder.mkdir(0o700, parents=True, exist_ok=True)
+        newest = max((path for path in self._folder.glob(FILES) if path.stat().st_size), default=None)
+        self._previous = ""
+        if newest is not None:
+            with newest.open("a+b") as file:
+                file.seek(max(0, file.tell() - limits.AUDIT_TAIL_SIZE_BYTES))
+                tail = file.read()
+                if not tail.endswith(b"\n"):
+                    file.write(b"\n")
+            self._name, self._previous = newest.name, _hash(tail.removesuffix(b"\n").rpartition(b"\n")[2])
+
+    def _remove_before(self, name: str) -> None:
+        for path in self._folder.glob(FILES):
+            if path.name < name:
+                path.unlink(missing_ok=True)
+
+    def _failed(self, error: OSError) -> None:
+        self._failure = f"the audit log in {self._folder} cannot be written: {error.strerror}"
+        if not self._lost_count:
+            log.error("audit", self._failure)
+        self._lost_count += 1
+        self._previous = None
+
+
+def verify(files: list[Path]) -> Iterator[str]:
+    """A sentence for each break of the chain through these files. Raises: OSError."""
+    previous = None
+    for path in files:
+        with path.open("rb") as file:
+            for number, line in enumerate(file, 1):
+                try:
+                    stated = msgspec.json.decode(line, type=dict).get("previous")
+                except (msgspec.DecodeError, UnicodeDecodeError):
+                    yield f"{path.name}, line {number}: the line is cut or damaged"
+                else:
+                    if previous not in (None, stated):
+                        yield f"{path.name}, line {number}: the line before it was changed or removed"
+                previous = _hash(line.removesuffix(b"\n"))
+
+
+def _hash(line: bytes) -> str:
+    return hashlib.sha256(line).hexdigest()
+
+
+def _open_private(path: str, flags: int) -> int:
+    return os.open(path, flags, 0o600)
+
+
+def _shortened(value: Any) -> Any:
+    """The value, or the beginning of its text when it is long or is no JSON value."""
+    try:
+        text = msgspec.json.encode(value, enc_hook=str).decode()
+    except UnicodeEncodeError:
+        text = msgspec.json.encode(ascii(value)).decode()
+    return msgspec.Raw(text) if len(text) <= limits.AUDIT_VALUE_SIZE_MAX else text[: limits.AUDIT_VALUE_SIZE_MAX] + "…"

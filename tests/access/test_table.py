@@ -1,0 +1,70 @@
+"""The whole table of routes, walked over TLS with every kind of certificate."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from datetime import UTC, datetime
+from itertools import cycle
+
+import pytest
+
+from pynori.http.deadlines import ListenerLimits
+from pynori.http.listener import Listener
+from pynori.http.request import Body
+from pynori.http.router import Router
+from pynori.runtime.address import Address
+from tests.access.conftest import Client, Node
+from tests.http.test_access import TABLE
+
+READER = {"none", "read"}
+WRITER = READER | {"write"}
+ADMIN = WRITER | {"database admin"}
+OPERATOR = ADMIN | {"operator"}
+EVERYTHING = OPERATOR | {"cluster admin"}
+
+
+@pytest.fixture(scope="module")
+def port(node: Node) -> int:
+    """A second address of the node, whose handlers change nothing. Without bodies, a refusal keeps its connection."""
+
+    async def start() -> int:
+        listener = Listener(node.server, Router([replace(each, body=Body.NONE) for each in TABLE]), ListenerLimits())
+        node.inner_stack.callback(listener.close)
+        await listener.start(Address("https", "127.0.0.1", 0))
+        return listener.address.port
+
+    return node.run(start())
+
+
+@pytest.mark.parametrize(
+    ("clearance", "permissions", "of_server", "of_own", "of_other"),
+    [
+        ("ValidUser", {}, READER, set(), set()),
+        ("ValidUser", {"own": "Read"}, READER, READER, set()),
+        ("ValidUser", {"Own": "ReadWrite"}, READER, WRITER, set()),
+        ("ValidUser", {"own": "Admin"}, READER, ADMIN, set()),
+        ("ValidUser", {"own": "Read", "other": "Admin"}, READER, READER, ADMIN),
+        ("Operator", {"own": "Read"}, OPERATOR, OPERATOR, OPERATOR),
+        ("ClusterAdmin", {}, EVERYTHING, EVERYTHING, EVERYTHING),
+        ("ClusterNode", {}, EVERYTHING, EVERYTHING, EVERYTHING),
+    ],
+)
+def test_every_clearance(node: Node, port: int, clearance, permissions, of_server, of_own, of_other) -> None:
+    """Each route serves exactly those who hold what its row states."""
+    client = Client(node, node.user(clearance, **permissions).credential, port)
+    of_missing = set() if clearance == "ValidUser" else of_server
+    for route in TABLE:
+        places = {"OWN": of_own, "other": of_other, "System": of_missing} if "{db}" in route.path else {"": of_server}
+        for name, held in places.items():
+            status = 200 if route.permission.text in held else 403
+            client.call(route.method, route.path.replace("{db}", name), status=status)
+
+
+def test_strangers(node: Node, port: int) -> None:
+    """No route serves a client whose certificate is missing, unknown or expired."""
+    expired = node.certificates.client(
+        "old", key=node.user("ClusterAdmin").credential.key, not_after=datetime(2020, 1, 1, tzinfo=UTC)
+    )
+    strangers = [Client(node, each, port) for each in (None, node.certificates.client("unknown"), expired)]
+    for route, client in zip(TABLE, cycle(strangers)):  # in turns, since each request costs a handshake
+        client.call(route.method, route.path.replace("{db}", "own"), status=403)

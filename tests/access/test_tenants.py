@@ -1,0 +1,168 @@
+"""The admin of one database reaches no other database, no file, no secret and nobody else's operation."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+
+import pytest
+
+from pynori.http.access import Permission
+from pynori.http.routes import ROUTES
+from tests.access.conftest import Client, Node, eventually, received_by, started
+
+OWN = "/databases/own"
+
+
+@pytest.fixture
+def tenant(node: Node) -> Client:
+    return node.user(own="Admin")
+
+
+def test_no_answer_names_another_database(node: Node, tenant: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Lists and health show the tenant's database alone, and so does every other page that it may read."""
+    node.create("own-neighbour")
+    problems = ["database own-neighbour: broken", "database Own: broken", "disk of /own-neighbour: full"]
+    monkeypatch.setattr(node.server.scrubber, "problems", lambda: list(problems))
+    assert tenant.call("GET", "/databases?namesOnly=true&pageSize=1") == {"Databases": ["own"]}
+    health = tenant.call("GET", "/health")
+    assert (health["databases"], health["problems"]) == (1, ["database Own: broken"])
+    assert node.root.call("GET", "/health")["problems"] == problems
+    for route in ROUTES:
+        if route.method == "GET" and route.permission < Permission.OPERATOR:
+            assert b"neighbour" not in tenant.send("GET", route.path.replace("{db}", "own")).read(), route
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "GET /databases/{}/docs?id=a",
+        "GET /databases?name={}",
+        "GET /topology?name={}",
+        "GET /info/remote-task/tcp?verify-database=true&database={}",
+        "POST /admin/replication/conflicts/solver?name={}",
+    ],
+)
+def test_another_database_looks_like_none(tenant: Client, line: str) -> None:
+    """Status, header fields and body do not tell whether it exists. The same request works for the tenant's own."""
+
+    def answer(name: str) -> tuple[int, str]:
+        response = tenant.send(*line.format(name).split(), {}, Topology_Etag="0", Client_Configuration_Etag="-1")
+        del response.headers["Date"]
+        return response.status, f"{response.headers}{response.read()}".replace(name, "")
+
+    assert answer("other") == answer("ghost") and answer("other")[0] in (403, 404)
+    assert answer("own")[0] == 200
+
+
+def test_detours(tenant: Client) -> None:
+    """Neither the spelling of a path, nor a multi-get, nor the fields of a proxy lead to another database."""
+    urls = ["/databases/other/docs", "/databases/own/../other/docs", "/databases/own%2F..%2Fother/docs", "/metrics"]
+    for url in urls:
+        response = tenant.send("GET", f"{url}?id=a", X_Forwarded_For="127.0.0.1", X_Original_URL=f"{OWN}/docs")
+        assert response.read() and response.status in (400, 403)
+    inner = [{"Url": url, "Query": "?id=a"} for url in urls]
+    inner.append({"Url": f"{OWN}/admin/connection-strings", "Method": "PUT"})
+    results = tenant.call("POST", f"{OWN}/multi_get", {"Requests": inner})["Results"]
+    assert [each["StatusCode"] for each in results] == [400, 400, 400, 400, 403]
+    assert tenant.call("GET", f"{OWN}/docs?id=a&database=other")["Results"][0]["Place"] == "own"
+
+
+def test_a_repeated_request_id(node: Node, tenant: Client) -> None:
+    """The cluster repeats an answer to the caller who got it, and to nobody else."""
+    target = "cmpxchg?key=k&index=0&raft-request-id=1"
+    node.root.call("PUT", f"/databases/other/{target}", {"Object": "theirs"})
+    first, again = (tenant.call("PUT", f"{OWN}/{target}", {"Object": "mine"}) for _ in range(2))
+    assert first == again and first["Successful"] and first["Value"]["Object"] == "mine"
+
+
+def test_operations_have_owners(node: Node, tenant: Client) -> None:
+    """Only its owner and operators read an operation, hear of it and end it."""
+    owner = node.user(own="ReadWrite")
+    with owner.watch("own", "operations") as hearing, tenant.watch("own", "operations") as deaf:
+        id = owner.call("DELETE", f"{OWN}/queries", {"Query": "from Nothing"})["OperationId"]
+        eventually(lambda: "Completed" in received_by(hearing))
+        assert "Operation" not in received_by(deaf)
+    for method, action, status in (("GET", "state", 200), ("POST", "kill", 204)):
+        tenant.refusal(method, f"{OWN}/operations/{action}?id={id}")
+        for allowed in (owner, node.user("Operator")):
+            allowed.call(method, f"{OWN}/operations/{action}?id={id}", status=status)
+    id = node.root.call("POST", "/admin/compact", {"DatabaseName": "missing"})["OperationId"]
+    tenant.refusal("GET", f"/operations/state?id={id}")
+
+
+def test_connection_strings(node: Node) -> None:
+    """An operator chooses where the node connects with its own certificate. The tenant sees no secret of it."""
+    urls = [node.url.replace("//", "//user:s3cret@")]
+    maps = ["from n in docs.Notes select new { n.Key }"]
+    index = {"Name": "ByKey", "Maps": maps, "Fields": {"Key": {"Storage": "Yes"}}}
+    node.create(
+        "linked",
+        RavenConnectionStrings={
+            "fixed": {"Name": "fixed", "Database": "copy", "TopologyDiscoveryUrls": urls},
+            "open": {"Name": "open", "TopologyDiscoveryUrls": urls},
+        },
+        SqlConnectionStrings={"MyKey": {"Name": "MyKey", "ConnectionString": "Password=s3cret"}},
+        OlapConnectionStrings={"o": {"Name": "o", "S3Settings": {"AwsSecretKey": "s3cret"}}},
+        QueueConnectionStrings={"q": {"KafkaConnectionSettings": {"ConnectionOptions": {"sasl": "s3cret"}}}},
+        Indexes={"ByKey": index},
+    )
+    tenant, base = node.user(linked="Admin"), "/databases/linked"
+    string = {"Type": "Raven", "Name": "fixed", "Database": "other", "TopologyDiscoveryUrls": [node.url]}
+    tenant.refusal("PUT", f"{base}/admin/connection-strings", string)
+    task, put = {"Database": "other", "Disabled": True}, f"{base}/admin/tasks/external-replication"
+    tenant.refusal("POST", put, {"Watcher": task | {"ConnectionStringName": "open"}})
+    tenant.call("POST", put, {"Watcher": task | {"ConnectionStringName": "fixed"}})
+    assert tenant.call("GET", f"{base}/tasks")["OngoingTasks"][0]["DestinationDatabase"] == "copy"
+    strings = "admin/connection-strings"
+    for path in ("tasks", "admin/record", strings, f"{strings}?type=Sql&connectionStringName=MyKey"):
+        assert "s3cret" in json.dumps(node.root.call("GET", f"{base}/{path}"))
+        assert "s3cret" not in json.dumps(tenant.call("GET", f"{base}/{path}"))
+    record, whole = (each.call("GET", f"{base}/admin/record") for each in (tenant, node.root))
+    assert record["SqlConnectionStrings"] == {"MyKey": {"Name": "MyKey", "ConnectionString": None}}
+    assert (record["Indexes"], record["Topology"]) == (whole["Indexes"], whole["Topology"])
+
+
+def test_scripts(node: Node, tenant: Client) -> None:
+    """A script sees no host, and nothing that the same script has left in another database, even one of its name."""
+    script = """
+        globalThis.first = globalThis.first || args.word;
+        this.Seen = [globalThis.first, load('a').Place, typeof std, typeof os, typeof require, typeof fetch];"""
+
+    def seen(client: Client, name: str, word: str) -> list[str]:
+        patch = {"Patch": {"Script": script, "Values": {"word": word}}}
+        return client.call("PATCH", f"/databases/{name}/docs?id=a", patch)["ModifiedDocument"]["Seen"]
+
+    for word in ("earlier tenant", "later tenant"):
+        node.create("reused")
+        assert seen(node.root, "reused", word)[0] == word
+        node.root.call("DELETE", "/admin/databases", {"DatabaseNames": ["reused"], "HardDelete": True})
+    assert seen(tenant, "own", "mine") == ["mine", "own", *["undefined"] * 4]
+
+
+def test_names_and_settings_reach_no_file(certificates, tmp_path: Path, dead_url: str) -> None:
+    """Settings of a database are not the server's, and no name is a path. The node has no socket in its folder."""
+    outside = tmp_path / "outside.csv"
+    outside.write_text("word\nprivate\n")
+    with started(certificates, data_dir=tmp_path / "data") as node:
+        node.create("own")
+        tenant = node.user(own="Admin")
+        settings = {
+            "DataDir": str(tmp_path / "moved"), "Storage.TempPath": str(tmp_path / "moved"), "embedding-url": dead_url,
+            "Security.WellKnownCertificates.Admin": tenant.thumbprint,
+        }  # fmt: skip
+        tenant.call("PUT", f"{OWN}/admin/configuration/settings", settings, 204)
+        for action in ("disable", "enable"):
+            node.root.call("POST", f"/admin/databases/{action}", {"DatabaseNames": ["own"]})
+        Client(node, tenant.credential).refusal("GET", "/metrics")
+        by_text = {"Query": "from Notes where vector.search(embedding.text(Place), 'own')"}
+        assert b"need a model" in tenant.send("POST", f"{OWN}/queries", by_text).read()
+        for name in (str(outside), "../../../../outside.csv", "../../made.csv"):
+            tenant.call("POST", f"{OWN}/import?collection=Words&name={name}", b"word\nsent\n")
+            tenant.call("PUT", f"{OWN}/attachments?id=a&name={name}", b"sent", 201)
+            index = {"Name": name, "Maps": ["from n in docs.Notes select new { n.Place }"]}
+            tenant.send("PUT", f"{OWN}/admin/indexes", {"Indexes": [index]}).read()
+        assert b"private" not in tenant.call("GET", f"{OWN}/export")
+        assert not any(path.is_socket() for path in tmp_path.rglob("*"))
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["data", "outside.csv"]
+    assert outside.read_text() == "word\nprivate\n"
