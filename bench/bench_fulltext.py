@@ -32,6 +32,7 @@ import tantivy  # noqa: E402
 from pynori_core import text as engine  # noqa: E402
 from pynori_core.index import IndexSnapshot, IndexStore, NativeAnalyzer, best_of  # noqa: E402
 
+from pynori.runtime import codecs  # noqa: E402, F401
 from pynori.text.analyzers import STANDARD  # noqa: E402
 
 Built = TypeVar("Built")

@@ -28,6 +28,8 @@ from pynori_core.documents import Batch, DocumentReader, DocumentStore, Document
 from pynori_core.writer import DocumentWriter  # noqa: E402
 from rivals.documents import SAMPLES, sample_documents  # noqa: E402
 
+from pynori.runtime import codecs  # noqa: E402, F401
+
 SIZES = (10_000, 100_000, 1_000_000)
 SIZE_LARGE = 5_000_000
 LOAD_BATCH = 1_000

@@ -28,6 +28,8 @@ from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore  # noqa
 from pynori_core.index import FieldPaths, IndexSnapshot, IndexStore  # noqa: E402
 from pynori_core.writer import DocumentWriter  # noqa: E402
 
+from pynori.runtime import codecs  # noqa: E402, F401
+
 BATCH_DOCUMENTS = 512
 QUESTION_SECONDS = 0.3
 FIRST = ["Ada", "Bob", "Cleo", "Dan", "Eve", "Finn", "Gus", "Hal", "Ida", "Jon", "Kay", "Liv", "Max", "Nia", "Ole"]

@@ -33,6 +33,7 @@ from pynori.queries.plan.planner import plan  # noqa: E402
 from pynori.queries.request import QueryRequest  # noqa: E402
 from pynori.queries.values import Values  # noqa: E402
 from pynori.rql.parser import parse  # noqa: E402
+from pynori.runtime import codecs  # noqa: E402, F401
 from pynori.spatial.distance import DEGREE_KM, haversine_km  # noqa: E402
 from pynori.spatial.options import SpatialOptions  # noqa: E402
 from pynori.spatial.stored import stored_values  # noqa: E402

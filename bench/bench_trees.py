@@ -29,6 +29,8 @@ sys.path[:0] = [str(ROOT / "ext"), str(ROOT)]
 
 from pynori_core.storage import Env  # noqa: E402
 
+from pynori.runtime import codecs  # noqa: E402, F401
+
 ROUNDS = 5
 OPERATIONS = 200_000
 OPERATIONS_PYTHON = 50_000

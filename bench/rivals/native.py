@@ -33,6 +33,8 @@ from documents import SAMPLES  # noqa: E402
 from pynori_core.documents import Batch, DocumentReader, DocumentStore  # noqa: E402
 from pynori_core.writer import DocumentWriter  # noqa: E402
 
+from pynori.runtime import codecs  # noqa: E402, F401
+
 SINGLES = 1000
 LOAD_BATCH = 1000
 READS = 200_000

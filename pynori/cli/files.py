@@ -42,6 +42,7 @@ def using(path: Path) -> Iterator[None]:
     """Use the engine on files. An error of it, or of the disk, ends the program with a line that begins with `path`."""
     from pynori_core.base import EngineError
 
+    from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 
     try:
         yield

@@ -56,6 +56,7 @@ from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.tombstones import TombstoneCleaner
 from pynori.errors import DiskFull, Overloaded, PynoriError, from_engine, with_our_errors
 from pynori.js.scripts import Scripts
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
 from pynori.runtime.query_memory import QueryMemory

@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 
 with contextlib.suppress(RuntimeError):
     # Queries need it, and it cannot be imported any more once the main thread has ended.
-    pass
+    import concurrent.futures.thread  # noqa: F401
 
 CLOSED = "the database is closed, or was opened before a fork"
 

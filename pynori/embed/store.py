@@ -9,6 +9,7 @@ from pynori_core.documents import DocumentStore
 from pynori_core.storage import is_vacant
 
 from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, from_engine
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.rand import SystemRand
 
 NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it

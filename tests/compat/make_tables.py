@@ -30,6 +30,7 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.revisions import RevisionRule, RevisionRules
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 from tests.damage.sample import read_files
 

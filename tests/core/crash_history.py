@@ -27,6 +27,7 @@ from pynori_core.tools import check_documents, check_environment, check_transact
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.revisions import RevisionRule, RevisionRules
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.security.keys import Key
 from tests.core.carrying import any_command, batch_with, rows_of
 from tests.encrypted import KEY

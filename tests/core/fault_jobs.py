@@ -20,6 +20,7 @@ from pynori_core.storage import Env, FaultHandle
 from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.security.keys import Key
 from tests.encrypted import KEY
 

@@ -19,6 +19,7 @@ from pynori_core.tools import check_documents
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.kinds import ExtensionCommand
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with
 
 ITEMS_MAX, BYTES_MAX = 1000, 1 << 20

@@ -7,6 +7,8 @@ from pathlib import Path
 from pynori_core.storage import Env, ReadTxn, WriteTxn
 from pynori_core.tools import check_environment
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 
 class Store:
     """One environment in a directory, or in memory when there is none."""

@@ -16,6 +16,7 @@ from pynori_core.tools import Compaction, check, exchange
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.space import SpaceReport
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 
 BODIES = [
     b'{"text":"' + bytes(random.Random(seed).choices(b"abcdefghij ", k=880)) + b'","@metadata":{"@collection":"C"}}'

@@ -9,6 +9,8 @@ from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore
 from pynori_core.index import Fed, FeedProgram, FieldPaths, IndexStore
 from pynori_core.writer import DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 
 class Database:
     """A database in memory with an index beside it."""

@@ -18,6 +18,8 @@ from pynori_core.storage import Env
 from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import Dispatcher, DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 BODY = b'{"text":"' + b"x" * 900 + b'"}'
 
 

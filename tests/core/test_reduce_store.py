@@ -14,6 +14,8 @@ from pynori_core.storage import Env
 from pynori_core.tools import check_index
 from pynori_core.writer import DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 Jobs = list[tuple[bytes, list[bytes]]]
 
 

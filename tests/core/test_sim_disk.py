@@ -6,6 +6,8 @@ import pytest
 from pynori_core.base import Busy, EngineError
 from pynori_core.storage import MODES, Env, SimDisk
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 PLAIN = 2
 NEVER = 1 << 40
 

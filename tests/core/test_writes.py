@@ -12,6 +12,8 @@ from pynori_core.storage import Env
 from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 DATABASE_ID = bytes(range(16))
 ID_TEXT = "AAECAwQFBgcICQoLDA0ODw"
 

@@ -17,6 +17,7 @@ from pynori_core.documents import Batch, DocumentReader, DocumentSnapshot, Docum
 from pynori_core.storage import Env
 from pynori_core.writer import DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 
 PAGE_SIZE = 8192

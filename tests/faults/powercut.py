@@ -19,6 +19,7 @@ from pathlib import Path
 
 from pynori_core.storage import Env
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core import crash_writer
 from tests.faults.tools import Volume
 

@@ -14,6 +14,7 @@ from ravendb import DocumentStore
 from ravendb.documents.operations.indexes import GetIndexStatisticsOperation, ResetIndexOperation
 from ravendb.exceptions.raven_exceptions import RavenException
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.faults.tools import ServerProcess, served
 
 PAGE_SIZE = 8192

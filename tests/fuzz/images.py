@@ -14,6 +14,8 @@ from pynori_core.base import xxh3_64_of, xxh3_128_of
 from pynori_core.documents import Batch, DocumentStore
 from pynori_core.writer import DocumentWriter
 
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
 PAGE_SIZE = 8192
 SECTOR_SIZE = 4096
 RECORD_HEADER_SIZE = 128

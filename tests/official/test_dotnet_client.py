@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 
 from tests.access.conftest import started
-from tests.e2e.test_cluster import Process
+from tests.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
 from tests.official.manual import first_program
 from tests.published import peer
 
@@ -52,7 +52,7 @@ def test_scenarios(subject: str, program: Path, server_url: str) -> None:
     assert sorted(output.splitlines()) == sorted(f"passed {name}" for name in scenarios)
 
 
-def test_failover(program: Path, nodes: list[Process]) -> None:
+def test_failover(program: Path, nodes: list[Process]) -> None:  # noqa: F811
     """Reads, writes, notifications and operations go on when the client's node is killed, and the node catches up."""
     by_url = {node.url: node for node in nodes}
     command = ["timeout", str(PROGRAM_SECONDS_MAX), CSHARP, program, "Failover", *by_url]

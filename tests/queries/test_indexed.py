@@ -16,6 +16,7 @@ from pynori.queries.plan.planner import plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values
 from pynori.rql.parser import parse
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.text.analyzers import find_analyzer
 from tests.queries.oracle.naive import Document, answer, sort_key
 from tests.queries.oracle.questions import PATHS, Chance

@@ -10,14 +10,14 @@ from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Page, expect
 
 import pynori
-from tests.e2e.conftest import ROOT, ServerProcess
+from tests.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
 
 MARKUP = "<b>Tom & \"Jerry's\"</b> ?#%+\\"
 VITE_NODE_MIN = (20, 19)
 
 
 @pytest.fixture
-def server(serve) -> Iterator[ServerProcess]:
+def server(serve) -> Iterator[ServerProcess]:  # noqa: F811
     with serve("--sample", "--RunInMemory=true") as running:
         yield running
 

@@ -1,9 +1,9 @@
 """Vectors in a group of three real nodes."""
 
-from tests.e2e.test_cluster import Process, wait_for
+from tests.e2e.test_cluster import Process, nodes, wait_for  # noqa: F401  (a fixture)
 
 
-def test_each_member_of_a_group_finds_the_nearest(nodes: list[Process]) -> None:
+def test_each_member_of_a_group_finds_the_nearest(nodes: list[Process]) -> None:  # noqa: F811
     """A vector that changes at one node changes the answers of all, and their files check clean."""
     nodes[0].ask("PUT", "/admin/databases?replicationFactor=3", {"DatabaseName": "db"})
 

@@ -18,7 +18,7 @@ import pynori
 from pynori.errors import OperationFailed, PynoriError
 from pynori.vectors.embedder import Embed, Embedder
 from pynori.vectors.service import EmbeddingService
-from tests.e2e.conftest import ROOT, ServerProcess
+from tests.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
 
 MANUAL = (ROOT / "docs" / "vectors.md").read_text(encoding="utf-8")
 NEAREST = "from Notes where vector.search(embedding.text(Text), $text, null, 1)"
@@ -80,7 +80,7 @@ def ask(server: ServerProcess, query: str, text: str = "") -> list[str]:
     return [each["@metadata"]["@id"] for each in server.call("POST", "/databases/Sample/queries", body)["Results"]]
 
 
-def test_a_text_is_embedded_once(serve, service: Service, tmp_path: Path) -> None:
+def test_a_text_is_embedded_once(serve, service: Service, tmp_path: Path) -> None:  # noqa: F811
     """An outage loses nothing, a refused text stops no other, and a kill or another field's change costs no call."""
     words = ("--data-dir", str(tmp_path), "--embedding-url", service.url, "--embedding-model")
     with serve(*words, "first") as server:
@@ -103,7 +103,7 @@ def test_a_text_is_embedded_once(serve, service: Service, tmp_path: Path) -> Non
         assert b"reset the index" in refusal.value.read()
 
 
-def test_a_model_finds_by_meaning(serve, service: Service, model: Embed) -> None:
+def test_a_model_finds_by_meaning(serve, service: Service, model: Embed) -> None:  # noqa: F811
     """Questions that share no word with their answer find it, and the manual's queries have results."""
     service.embed = model
     with serve("--sample", "--RunInMemory=true", "--embedding-url", service.url) as server:
