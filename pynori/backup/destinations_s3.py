@@ -10,24 +10,27 @@ import contextlib
 import io
 import queue
 import re
+import threading
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import Future, wait
 from dataclasses import replace
 from datetime import timedelta
-from functools import cached_property
-from typing import TYPE_CHECKING, Any, BinaryIO, cast
+from functools import cached_property, partial
+from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar, cast
 
 import msgspec
 
 from pynori import limits
 from pynori.backup.destinations_base import Destination, Entry, Sink, checked_name
 from pynori.errors import InvalidArgument, StorageFailed
-from pynori.runtime import threads
+from pynori.runtime import jobs, threads
 from pynori.runtime.address import PORTS, Address
 from pynori.runtime.extras import require_extra
 
 if TYPE_CHECKING:
     from obstore.store import S3Credential, S3Store
 
+T = TypeVar("T")
 BUCKET_PREFIX = "s3://"
 
 
@@ -74,8 +77,7 @@ class Bucket(Destination):
         return f"{BUCKET_PREFIX}{self._settings.bucket_name}/{self._folder}".rstrip("/")
 
     def list(self, folder: str = "") -> list[Entry]:
-        with self._failures("list", folder):
-            found = self._store.list_with_delimiter(self._key(folder) or None)
+        found = _result(self._begin("list", folder, lambda key: self._store.list_with_delimiter(key or None)))
         entries = [Entry(each.rpartition("/")[2], True) for each in found["common_prefixes"]]
         # Consoles make a folder as an empty object of its name.
         files = [each for each in found["objects"] if each["path"] != self._key(folder)]
@@ -83,30 +85,28 @@ class Bucket(Destination):
 
     def read(self, name: str) -> BinaryIO:
         def fetch(start: int, end: int) -> memoryview:
-            with self._failures("read", name):
-                return memoryview(self._store.get_range(self._key(name), start=start, end=end))
+            request = self._begin("read", name, lambda key: self._store.get_range(key, start=start, end=end))
+            return memoryview(_result(request))
 
-        with self._failures("read", name):
-            size_bytes = self._store.head(self._key(name))["size"]
+        size_bytes = _result(self._begin("read", name, lambda key: self._store.head(key)))["size"]
         return io.BufferedReader(_Ranges(fetch, size_bytes), limits.BUCKET_READ_SIZE_BYTES)
 
     @contextlib.contextmanager
     def write(self, name: str) -> Iterator[BinaryIO]:
-        def put(chunks: Iterator[bytes]) -> None:
-            with self._failures("write", name):
-                self._store.put(self._key(name), chunks, chunk_size=limits.BUCKET_PART_SIZE_BYTES, max_concurrency=1)
+        def put(chunks: Iterator[bytes], key: str) -> None:
+            self._store.put(key, chunks, chunk_size=limits.BUCKET_PART_SIZE_BYTES, max_concurrency=1)
 
-        upload = _Upload(put)
-        try:
+        upload = _Upload(lambda chunks: self._begin("write", name, partial(put, chunks)))
+        with contextlib.closing(upload):
             yield cast(BinaryIO, Sink(upload.add))
-        except BaseException:
-            upload.end(is_whole=False)
-            raise
-        upload.end(is_whole=True)
+            upload.finish()
 
     def delete(self, name: str) -> None:
-        with self._failures("delete", name), contextlib.suppress(FileNotFoundError):
-            self._store.delete(self._key(name))
+        def delete(key: str) -> None:
+            with contextlib.suppress(FileNotFoundError):
+                self._store.delete(key)
+
+        _result(self._begin("delete", name, delete))
 
     def _key(self, name: str) -> str:
         return f"{self._folder}/{checked_name(name)}".strip("/")
@@ -136,16 +136,27 @@ class Bucket(Destination):
             retry_config={"max_retries": limits.BUCKET_RETRIES_MAX, "retry_timeout": timeout},
         )
 
-    @contextlib.contextmanager
-    def _failures(self, verb: str, name: str) -> Iterator[None]:
+    def _begin(self, verb: str, name: str, request: Callable[[str], T]) -> Future[T]:
+        """Nothing interrupts a request, so it gets a thread of its own, which a job that has to end leaves behind."""
         require_extra("cloud", "A bucket")
-        from obstore.exceptions import BaseError
+        key, future = self._key(name), Future[T]()
 
-        try:
-            yield
-        except (BaseError, OSError, ValueError) as error:
-            # No cause is chained: a server's answer may repeat the keys.
-            raise StorageFailed(f"Cannot {verb} {self.address_of(name)} at {self.endpoint}: {_why(error)}") from None
+        def run() -> None:
+            try:
+                future.set_result(request(key))
+            except BaseException as error:  # a panic of the library is no Exception
+                # No cause is chained: a server's answer may repeat the keys.
+                message = f"Cannot {verb} {self.address_of(name)} at {self.endpoint}: {_why(error)}"
+                future.set_exception(StorageFailed(message))
+
+        threads.start("bucket", run)
+        return future
+
+
+def _result(request: Future[T]) -> T:
+    while not wait([request], limits.BUCKET_CHECK_MS / 1_000).done:
+        jobs.check()
+    return request.result()
 
 
 def _checked(given: Mapping[str, Any]) -> _Settings:
@@ -185,7 +196,7 @@ def _endpoint(settings: _Settings) -> tuple[Address, bool]:
     return replace(address, host=f"{settings.bucket_name}.{address.host}"), True
 
 
-def _why(error: Exception) -> str:
+def _why(error: BaseException) -> str:
     """The cause of a failure, without the body of the answer: the address may be that of any other service."""
     text = str(error)
     if status := re.search(r"status code: (\d{3}[A-Za-z ]*)", text):
@@ -232,40 +243,37 @@ class _Ranges(io.RawIOBase):
 
 
 class _Upload:
-    """Feeds obstore's `put` in a thread. Unlike obstore's writer, `put` takes its parts back when its source fails."""
+    """Feeds obstore's `put`. Unlike obstore's writer, `put` takes its parts back when its source fails."""
 
-    def __init__(self, put: Callable[[Iterator[bytes]], None]) -> None:
-        self._queue: queue.Queue[bytes | None] = queue.Queue(maxsize=2)
-        self._chunks = iter(self._queue.get, None)
+    def __init__(self, put: Callable[[Iterator[bytes]], Future[None]]) -> None:
+        self._chunks: queue.SimpleQueue[bytes | None] = queue.SimpleQueue()
+        self._room = threading.Semaphore(2)  # for chunks; the end always has room
         self._size_bytes = 0
         self._is_whole = False
-        self._error: BaseException | None = None
-        self._thread = threads.start("upload", self._run, put)
+        self._request = put(self._source())
 
     def add(self, data: memoryview) -> None:
-        if self._error is not None:
-            raise self._error
         self._size_bytes += data.nbytes
         if self._size_bytes > limits.BUCKET_FILE_SIZE_BYTES_MAX:
             raise StorageFailed(f"A file in a bucket holds at most {limits.BUCKET_FILE_SIZE_BYTES_MAX:,} bytes")
-        self._queue.put(bytes(data))
+        while not self._room.acquire(timeout=limits.BUCKET_CHECK_MS / 1_000):
+            jobs.check()
+            if self._request.done():
+                self._request.result()  # it has failed, for its source has not ended
+        self._chunks.put(bytes(data))
 
-    def end(self, is_whole: bool) -> None:
-        self._is_whole = is_whole
-        self._queue.put(None)
-        self._thread.join()
-        if is_whole and self._error is not None:
-            raise self._error
+    def finish(self) -> None:
+        self._is_whole = True
+        self._chunks.put(None)
+        _result(self._request)
+
+    def close(self) -> None:
+        self._chunks.put(None)
+        wait([self._request], limits.BUCKET_CHECK_MS / 1_000)
 
     def _source(self) -> Iterator[bytes]:
-        yield from self._chunks
+        for chunk in iter(self._chunks.get, None):
+            self._room.release()
+            yield chunk
         if not self._is_whole:
             raise InterruptedError
-
-    def _run(self, put: Callable[[Iterator[bytes]], None]) -> None:
-        try:
-            put(self._source())
-        except BaseException as error:  # a panic of the library is no Exception
-            self._error = error
-        for _ in self._chunks:  # the writer must never wait for a reader that has gone
-            pass

@@ -11,13 +11,14 @@ import msgspec
 from pynori.backup.destinations import destination_at
 from pynori.backup.order import BackupOrder
 from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
+from pynori.cli.backup_tasks import WithTaskVerbs
 from pynori.cli.place import database_at, ending_on_errors
 from pynori.cli.server import server_at
 from pynori.cli.terminal import show
 from pynori.client.http import database_path
 
 
-@click.command
+@click.command(cls=WithTaskVerbs)
 @click.argument("database")
 @click.argument("backups")
 @click.option("--incremental", is_flag=True, help="Continue the newest chain of this database there, if there is one.")

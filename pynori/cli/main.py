@@ -20,7 +20,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "export": ("export", "Write the documents of a database as JSON lines."),
     "query": ("query", "Answer a query as a table, JSON, CSV or Parquet."),
     "copy": ("copy", "Copy a database from a folder to a server, or back."),
-    "backup": ("backup", "Back up a database to a folder or a bucket."),
+    "backup": ("backup", "Back up a database to a folder or a bucket, now or by a schedule."),
     "restore": ("restore", "List backups, or make a new database of one."),
     "explain": ("explain", "Show the plan and the timings of a query."),
     "cluster": ("cluster", "Show and change the nodes of a cluster."),

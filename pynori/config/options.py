@@ -53,6 +53,9 @@ class Settings:
     memory_budget_megabytes: int | None = None
     database_idle_seconds: int = 900
     databases_loaded_max: int = 256
+    backup_root: Path | None = None
+    backup_destinations: str = "Local;AmazonS3"
+    backups_running_max: int = 2
     limit_connections: int = 0
     limit_requests: int = 0
     limit_query_megabytes: int = 0
@@ -126,6 +129,14 @@ def _one_of(*choices: str) -> Kind:
         return by_word[text.lower()]
 
     return Kind("one of " + ", ".join(choices), parse)
+
+
+def _some_of(*choices: str) -> Kind:
+    one = _one_of(*choices)
+    return Kind(
+        f"some of {', '.join(choices)}, with ';' between them",
+        lambda text: ";".join(map(one.parse, text.replace(";", " ").replace(",", " ").split() or choices)),
+    )
 
 
 def _address(scheme: str, port: int) -> Kind:
@@ -485,6 +496,27 @@ OPTIONS: tuple[Option, ...] = (
         ("databases-loaded-max",),
         "With more databases loaded, the server unloads those that were used longest ago. A database that is in use "
         "stays, and one that replicates does not count.",
+    ),
+    Option(
+        "Backup.LocalRootPath",
+        "backup_root",
+        FOLDER,
+        ("backup-root",),
+        "The folder below which all local backups lie. A database admin may use the folder of the database's name.",
+    ),
+    Option(
+        "Backup.AllowedDestinations",
+        "backup_destinations",
+        _some_of("None", "Local", "AmazonS3", "AmazonGlacier", "Azure", "GoogleCloud", "FTP"),
+        ("backup-destinations",),
+        "Where backups may go. Of RavenDB's destinations, Pynori has Local and AmazonS3.",
+    ),
+    Option(
+        "Backup.MaxNumberOfConcurrentBackups",
+        "backups_running_max",
+        _integer(1, 1_024),
+        ("concurrent-backups",),
+        "How many backups a node makes at once. The others wait.",
     ),
     Option(
         "Limits.MaxConnections",

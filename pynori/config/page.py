@@ -174,6 +174,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     ),
     "Clusters": (
         Limit("CLUSTER_NODES_MAX", "nodes of one cluster", "Start another cluster, and replicate to it."),
+        Limit("BACKUP_TASKS_MAX", "backup tasks of a database, or server-wide ones", "Delete a task."),
         Limit("DATABASES_MAX", "databases of one cluster", "Start another cluster."),
         Limit("DATABASE_NAME_SIZE_MAX", "characters of a database's name", "Use a shorter name."),
         Limit("REPLICATION_LINKS_MAX", "links that lead to one database", "Have fewer databases replicate to it."),

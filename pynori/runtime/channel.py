@@ -34,7 +34,7 @@ COMPRESSED = 1
 _HEAD_SIZE = 6
 _COMPRESS_FROM = 1024  # bytes; less is not worth it
 
-Receiver = Callable[[int, bytes], None]  # kind, payload
+Receiver = Callable[[int, bytes], object]  # kind, payload
 
 
 class ChannelClosed(Unavailable):

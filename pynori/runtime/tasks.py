@@ -18,11 +18,12 @@ class Tasks:
         # asyncio holds tasks weakly: without this set a task can vanish in the middle of its work.
         self._running: set[asyncio.Task[None]] = set()
 
-    def start(self, name: str, coroutine: Coroutine[Any, Any, None]) -> None:
+    def start(self, name: str, coroutine: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
         """Run `coroutine` on the running loop. Log lines call it `name`."""
         task = asyncio.get_running_loop().create_task(coroutine, name=name)
         self._running.add(task)
         task.add_done_callback(self._finished)
+        return task
 
     def _finished(self, task: asyncio.Task[None]) -> None:
         self._running.discard(task)

@@ -5,21 +5,26 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
+from pynori.errors import InvalidArgument
 from pynori.queries.timespan import timespan_text
 from pynori.replication.outgoing import Destination
 from pynori.server.bodies import duration_ms
 
 LIST_NAME = "ExternalReplications"  # the field of a record that holds the tasks
+DELAY = "DelayReplicationFor"
 
 
 def delay_ms(task: Mapping[str, Any]) -> int:
-    """The age at which a task sends a change. Raises: InvalidArgument."""
-    return duration_ms("DelayReplicationFor", task.get("DelayReplicationFor"))
+    """The age at which a task sends a change. Version 0.1 has stored any value; what is no duration delays nothing."""
+    try:
+        return duration_ms(DELAY, task.get(DELAY))
+    except InvalidArgument:
+        return 0
 
 
 def checked(task: dict[str, Any]) -> dict[str, Any]:
     """A definition as it is stored. Raises: InvalidArgument."""
-    return {**task, "DelayReplicationFor": timespan_text(delay_ms(task))}
+    return {**task, DELAY: timespan_text(duration_ms(DELAY, task.get(DELAY)))}
 
 
 def destination_of(record: Mapping[str, Any], task: Mapping[str, Any]) -> Destination:
@@ -41,7 +46,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     return {
         "ConnectionStringName": task.get("ConnectionStringName") or "",
         "DestinationDatabase": destination.database,
-        "DelayReplicationFor": timespan_text(destination.delay_ms),
+        DELAY: timespan_text(destination.delay_ms),
         "DestinationUrl": next(iter(destination.urls), None),
         "TopologyDiscoveryUrls": list(destination.urls),
     }

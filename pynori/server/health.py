@@ -30,7 +30,7 @@ def quick(server: Server) -> tuple[int, bytes]:
 def full(server: Server) -> dict[str, Any]:
     """The body of `/health`; `status` is healthy, passive, degraded (see `problems`) or unhealthy."""
     problems = server.databases.problems()
-    problems += server.scrubber.problems() + open_files.problems()
+    problems += server.scrubber.problems() + server.backups.problems() + open_files.problems()
     problems += [] if server.audit is None else server.audit.problems()
     space = None if server.disk_watch is None else server.disk_watch.measure()
     if space is not None and space.warns:

@@ -84,7 +84,8 @@ class Instances:
             return True
         if rules_of(record) or has_policies(record):
             return True
-        return any(not task.get("Disabled") for kind in TASK_TYPES for task in record.get(kind.list_name) or ())
+        kinds = (kind for kind in TASK_TYPES if kind.runner is not None)
+        return any(not task.get("Disabled") for kind in kinds for task in record.get(kind.list_name) or ())
 
     def may_load(self, key: str) -> bool:
         """Whether a database is unloaded, and is still the one that this node is to serve under its name."""

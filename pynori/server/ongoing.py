@@ -2,20 +2,23 @@
 
 A definition stands in a list of the record and has TaskId, Name and Disabled; it may name a MentorNode and a connection
 string. One member of the database does the task (`responsible.py`). A new type is a row here, and a part of
-`OpenDatabase` that runs it.
+`OpenDatabase` that runs it. Backups are run by the server, which loads a database for them.
 """
 
 from __future__ import annotations
 
 import itertools
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from typing import Any, Protocol
 
+from pynori import limits
+from pynori.cluster.commands import backups
 from pynori.cluster.records import Record
 from pynori.cluster.state import ClusterState
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server import external_replication
+from pynori.server.backups import definition, status
 from pynori.server.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.open_database import OpenDatabase
 from pynori.server.responsible import all_tasks
@@ -45,15 +48,26 @@ class TaskType:
 
     name: str  # as clients name it
     list_name: str  # the field of the record that holds the definitions
-    path: str  # where clients define one, under `/admin/tasks/`
+    path: str  # where clients define one, under `/admin/tasks/`; "": it has a route of its own
     body_field: str  # what holds the definition in the body there
     string_types: tuple[str, ...]  # of connection strings, one of which a definition names; (): it names none
     title: str  # of a task without a name; " to " and its connection string follow, if it names one
-    runner: Callable[[OpenDatabase], Runner]
+    runner: Callable[[OpenDatabase], Runner] | None  # None: the database need not stay loaded
     shape: Callable[[Record, Record], dict[str, Any]]  # of a record and a definition: the fields of this type alone
     checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
 
 
+BACKUP = TaskType(
+    name="Backup",
+    list_name=backups.LIST_NAME,
+    path="",
+    body_field="",
+    string_types=(),
+    title="Backup",
+    runner=None,
+    shape=definition.shape,
+    checked=definition.checked,
+)
 TASK_TYPES = (
     TaskType(
         name="Replication",
@@ -66,6 +80,7 @@ TASK_TYPES = (
         shape=external_replication.shape,
         checked=external_replication.checked,
     ),
+    BACKUP,
 )
 
 
@@ -78,10 +93,15 @@ def task_type(name: str) -> TaskType:
     raise InvalidArgument(f"There are no ongoing tasks of type '{name[:40]}'. The types are: {known}")
 
 
+def tasks_of(record: Record, kind: TaskType) -> list[dict[str, Any]]:
+    """The definitions of a type."""
+    return backups.backup_tasks(record) if kind is BACKUP else list(record[kind.list_name])
+
+
 def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any] | None:
     """The definition of a task as it stands in the record, by its name if one is given, else by its id."""
     field, value = ("Name", name) if name else ("TaskId", task_id)
-    return next((task for task in record[kind.list_name] if task[field] == value), None)
+    return next((task for task in tasks_of(record, kind) if task[field] == value), None)
 
 
 def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
@@ -91,6 +111,14 @@ def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> 
         which = f"the name '{name[:40]}'" if name else f"the id {task_id}"
         raise InvalidArgument(f"Database '{record['DatabaseName']}' has no task of type '{kind.name}' with {which}")
     return found
+
+
+def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
+    """As `known_task`, for a change. Raises: InvalidArgument also for the copy of a server-wide task."""
+    task = known_task(record, kind, task_id, name)
+    if task.get(backups.ORIGIN):
+        raise InvalidArgument(f"'{task['Name']}' is a task of all databases: change it there, or exclude this database")
+    return task
 
 
 def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
@@ -115,6 +143,8 @@ def check_versions(state: ClusterState, record: Record) -> None:
     for task in record[external_replication.LIST_NAME]:
         if task.get("PinToMentorNode") or external_replication.delay_ms(task):
             state.require_upgraded("a delayed or pinned task")
+    if any(not task.get("Disabled") for task in tasks_of(record, BACKUP)):
+        state.require_upgraded(status.FEATURE)
 
 
 def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: int) -> int:
@@ -124,11 +154,15 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
     """
     id = task["TaskId"]
     if id:
-        known_task(record, kind, id)
+        # A program that defines its task anew at each start must not put off the first run each time.
+        if created_at := own_task(record, kind, id).get("CreatedAt"):
+            task = {**task, "CreatedAt": created_at}
+    elif kind is BACKUP and len(tasks_of(record, kind)) >= limits.BACKUP_TASKS_MAX:
+        raise LimitExceeded(f"BACKUP_TASKS_MAX: the database has {limits.BACKUP_TASKS_MAX} backup tasks")
     else:
         taken = {each["TaskId"] for each in all_tasks(record)}
         id = next(number for number in itertools.count(first_id) if number not in taken)
-    others = [each for each in record[kind.list_name] if each["TaskId"] != id]
+    others = [each for each in tasks_of(record, kind) if each["TaskId"] != id]
     record[kind.list_name] = [*others, {**task, "TaskId": id}]
     return int(id)
 
@@ -141,9 +175,19 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
     lists: dict[str, Any] = {}
     for kind in TASK_TYPES:
         tasks = typed(given, **{kind.list_name: OBJECTS}).get(kind.list_name) or []
-        lists[kind.list_name] = [named(kind, each) for each in tasks]
+        lists[kind.list_name] = [_brought(kind, each) for each in tasks if not each.get(backups.ORIGIN)]
     taken = {each["TaskId"] for each in all_tasks({**given, **lists})}
     free = (number for number in itertools.count(1) if number not in taken)
     for task in itertools.chain.from_iterable(lists.values()):
         task["TaskId"] = task["TaskId"] or next(free)
     return lists
+
+
+def _brought(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
+    """A backup task that is switched off may hold anything. It is checked when somebody switches it on."""
+    try:
+        return named(kind, given)
+    except InvalidArgument:
+        if kind is not BACKUP or not typed(given, Disabled=SWITCH).get("Disabled"):
+            raise
+        return named(replace(kind, checked=dict), given)

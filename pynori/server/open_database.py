@@ -19,6 +19,7 @@ from pynori.queries.ready import ReadyQueries
 from pynori.queries.running import RunningQueries
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.server.backups.part import DatabaseBackups
 from pynori.server.changes.feed import ChangeFeed
 from pynori.server.cluster_transactions import ClusterTransactions
 from pynori.server.indexes import DatabaseIndexes
@@ -71,6 +72,7 @@ class OpenDatabase:
         self._part(SeriesPolicies(database, clock))
         self.changes = self._part(ChangeFeed(database, self.indexes, state))
         self.operations = self._part(Operations(clock, self.changes.operation_changed))
+        self.backups = self._part(DatabaseBackups(database, state))
 
     def _part(self, part: P) -> P:
         self._parts.append(part)

@@ -29,7 +29,6 @@ from pynori.server.time_rules import checked_configuration
 
 # Fields of a record that switch on what the server would not do: lists of tasks.
 MISSING_TASKS = {
-    "PeriodicBackups": "backups",
     **dict.fromkeys(("SinkPullReplications", "HubPullReplications"), "pull replication"),
     **dict.fromkeys(("RavenEtls", "SqlEtls", "OlapEtls", "ElasticSearchEtls", "QueueEtls", "SnowflakeEtls"), "ETL"),
     **dict.fromkeys(("QueueSinks", "CdcSinks"), "sinks"),

@@ -2,21 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Mapping
 from typing import Any
 
-from pynori.cluster.records import instances
+from pynori.cluster.records import all_tasks, instances
 
-
-def all_tasks(record: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
-    """The definitions of all ongoing tasks of a record: the objects in its lists that have a TaskId.
-
-    No type is named here, so nodes of different versions assign the same tasks, whichever types they can run.
-    """
-    for value in record.values():
-        for each in value if isinstance(value, list) else ():
-            if isinstance(each, Mapping) and isinstance(each.get("TaskId"), int):
-                yield each
+__all__ = ["all_tasks", "responsible_node"]
 
 
 def responsible_node(record: Mapping[str, Any], task_id: int) -> str:

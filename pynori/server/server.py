@@ -28,6 +28,8 @@ from pynori.runtime.metrics import Metrics
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.tasks import Tasks
 from pynori.server.audit import AuditLog
+from pynori.server.backups.metrics import backup_families
+from pynori.server.backups.scheduler import Backups
 from pynori.server.data_directory import AUDIT, DataDirectory
 from pynori.server.databases import Databases
 from pynori.server.disk_watch import DiskWatch
@@ -57,6 +59,7 @@ class Server:
     databases: Databases
     operations: Operations
     imports: Imports
+    backups: Backups
     nodes: Nodes
     scrubber: Scrubber
     supervision: Supervision
@@ -121,6 +124,8 @@ class Server:
         self.metrics.add_source(self.pressure.families)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
         self.metrics.add_source(self.scrubber.families)
+        self.backups = Backups(self.databases, state, settings, clock)
+        self.metrics.add_source(lambda: backup_families(self.backups, clock.now()))
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)
         self.url = settings.public_url or settings.server_url
         self.tcp_url = settings.tcp_url or ""
@@ -175,6 +180,7 @@ class Server:
             raise
         server.is_running = True
         server.nodes.start()
+        server.backups.open()
         if server.renewal is not None:
             server.renewal.start()
         server.tasks.start("watch over databases", server.databases.watch())
@@ -223,6 +229,7 @@ class Server:
         self.scripts.workers.stop()
         await self.operations.close()
         await self.imports.close()
+        await self.backups.close()
         await self.tasks.cancel()
         await self.nodes.stop()
         try:

@@ -19,7 +19,7 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
         (CREATE, {"Encrypted": True}, "'Encrypted' asks for encrypted files"),
         (CREATE, {"Expiration": {"DeleteFrequencyInSec": 0}}, "'DeleteFrequencyInSec' must be"),
         (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": "no"}}}}, "'Disabled' must be"),
-        (CREATE, {"PeriodicBackups": [{"Name": "nightly"}]}, "'PeriodicBackups' asks for backups"),
+        (CREATE, {"PeriodicBackups": [{"Name": "nightly"}]}, "needs a 'FullBackupFrequency'"),
         (CREATE, {"Sharding": {"Shards": {"0": {}}}}, "'Sharding' asks for"),
         (CREATE, {"Settings": ["a"]}, "'Settings' must be an object"),
         (CREATE, {"Settings": {"Indexing.MapBatchSize": "many"}}, "'Indexing.MapBatchSize' must be a whole number"),

@@ -19,7 +19,7 @@ async def answered(api: Any, method: str, target: str, body: Any = None) -> Any:
     return json.loads(answer.body)
 
 
-@pytest.mark.parametrize("kind", TASK_TYPES, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("kind", [kind for kind in TASK_TYPES if kind.path], ids=lambda kind: kind.name)
 def test_a_task_of_each_type_lives_by_the_same_requests(run, open_api, kind: TaskType) -> None:
     """Every row of the table of types is defined, read, listed, switched off and ended, and has something to run it."""
 

@@ -1,6 +1,8 @@
 // Scenarios of a first application through the official Node client, each against a database of its own.
 // node node_client.cjs NODE_MODULES URL DATABASE SCENARIO; exits with 0 when everything was as expected.
 const assert = require("node:assert/strict");
+const fs = require("node:fs");
+const os = require("node:os");
 const path = require("node:path");
 const { Readable } = require("node:stream");
 const { buffer } = require("node:stream/consumers");
@@ -289,6 +291,28 @@ const scenarios = {
             for (const name of ["saved", "bulk"])
                 assert.ok(content.equals(await buffer((await session.advanced.attachments.get("users/1", name)).data)));
         });
+    },
+
+    async backups(store) {
+        const folderPath = fs.mkdtempSync(path.join(os.tmpdir(), "backups-"));
+        const send = (operation) => store.maintenance.send(operation);
+        try {
+            const { taskId } = await send(new raven.UpdatePeriodicBackupOperation({
+                name: "leap", backupType: "Snapshot", fullBackupFrequency: "0 0 29 2 *", localSettings: { folderPath },
+                backupEncryptionSettings: { encryptionMode: "UseProvidedKey", key: Buffer.alloc(32, 7).toString("base64") },
+                retentionPolicy: { minimumBackupAgeToKeep: "2.03:00:00" },
+            }));
+            await send(new raven.StartBackupOperation(true, taskId));
+            let task;
+            do task = await send(new raven.GetOngoingTaskInfoOperation("leap", "Backup"));
+            while (task.onGoingBackup);
+            assert.deepEqual([task.isEncrypted, task.retentionPolicy.minimumBackupAgeToKeep], [true, "2.03:00:00"]);
+            const { status } = await send(new raven.GetPeriodicBackupStatusOperation(taskId));
+            assert.ok(status.isEncrypted && status.localBackup.lastFullBackup.getTime() > 0);
+            assert.deepEqual(fs.readdirSync(folderPath), [status.folderName]);
+        } finally {
+            fs.rmSync(folderPath, { recursive: true });
+        }
     },
 
     async unsupported(store) {

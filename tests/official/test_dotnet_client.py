@@ -20,6 +20,9 @@ from tests.published import peer
 
 CSHARP = peer("csharp")
 FOLDER = Path(__file__).parent / "dotnet"
+SUBJECTS = [
+    "Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series", "Backups",
+]  # fmt: skip
 PROGRAM_SECONDS_MAX = 900  # the first run fetches the client
 
 pytestmark = pytest.mark.skipif(
@@ -42,9 +45,7 @@ def run(*arguments: str | Path) -> str:
     return done.stdout
 
 
-@pytest.mark.parametrize(
-    "subject", ["Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series"]
-)
+@pytest.mark.parametrize("subject", SUBJECTS)
 def test_scenarios(subject: str, program: Path, server_url: str) -> None:
     """Every scenario of the file runs and holds."""
     output = run(program, subject, os.environ.get("PYNORI_PEER_URL", server_url))

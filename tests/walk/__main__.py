@@ -5,14 +5,14 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable
 
-from tests.walk import w01, w03, w04, w08, w09, w13
+from tests.walk import w01, w03, w04, w08, w09, w13, w14
 from tests.walk.stage import Stage
 
 WALKS: dict[str, Callable[[Stage], None]] = {
     "W1": w01.walk, "W2": w01.walk_two, "W3": w03.walk, "W4": w04.walk, "W5": w04.walk_assurance,
     "W6": w04.walk_reads, "W7": w09.walk_skipped, "W8": w08.walk, "W9": w09.walk_vectors,
     "W10": w09.walk_conflict, "W11": w09.walk_rules, "W12": w03.walk_majorities, "W13": w13.walk,
-    "W15": w13.walk_promotion,
+    "W14": w14.walk, "W15": w13.walk_promotion, "W18": w14.walk_checklist,
 }  # fmt: skip
 
 

@@ -7,6 +7,7 @@ short. An observation that is not as expected is noted, and the walkthrough goes
 from __future__ import annotations
 
 import json
+import os
 import shutil
 import signal
 import socket
@@ -50,6 +51,7 @@ class Stage:
         self.observations = 0
         self._quiet = quiet
         self._directory = Path(tempfile.mkdtemp(prefix=f"pynori-walk-{name}-"))
+        self.backups = self._directory / "backups"  # a folder that all nodes share
         self._port = _free_port()
         self._processes: dict[int, subprocess.Popen[str]] = {}
         self._logs = (self._directory / "log").open("a")
@@ -140,6 +142,18 @@ class Stage:
                 said = {"Message": text[:200].decode("utf-8", "replace")}
             raise Refused(error.code, said) from None
         return json.loads(text) if text else None
+
+    def command(self, node: int, *words: str | Path, code: int = 0) -> str:
+        """Run `pynori` against a node, and note whether it ends with this code. Returns all that it prints."""
+        done = subprocess.run(
+            [sys.executable, "-m", "pynori", *words], cwd=ROOT, env={**os.environ, "PYNORI_URL": self.url(node)},
+            stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True,
+        )  # fmt: skip
+        self.see(f"pynori {words[0]} {words[1]} ends [{_short(repr(done.stdout))}]", code, done.returncode)
+        return done.stdout
+
+    def restore(self, node: int, backup: Path, db: str) -> None:
+        self.command(node, "restore", backup, f"{self.url(node)}/{db}", "--disable-tasks")
 
     def tag(self, node: int) -> str:
         return str(self.ask(node, "GET", "/cluster/node-info")["NodeTag"])

@@ -100,6 +100,7 @@ def walk_two(stage: Stage) -> None:
     stage.start(3)
     for what, act in acts.items():
         stage.refused(what, act, "majority") if what != "a new node" else stage.refused(what, act)
+    stage.command(2, "backup", f"{stage.url(2)}/{SPADE}", stage.backups)
     stage.step("5. A comes back")
     stage.start(1)
     stage.wait("there is a leader", lambda: stage.cluster(1)["Leader"] and stage.cluster(2)["Leader"])
@@ -110,7 +111,10 @@ def walk_two(stage: Stage) -> None:
     stage.see("no index", {}, record["Indexes"])
     stage.see("no rule", False, record["ConflictSolverConfig"]["ResolveToLatest"])
     stage.see("no connection string", {}, record["RavenConnectionStrings"])
-    for what in ("an index", "a conflict rule", "an external replication", "a new database"):
+    stage.see("no backup schedule", [], record["PeriodicBackups"])
+    stage.restore(2, stage.backups, "Restored")
+    stage.see("the backup that B made alone has users/3", "Jim", stage.field(2, "Restored", "users/3", "FirstName"))
+    for what in ("an index", "a conflict rule", "a backup schedule", "an external replication", "a new database"):
         try:
             acts[what]()
             stage.see(f"{what} now", "done", "done")
@@ -129,6 +133,9 @@ def acts_of_the_cluster(stage: Stage) -> dict[str, Callable[[], Any]]:
         "an index": lambda: stage.ask(2, "PUT", f"/databases/{SPADE}/admin/indexes", index),
         "a conflict rule": lambda: stage.ask(
             2, "POST", f"/admin/replication/conflicts/solver?name={SPADE}", {"ResolveToLatest": True}),
+        "a backup schedule": lambda: stage.ask(
+            2, "POST", f"/databases/{SPADE}/admin/periodic-backup",
+            {"FullBackupFrequency": "@daily", "LocalSettings": {"FolderPath": str(stage.backups)}}),
         "an external replication": lambda: stage.ask(
             2, "PUT", f"/databases/{SPADE}/admin/connection-strings",
             {"Type": "Raven", "Name": "copy", "Database": "Copy", "TopologyDiscoveryUrls": [stage.url(1)]}),

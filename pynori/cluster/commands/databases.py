@@ -7,7 +7,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster import database_topology, topology
-from pynori.cluster.commands import indexes, instance_files, purge, transactions
+from pynori.cluster.commands import backups, indexes, instance_files, purge, transactions
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.records import Record, instances
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
@@ -26,7 +26,7 @@ def create_alone(view: View, fields: Fields, index: int) -> None:
 
 def create(view: View, fields: Fields, index: int) -> None:
     """fields: record, its members those that the client has named; factor; candidates, away: see `place`."""
-    record = _new_record(view, fields)
+    record = backups.with_server_wide(view, _new_record(view, fields))
     asked = record["Topology"]
     _check_nodes(view, asked["Members"])
     others = (view.get("records", key)["Topology"] for key in view.keys("records"))
@@ -164,6 +164,7 @@ def _forget_database(view: View, record: Record) -> None:
     key = record["DatabaseName"].lower()
     view.delete("records", key)
     view.delete("creating", key)
+    view.delete(backups.STATUSES, key)
     for identity in view.keys("identities", f"{key}/"):
         view.delete("identities", identity)
     purge.forget_database(view, record)

@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Any
 
 from pynori.cluster.commands import (
+    backups,
     certificates,
     compare_exchange,
     configuration,
@@ -59,6 +60,9 @@ def is_known(name: str, version: int, fields: Fields) -> bool:
 COMMANDS: dict[tuple[str, int], Command] = {
     (command.name, command.version): command
     for command in (
+        Command("backup.delete_server_wide", 1, backups.delete_server_wide),
+        Command("backup.put_server_wide", 1, backups.put_server_wide),
+        Command("backup.status", 1, backups.put_status),
         Command("certificate.put", 1, certificates.put),
         Command("certificate.renewed", 1, certificates.renewed),
         Command("certificate.edit", 1, certificates.edit),

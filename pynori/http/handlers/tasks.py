@@ -7,23 +7,29 @@ from __future__ import annotations
 
 from typing import Any
 
+from pynori.cluster.commands.backups import ORIGIN
 from pynori.cluster.records import Record
 from pynori.errors import InvalidArgument
 from pynori.http.access import Permission
+from pynori.http.backup_rights import admit_backup
 from pynori.http.handlers.databases import record_of
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
 from pynori.http.secrets import shown_to
+from pynori.runtime.clock import wire_time
+from pynori.server.backups.definition import configuration_of
 from pynori.server.ongoing import (
+    BACKUP,
     CONNECTION_STRINGS,
     TASK_TYPES,
     TaskType,
     check_versions,
     find_task,
-    known_task,
     named,
+    own_task,
     put_task,
     task_type,
+    tasks_of,
 )
 from pynori.server.record_checks import checked_connection_string
 from pynori.server.responsible import responsible_node
@@ -100,7 +106,21 @@ async def put(request: Request) -> Response:
     given = request.json_object().get(kind.body_field)
     if not isinstance(given, dict):
         raise InvalidArgument(f"the body must hold '{kind.body_field}', the definition of a task")
-    task, state, task_id = named(kind, given), request.server.state, 0
+    return await define(request, kind, named(kind, given))
+
+
+async def put_backup(request: Request) -> Response:
+    """Define a backup task, or define it anew when its TaskId is given."""
+    task = named(BACKUP, {**request.json_object(), "CreatedAt": wire_time(request.server.clock.now())})
+    task.pop(ORIGIN, None)
+    # A database admin can start or switch on any task of the record, so even one that is off has to be allowed.
+    if not task["Disabled"] or not request.may(Permission.OPERATOR):
+        await admit_backup(request, configuration_of(task), record_of(request))
+    return await define(request, BACKUP, task)
+
+
+async def define(request: Request, kind: TaskType, task: dict[str, Any]) -> Response:
+    state, task_id = request.server.state, 0
 
     def change(record: Record) -> None:
         nonlocal task_id
@@ -129,7 +149,7 @@ def check_names(record: Record, kind: TaskType, task: dict[str, Any]) -> None:
 def list_all(request: Request) -> Response:
     """All tasks of the database with the node that does each."""
     record = record_of(request)
-    tasks = [shape(request, record, kind, task) for kind in TASK_TYPES for task in record[kind.list_name]]
+    tasks = [shape(request, record, kind, task) for kind in TASK_TYPES for task in tasks_of(record, kind)]
     return json_response({"OngoingTasks": tasks, "SubscriptionsCount": 0})
 
 
@@ -145,7 +165,7 @@ async def delete(request: Request) -> Response:
     kind, task_id = task_type(request.required("type")), request.number("id", 0)
 
     def change(record: Record) -> None:
-        record[kind.list_name].remove(known_task(record, kind, task_id))
+        record[kind.list_name].remove(own_task(record, kind, task_id))
 
     index = await request.server.state.records.update(request.database_name, change)
     return changed(request, index, task_id)
@@ -158,8 +178,11 @@ async def set_state(request: Request) -> Response:
 
     def change(record: Record) -> None:
         nonlocal task_id
-        task = known_task(record, kind, request.number("key", 0), request.text("taskname"))
+        task = own_task(record, kind, request.number("key", 0), request.text("taskname"))
         task["Disabled"] = disabled
+        if not disabled:
+            task.update(named(kind, task))
+            check_versions(request.server.state, record)
         task_id = task["TaskId"]
 
     index = await request.server.state.records.update(request.database_name, change)
@@ -177,10 +200,11 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
     """A task as clients read it."""
     node, disabled = responsible_node(record, task["TaskId"]), bool(task.get("Disabled"))
     status = None
-    if node == request.server.node_tag and not disabled:
+    if node == request.server.node_tag and not disabled and kind.runner is not None:
         runner = kind.runner(request.server.databases.find(record["DatabaseName"]))
         status = runner.task_status(task["TaskId"])
     connection, error = status or ("None" if disabled else "NotOnThisNode", None)
+    working = request.server.backups.shape(record["DatabaseName"], task["TaskId"]) if kind is BACKUP else {}
     url = request.server.state.node_urls(request.base_url()).get(node)
     return {
         "TaskId": task["TaskId"],
@@ -191,5 +215,5 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
         "ResponsibleNode": {"NodeTag": node or None, "NodeUrl": url, "ResponsibleNode": node or None},
         "MentorNode": task.get("MentorNode") or None,
         "PinToMentorNode": bool(task.get("PinToMentorNode")),
-        **shown_to(request, {"Error": error, **kind.shape(record, task)}),
+        **shown_to(request, {"Error": error, **kind.shape(record, task), **working}),
     }

@@ -1,0 +1,90 @@
+"""Commands about backup tasks: their status, and the server-wide ones, of which each database's record has a copy."""
+
+from __future__ import annotations
+
+import itertools
+import posixpath
+from collections.abc import Mapping
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.records import Record, all_tasks, group_id
+from pynori.errors import InvalidArgument, LimitExceeded
+
+STATUSES = "backups"  # a table
+SERVER_WIDE = "backups"  # a key of the table `cluster`
+LIST_NAME = "PeriodicBackups"  # the field of a record that holds the tasks
+ORIGIN = "ServerWideTaskId"  # the field of a copy that names its original
+ONE_TIME = 0  # in the place of a task's id
+
+
+def backup_tasks(record: Mapping[str, Any]) -> list[dict[str, Any]]:
+    """Those with an id and a name. Version 0.1 has stored in this field whatever a client gave."""
+    listed = record.get(LIST_NAME)
+    tasks = [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
+    return [each for each in tasks if isinstance(each.get("TaskId"), int) and each["TaskId"] and each.get("Name")]
+
+
+def put_status(view: View, fields: Fields, index: int) -> None:
+    """fields: name and group of the database, task, status. The statuses of tasks that have ended go."""
+    key = fields["name"].lower()
+    record = view.get("records", key)
+    if record is not None and group_id(record) == fields["group"]:
+        ids = {ONE_TIME, *(task["TaskId"] for task in all_tasks(record))}
+        statuses = {**(view.get(STATUSES, key) or {}), str(fields["task"]): fields["status"]}
+        view.put(STATUSES, key, {id: status for id, status in statuses.items() if int(id) in ids})
+
+
+def put_server_wide(view: View, fields: Fields, index: int) -> str:
+    """fields: task, which replaces the one with its id or name; title: for one without a name. Returns its name."""
+    task, known = fields["task"], view.get("cluster", SERVER_WIDE) or []
+    by_name = {each["Name"].lower(): each for each in known}
+    titles = itertools.chain([fields["title"]], (f"{fields['title']} #{number}" for number in itertools.count(2)))
+    name = str(task["Name"] or next(title for title in titles if title.lower() not in by_name))
+    earlier = next((each for each in known if each["TaskId"] == task["TaskId"]), by_name.get(name.lower()))
+    if by_name.get(name.lower(), earlier) is not earlier:
+        raise InvalidArgument(f"Another server-wide backup has the name '{name[:60]}'")
+    if earlier is None and len(known) >= limits.BACKUP_TASKS_MAX:
+        raise LimitExceeded(f"BACKUP_TASKS_MAX: there are {limits.BACKUP_TASKS_MAX} server-wide backups")
+    first = earlier or {**task, "TaskId": index}
+    stored = {**task, "Name": name, "TaskId": first["TaskId"], "CreatedAt": first["CreatedAt"]}
+    _store(view, [stored if each is earlier else each for each in known] if earlier else [*known, stored], index)
+    return name
+
+
+def delete_server_wide(view: View, fields: Fields, index: int) -> None:
+    """fields: name."""
+    known = view.get("cluster", SERVER_WIDE) or []
+    _store(view, [each for each in known if each["Name"].lower() != fields["name"].lower()], index)
+
+
+def with_server_wide(view: View, record: Record) -> Record:
+    """The record with a copy of each server-wide task that concerns it, and with no other copies."""
+    name, listed = record["DatabaseName"], backup_tasks(record)
+    ids = {task[ORIGIN]: task["TaskId"] for task in listed if task.get(ORIGIN)}
+    tasks = [task for task in listed if not task.get(ORIGIN)]
+    taken = {task["TaskId"] for task in all_tasks(record)}
+    for shared in view.get("cluster", SERVER_WIDE) or ():
+        if name.lower() not in map(str.lower, shared["ExcludedDatabases"] or ()):
+            id = ids.get(shared["TaskId"]) or next(n for n in itertools.count(shared["TaskId"]) if n not in taken)
+            taken.add(id)
+            tasks.append(_copy_for(name, shared, id))
+    return record if tasks == listed else {**record, LIST_NAME: tasks}
+
+
+def _store(view: View, tasks: list[Any], index: int) -> None:
+    view.put("cluster", SERVER_WIDE, tasks or None)
+    for key in view.keys("records"):
+        record = view.get("records", key)
+        if (changed := with_server_wide(view, record)) is not record:
+            view.put_record(changed, index)
+
+
+def _copy_for(database: str, shared: Mapping[str, Any], task_id: int) -> dict[str, Any]:
+    task = {**shared, "Name": f"Server Wide Backup, {shared['Name']}", "TaskId": task_id, ORIGIN: shared["TaskId"]}
+    del task["ExcludedDatabases"]
+    for settings, field in (("LocalSettings", "FolderPath"), ("S3Settings", "RemoteFolderName")):
+        if task[settings]:
+            task[settings] = {**task[settings], field: posixpath.join(task[settings].get(field) or "", database)}
+    return task

@@ -1,0 +1,140 @@
+"""Backups by hand, the status of backup tasks, and the tasks of all databases. `tasks.py` defines those of one."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+from typing import Any
+from urllib.parse import quote
+
+from pynori.cluster.commands.backups import SERVER_WIDE
+from pynori.errors import InvalidArgument
+from pynori.http.access import Permission
+from pynori.http.backup_rights import admit_backup, admit_steering
+from pynori.http.request import Request
+from pynori.http.response import Response, json_response
+from pynori.replication.relay import relay
+from pynori.runtime.clock import wire_time
+from pynori.server.backups import shapes
+from pynori.server.backups.definition import configuration_of, plan_of
+from pynori.server.backups.status import FEATURE
+from pynori.server.bodies import SWITCH, TEXTS, duration_ms, typed
+from pynori.server.ongoing import BACKUP, known_task, named
+from pynori.server.responsible import responsible_node
+
+# ---- one database
+
+
+async def back_up(request: Request) -> Response:
+    """Start a one-time backup on this node; with `Incremental`, it continues the newest one there."""
+    given = typed(request.json_object(), Incremental=SWITCH)
+    configuration, server = configuration_of(given), request.server
+    await admit_backup(request, configuration, request.open_database().record)
+    is_full, operation_id = not given.get("Incremental"), request.number("operationid", 0)
+    run = server.backups.start_once(request.open_database(), configuration, is_full, operation_id, request.caller.id)
+    return _started(server.node_tag, run.operation.id)
+
+
+async def start(request: Request) -> Response:
+    """Start a backup of a task now: on its responsible node, or here if that cannot be reached."""
+    server, is_full = request.server, request.flag("isfullbackup", True)
+    task = _steered_task(request, request.database_name)
+    if answer := await _passed_on(request, request.database_name, task, isFullBackup=str(is_full).lower()):
+        return answer
+    plan = plan_of(task)
+    wanted = dict.fromkeys(plan.configuration.destinations, is_full)
+    run = server.backups.start_task(request.open_database(), plan, wanted, request.caller.id)
+    return _started(server.node_tag, run.operation.id)
+
+
+async def delay(request: Request) -> Response:
+    """Stop the running backup of a task, and start none for a `duration`."""
+    database = request.named_database("database")
+    request.require(Permission.DATABASE_ADMIN, "delaying a backup", database)
+    task, duration = _steered_task(request, database), request.required("duration")
+    delay_ms = duration_ms("duration", duration)
+    if not await _passed_on(request, database, task, database=database, duration=duration):
+        request.server.backups.delay(database, task["TaskId"], timedelta(milliseconds=delay_ms))
+    return Response(204)
+
+
+def status(request: Request) -> Response:
+    """Return what a backup task has done last; for the `taskId` 0, the last one-time backup."""
+    database, task_id = request.named_database(), request.number("taskid", 0)
+    request.require(Permission.READ, "the status of a backup", database)
+    found = shapes.status(task_id, request.server.backups.status(database, task_id))
+    return json_response({"IsSharded": False, "Status": found})
+
+
+def _steered_task(request: Request, database: str) -> dict[str, Any]:
+    task = known_task(request.server.state.records.shared(database), BACKUP, request.number("taskid", 0))
+    request.note(database=database, task=task["TaskId"])
+    admit_steering(request, task)
+    return task
+
+
+async def _passed_on(request: Request, name: str, task: dict[str, Any], **query: str) -> Response | None:
+    """The answer of the node that is responsible for a task. None: this node has to act."""
+    state = request.server.state
+    node = responsible_node(state.records.shared(name), task["TaskId"])
+    if request.flag("here") or node in ("", state.node_tag, *state.away()):
+        return None
+    path = request.route.path.replace("{db}", quote(name))
+    query |= {"taskId": task["TaskId"], "here": "true"}
+    answer = await relay(state.node_urls("")[node], state.tls, path, query)
+    return None if answer is None else Response(200, answer)
+
+
+def _started(node: str, operation_id: int) -> Response:
+    return json_response({"OperationId": operation_id, "OperationNodeTag": node, "ResponsibleNode": node})
+
+
+# ---- all databases
+
+
+async def put_server_wide(request: Request) -> Response:
+    """Define a backup task for all databases, or define it anew when its name or TaskId is given."""
+    given = typed(request.json_object(), ExcludedDatabases=TEXTS)
+    return await _put(request, {"ExcludedDatabases": None, **given, "CreatedAt": wire_time(request.server.clock.now())})
+
+
+def list_server_wide(request: Request) -> Response:
+    """Return the backup tasks for all databases, or the one that `name` names."""
+    return json_response({"Results": _server_wide(request, request.text("name"))})
+
+
+async def set_server_wide_state(request: Request) -> Response:
+    """Switch a backup task for all databases on or off."""
+    name = request.required("name")
+    for task in _server_wide(request, name):
+        return await _put(request, {**task, "Disabled": request.flag("disable", True)})
+    raise InvalidArgument(f"There is no server-wide backup with the name '{name[:60]}'")
+
+
+async def delete_server_wide(request: Request) -> Response:
+    """End a backup task for all databases. Its files stay."""
+    name, state = request.required("name"), request.server.state
+    await request.server.databases.catch_up("")
+    if _server_wide(request, name):
+        await state.driver.propose("backup.delete_server_wide", {"name": name})
+    return json_response({"Name": name, "RaftCommandIndex": state.raft_index})
+
+
+async def _put(request: Request, given: dict[str, Any]) -> Response:
+    task, state = named(BACKUP, given), request.server.state
+    request.note(task=task["Name"])
+    if (task["BackupEncryptionSettings"] or {}).get("EncryptionMode") == "None":
+        task["BackupEncryptionSettings"] = None  # a task for all must not lay the encrypted ones open
+    if not task["Disabled"]:
+        await admit_backup(request, configuration_of(task), None)
+    await state.found()
+    state.require_upgraded(FEATURE)
+    fields = {"task": {**task, "Name": given.get("Name")}, "title": task["Name"]}
+    index, name = await state.driver.propose("backup.put_server_wide", fields)
+    return json_response({"Name": name, "RaftCommandIndex": index})
+
+
+def _server_wide(request: Request, name: str) -> list[dict[str, Any]]:
+    if request.text("type", BACKUP.name) != BACKUP.name:
+        raise InvalidArgument(f"The only type of server-wide tasks is {BACKUP.name}")
+    tasks = request.server.state.tables["cluster"].get(SERVER_WIDE) or ()
+    return [task for task in tasks if not name or task["Name"].lower() == name.lower()]

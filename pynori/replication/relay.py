@@ -1,0 +1,26 @@
+"""Hands a client's request on to the node of another instance. It goes with this node's rights: callers check first."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from pynori import limits
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
+from pynori.errors import OperationFailed
+from pynori.runtime.sockets import ClientTls
+
+
+async def relay(url: str, tls: ClientTls | None, path: str, query: Mapping[str, object]) -> bytes | None:
+    """The answer to a POST without a body; None: the node does not answer. Raises: OperationFailed when it refuses."""
+
+    def post() -> bytes:
+        with HttpClient(url, limits.PROPOSAL_WAIT_MS, tls) as client:
+            return client.request("POST", with_query(path, **query))
+
+    try:
+        return await asyncio.to_thread(post)
+    except ServerNotReachable:
+        return None
+    except RequestFailed as error:
+        raise OperationFailed(f"{url}: {error}") from None
