@@ -16,7 +16,7 @@ from pynori_core.base import EngineError
 from pynori_core.bulk import put_changed
 from pynori_core.documents import Batch, CommandResult, StoredDocument, guid
 
-from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript
+from pynori.documents.patch import DOCUMENT_DOES_NOT_EXIST, NOT_MODIFIED, PATCHED, PatchResult, PatchScript, patch_realm
 from pynori.documents.script_reads import ScriptReads
 from pynori.documents.view import PreparedView, key
 from pynori.errors import JavaScriptError
@@ -53,7 +53,7 @@ class MassPatch:
     def __init__(self, database: Database, script: PatchScript) -> None:
         self._database = database
         self._script = script
-        self._program = script.program(f"patches/{database.id}")
+        self._program = script.program(patch_realm(database.id))
         self._plain = PlainCalls(database.scripts, self._program, script.arguments)
         self._pause = 0  # parts for which no batch is tried, since the last try was in vain
 

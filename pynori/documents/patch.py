@@ -160,3 +160,8 @@ def is_modified(before: bytes, after: bytes) -> bool:
         return Document.from_json(before) != Document.from_json(after)
     except EngineError as error:
         raise from_engine(error) from error
+
+
+def patch_realm(database_id: str) -> str:
+    """The realm of a database's patches. By its name, a later database would find what the scripts have left."""
+    return f"patches/{database_id}"

@@ -30,6 +30,7 @@ from pynori.documents.patch import (
     PatchScript,
     PutCommand,
     is_modified,
+    patch_realm,
 )
 from pynori.documents.script_extensions import ordered
 from pynori.documents.script_reads import ScriptReads
@@ -158,7 +159,7 @@ class Patcher:
         """Run the script once; in a child process when it takes long. Raises JavaScriptError."""
         if job is not None:
             job.check()
-        program = script.program(f"patches/{self._database.id}")
+        program = script.program(patch_realm(self._database.id))
         outcome = self._scripts.call_short(program, input, load, self._value_of)
         if outcome is not None:
             return outcome

@@ -14,6 +14,7 @@ from pynori_core.base import EngineError
 from pynori.cluster.records import Record
 from pynori.config import Settings
 from pynori.documents.database import Database
+from pynori.documents.patch import patch_realm
 from pynori.indexes.indexes import Indexes
 from pynori.limits import LIMIT_HINT_MS, LIMIT_SIZE_WARN_PERCENT, LIMIT_WATCH_MS, MIB
 from pynori.runtime import log
@@ -117,7 +118,7 @@ class DatabaseLimits(Part):
         return self._tenants.gates.by_name.get(self.name.lower()) or Gate(self.name)
 
     def _limit_scripts(self, size_bytes: int) -> None:
-        for realm in (self._database.id, self.name):  # of queries and indexes; of patches
+        for realm in (self._database.id, patch_realm(self._database.id)):
             self._database.scripts.workers.limit_memory(realm, size_bytes)
 
     def _judge_size(self) -> None:
