@@ -76,7 +76,8 @@ class Handshakes:
             self._cut(connection, "the server stops")
 
     def _cut(self, connection: TlsTransport, cause: str) -> None:
-        self.note_failure(connection, cause)
+        if not connection.is_turned_away:
+            self.note_failure(connection, cause)
         self.remove(connection)
         connection.abort()
 
@@ -91,6 +92,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     _session: Session  # from the first byte on
 
     def __init__(self, handshakes: Handshakes, accept: Callable[[], asyncio.Protocol]) -> None:
+        self.is_turned_away = False
         self._handshakes = handshakes
         self._accept = accept
         self._protocol: asyncio.Protocol | None = None
@@ -152,7 +154,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
 
     def _turn_away(self, answer: bytes, cause: str) -> None:
         """The socket stays until the peer has read the answer and closes, or the time of a handshake is over."""
-        self._hears = False
+        self.is_turned_away, self._hears = True, False
         self._handshakes.note_failure(self, cause)
         self._socket.write(answer)
         if not self._socket.is_closing():
@@ -169,9 +171,11 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
                     records.append(record)
                     is_last = not record
             except ssl.SSLWantReadError:
-                if session.output() != b"":  # OpenSSL answers by itself only to refuse a renegotiation
-                    self.abort()
-                    return
+                if answer := session.output():  # such as the refusal of a renegotiation
+                    if self._is_full:  # they would pile up
+                        self.abort()
+                        return
+                    self._socket.write(answer)
             except ssl.SSLZeroReturnError:
                 is_last = True
             except ssl.SSLError:
@@ -221,7 +225,14 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
             self._unsent.extend(_pieces(bytes(data)))
             self._send()
         else:
+            self._encrypt(data)
+
+    def _encrypt(self, data: Bytes) -> None:
+        try:
             self._session.write(data)
+        except ssl.SSLError:  # the peer has begun a message of TLS itself; a writer expects no error
+            self.abort()
+        else:
             self._socket.write(self._session.output())
 
     def writelines(self, parts: Iterable[Bytes]) -> None:
@@ -232,8 +243,7 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
         """Write as much as the socket takes, and then the end if that is due."""
         session, socket = self._session, self._socket
         while self._unsent and not (self._is_full or socket.is_closing()):
-            session.write(self._unsent.popleft())
-            socket.write(session.output())
+            self._encrypt(self._unsent.popleft())
         if self._unsent or not self._is_ending or socket.is_closing():
             return
         if not self._has_ended:

@@ -161,7 +161,7 @@ def test_old_tls_is_refused(certificates: Certificates, version: ssl.TLSVersion,
 
 
 def test_nodes_see_their_certificate_and_nobody_renegotiates(certificates: Certificates) -> None:
-    """The name of nodes chooses the second credential; a second handshake ends the connection."""
+    """The name of nodes chooses the second credential; a second handshake is refused."""
 
     def client(connect: Connect) -> None:
         context = SSL.Context(SSL.TLS_CLIENT_METHOD)
