@@ -82,9 +82,9 @@ def renew(folder: Path, hosts: tuple[str, ...]) -> None:
 def show_file(file: Path, password: str | None, as_json: bool) -> None:
     """Print the thumbprint, the hosts and the dates of the certificate in FILE."""
     with _working_on_files():
-        from pynori.security.certificates import load_certificate
+        from pynori.security.certificates import load_certificates
 
-        found = load_certificate(file, password)
+        found = load_certificates(file, password)[0]
     usages = {"servers": found.serves_servers, "clients": found.serves_clients}
     facts: dict[str, Any] = {
         "subject": found.subject, "issuer": found.issuer, "thumbprint": found.thumbprint,
@@ -159,11 +159,12 @@ def add(
         if file is None:
             _generate(client, definition, password)
             return
-        from pynori.security.certificates import load_certificate
+        from pynori.security.certificates import load_certificates
 
-        found = load_certificate(file, password)
-        client.call("PUT", ROUTE, {**definition, "Certificate": found.base64})
-        say(f"{name} is registered as {found.thumbprint}")
+        found = load_certificates(file, password)
+        chain = base64.b64encode(b"".join(each.pem for each in found))  # a renewal is known by its issuer
+        client.call("PUT", ROUTE, {**definition, "Certificate": chain.decode("ascii")})
+        say(f"{name} is registered as {found[0].thumbprint}")
 
 
 def _generate(client: HttpClient, definition: dict[str, Any], password: str | None) -> None:

@@ -50,10 +50,10 @@ def rights_of(server: Server, certificate: Certificate) -> Rights:
         return rights
     if lapse := certificate.lapse(server.clock.now()):
         raise _refusal(certificate, lapse)
+    if rights is not None:  # it may be another server's, and public authorities give those no client usage
+        return rights
     if not certificate.serves_clients:
         raise _refusal(certificate, "lacks the extended key usage 'client authentication'")
-    if rights is not None:
-        return rights
     found = server.state.certificates.get(identity_of(certificate))
     if found is None:
         raise _refusal(certificate, UNKNOWN)

@@ -118,11 +118,11 @@ def read_certificates(data: bytes, password: str | None = None) -> list[Certific
     return sorted(found, key=lambda each: each.subject in issuers)
 
 
-def load_certificate(path: Path, password: str | None = None) -> Certificate:
-    """The first of `read_certificates` for a file. Raises: InvalidArgument, which names it."""
+def load_certificates(path: Path, password: str | None = None) -> list[Certificate]:
+    """`read_certificates` of a file. Raises: InvalidArgument, which names it."""
     data = read_file(path)
     try:
-        return read_certificates(data, password)[0]
+        return read_certificates(data, password)
     except InvalidArgument as error:
         raise InvalidArgument(f"{path} cannot be used: {error}") from None
 

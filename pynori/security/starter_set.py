@@ -12,7 +12,7 @@ from pynori.runtime.rand import SystemRand
 from pynori.security.certificates import Certificate
 from pynori.security.credentials import load_credential
 from pynori.security.files import replace_private, write_private
-from pynori.security.issuing import issue, make_authority
+from pynori.security.issuing import issue, make_authority, rsa_key
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
@@ -33,7 +33,8 @@ class StarterSet:
         """Make the files, for servers at `hosts` and on loopback. Raises: AlreadyExists, before it writes any."""
         authority = make_authority(f"Pynori authority {SystemRand().random_bytes(4).hex()}")
         names = list(dict.fromkeys([*hosts, *LOOPBACK]))
-        admin = issue("admin", authority, not_after=authority.certificate.not_after)
+        # RavenDB's Node client reads only RSA keys from PEM.
+        admin = issue("admin", authority, not_after=authority.certificate.not_after, key=rsa_key())
         settings = {
             "ServerUrl": str(SERVER.secure()),
             "Security.Certificate.Path": str(self.server.absolute()),

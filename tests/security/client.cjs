@@ -1,12 +1,12 @@
-// The official Node client over https: node client.cjs NODE_MODULES URL DATABASE PFX AUTHORITY
+// The official Node client over https: node client.cjs NODE_MODULES URL DATABASE PEM AUTHORITY
 const fs = require("node:fs");
-const [modules, url, database, pfx, authority] = process.argv.slice(2);
+const [modules, url, database, pem, authority] = process.argv.slice(2);
 const { DocumentStore } = require(`${modules}/ravendb`);
 
 class User {}
 
 async function main() {
-    const certificates = { type: "pfx", certificate: fs.readFileSync(pfx), ca: fs.readFileSync(authority) };
+    const certificates = { type: "pem", certificate: fs.readFileSync(pem), ca: fs.readFileSync(authority) };
     const store = new DocumentStore(url, database, certificates).initialize();
     await store.changes().ensureConnectedNow();
     const watched = store.changes().forDocument("users/0");

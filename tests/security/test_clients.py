@@ -102,15 +102,15 @@ def test_the_official_python_client(pynori_store, monkeypatch) -> None:
 
 @test_node_client.pytestmark
 def test_the_official_node_client(pynori_url: str, pynori_server: LocalServer, node_modules: Path) -> None:
-    """A WebSocket, a bulk insert and a query, with the PFX."""
-    pfx = Path(pynori_server.certificate).with_suffix(".pfx")
-    command = ["node", HERE / "client.cjs", node_modules, *pynori_url.rsplit("/", 1), pfx, pynori_server.authority]
+    """A WebSocket, a bulk insert and a query."""
+    files = pynori_server.certificate, pynori_server.authority
+    command = ["node", HERE / "client.cjs", node_modules, *pynori_url.rsplit("/", 1), *files]
     assert subprocess.check_output(command, timeout=120) == b"users/0 500\n"
 
 
 @test_dotnet_client.pytestmark
 def test_the_official_dotnet_client(pynori_url: str, pynori_server: LocalServer) -> None:
-    """The same, in C#."""
+    """The same, with the PFX."""
     pfx = Path(pynori_server.certificate).with_suffix(".pfx")
     output = test_dotnet_client.run(HERE / "client.cs", *pynori_url.rsplit("/", 1), pfx, pynori_server.authority)
     assert output == "users/0 500\n"

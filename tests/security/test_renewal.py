@@ -160,8 +160,7 @@ def test_a_node_that_was_down_follows(certificates: Certificates, admin: Admin, 
 
 def test_nodes_with_certificates_of_their_own(certificates: Certificates, admin: Admin, tmp_path: Path) -> None:
     """A new node trusts the one that invites it, and learns the rest. Each renews alone; a removed one is out."""
-    own = [certificates.client("node", hosts=HOSTS, for_clients=False) for _ in range(3)]
-    first = certificates.server
+    first, *own = (certificates.client("node", hosts=HOSTS, for_clients=False) for _ in range(4))
 
     async def steps(cluster: Cluster) -> None:
         a, b, c = await joined(cluster, [admin.settings(each, first) for each in (first, *own[:2])])
