@@ -13,7 +13,7 @@ from pynori.backup.order import BackupOrder
 from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
 from pynori.cli.backup_tasks import WithTaskVerbs
 from pynori.cli.place import database_at, ending_on_errors
-from pynori.cli.server import server_at
+from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import show
 from pynori.client.http import database_path
 
@@ -25,6 +25,7 @@ from pynori.client.http import database_path
 @click.option("--snapshot", is_flag=True, help="Include the files of the indexes.")
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backup with this key.")
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the backup of an encrypted database.")
+@with_tls
 def command(
     database: str, backups: str, incremental: bool, snapshot: bool, backup_key_file: Path | None, in_the_clear: bool
 ) -> None:

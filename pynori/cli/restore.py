@@ -18,7 +18,7 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
 from pynori.cli.files import using
 from pynori.cli.place import ending_on_errors
-from pynori.cli.server import server_at
+from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.errors import BackupDoesNotExist, InvalidArgument
 from pynori.runtime.clock import SystemClock
@@ -38,6 +38,7 @@ TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the new database, although its source was.")
 @click.option("--url", help="Without TARGET: list what this server finds at BACKUPS.")
 @AS_JSON
+@with_tls
 def command(
     backups: str, target: str | None, before: str | None, database: str | None, key_file: Path | None,
     backup_key_file: Path | None, url: str | None, as_json: bool, **switches: bool,

@@ -85,6 +85,11 @@ class Transport:
             if not peer.is_guest and (peer.channel is None or not peer.channel.is_open):
                 self._open(node_id, peer)
 
+    def open_anew(self) -> None:
+        """Replace each channel without a gap. Those that have shown an earlier certificate will be cut."""
+        for node_id, peer in self._peers.items():
+            self._open(node_id, peer)
+
     def tell_removed(self, is_removed: Callable[[object], bool]) -> None:
         """Tell the callers that have left the cluster that they have."""
         for channel, node_id in list(self._incoming.items()):
@@ -223,11 +228,14 @@ class Transport:
             self._tasks.start(f"channel to {peer.url}", self._connect(node_id, peer))
 
     async def _connect(self, node_id: int, peer: _Peer) -> None:
+        earlier = peer.channel
         try:
             peer.channel = await connect(
                 peer.url, OPERATION, self._hello(), self._answered, lambda reason: self._open_later(node_id, peer),
                 self.tls,
             )  # fmt: skip
+            if earlier is not None and earlier.is_open:
+                earlier.close("another channel takes its place")
             peer.pause_s = 0.0
             peer.lost_at = None
             if self._peers.get(node_id) is not peer:
@@ -243,7 +251,7 @@ class Transport:
 
     def _open_later(self, node_id: int, peer: _Peer) -> None:
         """Try again after the pause, so that a node that is back is seen although nobody has anything to say to it."""
-        if peer.lost_at is None:
+        if peer.lost_at is None and not (peer.channel and peer.channel.is_open):
             peer.lost_at = asyncio.get_running_loop().time()
 
         def again() -> None:

@@ -198,11 +198,13 @@ class Renewal:
                     taken = contents
 
     async def _hold(self, held: Held) -> None:
-        before, new = self._tls.credential.certificate, held.serving.certificate
+        before, new = self._tls.held, held.serving.certificate
         await self._tls.hold(held)
         self._is_stored = True
         self._changed.set()
-        if new != before:
+        if held.known != before.known:
+            self._state.driver.transport.open_anew()
+        if new != before.serving.certificate:
             log.info("tls", f"serving the certificate {new.thumbprint}, valid until {new.not_after:%Y-%m-%d}")
 
     def _require_fit(self, new: Certificate, nodes: Iterable[topology.Node]) -> None:

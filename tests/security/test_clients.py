@@ -48,11 +48,12 @@ def test_our_client(pynori_url: str, certificates: Certificates) -> None:
 
 
 def test_each_verb_that_asks_a_server_takes_a_certificate() -> None:
-    """A verb with `--url` has the options for TLS."""
+    """A verb that calls `server_at` or `database_at` has the options for TLS."""
     verbs = [cli.get_command(click.Context(cli), name) for name in VERBS]
     for verb in [each for group in verbs for each in getattr(group, "commands", {"": group}).values()]:
         names = {parameter.name for parameter in verb.params}
-        assert "url" not in names or {"certificate", "authority"} <= names, verb.callback
+        if {"url", "server_at", "database_at"} & {*names, *verb.callback.__code__.co_names}:
+            assert {"certificate", "authority"} <= names, verb.callback.__module__
 
 
 def test_client_certificates_on_the_command_line(pynori_url: str, tmp_path: Path, monkeypatch) -> None:
