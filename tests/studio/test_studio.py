@@ -3,6 +3,7 @@
 import json
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 from urllib.parse import quote
 
 import pytest
@@ -37,6 +38,27 @@ def check_accessibility(page: Page) -> None:
         page.emulate_media(color_scheme=scheme)
         found = Axe().run(page, options={"resultTypes": ["violations"], "preload": False})
         assert found.violations_count == 0, found.generate_report()
+
+
+def test_backups(page: Page, server: ServerProcess, tmp_path: Path) -> None:
+    """The page says how to get a task, shows why one fails, and makes a backup."""
+    page.goto(server.url)
+    click(page, "Sample")
+    click(page, "Backups")
+    expect(page.get_by_role("main")).to_contain_text("A replica is no backup")
+    expect(page.get_by_role("main")).to_contain_text("pynori backup schedule")
+    (folder := tmp_path / "backups").touch()
+    task = {"Name": MARKUP, "FullBackupFrequency": "0 0 29 2 *", "LocalSettings": {"FolderPath": str(folder)}}
+    server.call("POST", "/databases/Sample/admin/periodic-backup", task)
+    page.get_by_role("button", name="Refresh").click()
+    expect(page.get_by_role("heading", level=2)).to_have_text(MARKUP)
+    page.get_by_role("button", name="Back up now").click()
+    expect(page.get_by_role("alert")).to_contain_text("is in the way")
+    folder.unlink()
+    page.get_by_role("button", name="Back up now").click()
+    expect(page.get_by_role("button", name="Back up changes")).to_be_enabled()
+    expect(page.locator("dd code")).to_have_text(str(next(folder.iterdir())))
+    check_accessibility(page)
 
 
 def test_browsing(page: Page, server: ServerProcess) -> None:

@@ -57,7 +57,7 @@ export function Head({ databases }: { databases: Database[] }) {
   );
 }
 
-export function Sidebar({ known }: { known?: Collections }) {
+export function Sidebar({ known, isNode }: { known?: Collections; isNode: boolean }) {
   const { page, given } = route.value;
   const collections = Object.entries(known?.Collections ?? {}).sort(([one], [other]) => one.localeCompare(other));
   const item = (title: string, documents?: number, collection?: string) => (
@@ -71,6 +71,7 @@ export function Sidebar({ known }: { known?: Collections }) {
   return (
     <nav class="sidebar" aria-label="Collections">
       <a href={linkWithin("databases/query")} aria-current={page === "databases/query"}>Query</a>
+      {isNode && <a href={linkWithin("databases/backups")} aria-current={page === "databases/backups"}>Backups</a>}
       {item("All documents", known?.CountOfDocuments)}
       {collections.length > 0 && <p class="quiet">Collections</p>}
       {collections.map(([name, documents]) => item(name, documents, name))}

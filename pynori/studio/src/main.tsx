@@ -1,6 +1,7 @@
 // The Studio: chooses the page that the address names. Whatever comes from the server is drawn as text.
 import { render } from "preact";
 import { Foot, Head, type Health, Sidebar } from "./frame";
+import { Backups } from "./pages/Backups";
 import { Databases } from "./pages/Databases";
 import { Document } from "./pages/Document";
 import { Documents } from "./pages/Documents";
@@ -13,15 +14,16 @@ const PAGES = new Map([
   ["databases/documents", Documents],
   ["databases/edit", Document],
   ["databases/query", Query],
+  ["databases/backups", Backups],
 ]);
 
-function Workspace({ database }: { database: string }) {
+function Workspace({ database, isNode }: { database: string; isNode: boolean }) {
   const known = useAnswer<Collections>({ path: databasePath(database, "collections/stats") }).value;
   const Page = PAGES.get(route.value.page) ?? Documents;
   return (
     <KnownCollections.Provider value={known}>
       <div class="workspace">
-        <Sidebar known={known} />
+        <Sidebar known={known} isNode={isNode} />
         <main><Page database={database} /></main>
       </div>
     </KnownCollections.Provider>
@@ -37,7 +39,7 @@ function Studio() {
   return (
     <>
       <Head databases={listed.value?.Databases ?? []} />
-      {database ? <Workspace database={database} /> : (
+      {database ? <Workspace database={database} isNode={Boolean(health)} /> : (
         <Databases answer={listed} isNode={Boolean(health)} caller={caller} />
       )}
       <Foot health={health} caller={caller} />

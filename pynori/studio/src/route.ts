@@ -2,7 +2,7 @@
 // #databases/documents?&database=NAME
 import { signal } from "@preact/signals";
 
-export type Page = "databases" | "databases/documents" | "databases/edit" | "databases/query";
+export type Page = "databases" | "databases/documents" | "databases/edit" | "databases/query" | "databases/backups";
 type Name = "database" | "collection" | "id" | "query" | "parameters" | "start" | "size" | "view";
 export type Arguments = Partial<Record<Name, string>>;
 

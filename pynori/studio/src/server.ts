@@ -59,7 +59,7 @@ const CURL = location.protocol === "https:" ? "curl --cert client.pem" : "curl";
 
 export const asCurl = ({ path, body }: Call) => `${CURL} ${shellWord(urlOf(path))}${body ? ` -d ${shellWord(body)}` : ""}`;
 
-async function ask<Value>({ path, body, alsoAnswers }: Call, abort: AbortSignal): Promise<Answer<Value>> {
+export async function ask<Value>({ path, body, alsoAnswers }: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;
   try {
     const response = await fetch(urlOf(path), { method: body ? "POST" : "GET", body, signal: abort, cache: "no-store" });
