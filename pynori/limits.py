@@ -152,6 +152,7 @@ QUERY_TURN_MS: Final = 250  # then the next one begins beside it
 QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one of its pieces to the next
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
 GIL_STEP_ITEMS: Final = 1_024  # of a long list, for one native call that keeps the GIL
+GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # the same of long bytes
 SWITCH_INTERVAL_MS: Final = 0.2  # the event loop waits so long for a thread that runs Python, several times a request
 LEFT_CLIENT_WAIT_MS: Final = 25  # between two looks for the client of a query, once it has stopped sending
 QUERY_SHORT_MS: Final = 1.0  # a query with a shorter mean time is answered without a thread

@@ -18,6 +18,7 @@ from pynori_core.encoding import FLAGS, Document, JsonCodec
 from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 if TYPE_CHECKING:
     from pynori_core.documents import CommandResult, StoredDocument
@@ -133,7 +134,8 @@ class PatchResult:
         """The document after the patch, with its new metadata; None: there is none."""
         if self.document is None or self.written is None:
             return self.document
-        if self.read is not None and CARRIES.search(self.written.flags):
+        is_large = len(self.document) > LOOP_BODY_SIZE_BYTES_MAX  # a read needs no GIL, and no parsing
+        if self.read is not None and (is_large or CARRIES.search(self.written.flags)):
             # The writer makes the lists of what it carries, and a session takes this for its metadata.
             with suppress(PynoriError):
                 stored = self.read(self.id)

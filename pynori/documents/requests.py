@@ -34,7 +34,7 @@ from pynori.documents.patch import (
 )
 from pynori.documents.script_extensions import ordered
 from pynori.documents.script_reads import ScriptReads
-from pynori.documents.view import PreparedDatabase, PreparedView, can_be_stored, key
+from pynori.documents.view import PreparedDatabase, PreparedView, can_be_stored, is_large_document, key
 from pynori.errors import ConcurrencyError, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
 from pynori.js.scripts import Scripts
@@ -104,7 +104,7 @@ class Patcher:
 
     async def run(self, request: PatchRequest, view: PreparedView, command: PatchCommand) -> PatchResult:
         """Run one patch and add what it writes to the request. Raises PynoriError."""
-        found = view.find(command.id)
+        found = await gil.run(is_large_document(self._database, command.id), partial(view.find, command.id))
         if command.expected_change_vector is not None:
             actual = "" if found is None else found.change_vector
             if actual != command.expected_change_vector:

@@ -16,6 +16,7 @@ from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, Stored
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import CheckCommand
 from pynori.errors import InvalidArgument, PynoriError
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 
 class PreparedDatabase(Protocol):
@@ -31,6 +32,15 @@ class PreparedDatabase(Protocol):
     def head(self, id: str) -> StoredDocument | None: ...
     def snapshot(self) -> DocumentSnapshot: ...
     def submit(self, batch: Batch) -> asyncio.Future[list[CommandResult]]: ...
+
+
+def is_large_document(database: PreparedDatabase, id: str) -> bool:
+    """Whether reading it belongs in a thread. What is wrong with it is left to that read."""
+    try:
+        found = database.head(id)
+    except PynoriError:
+        return False
+    return found is not None and found.size_bytes > LOOP_BODY_SIZE_BYTES_MAX
 
 
 @dataclass(slots=True)

@@ -17,20 +17,24 @@ from pynori.documents.database import Database
 from pynori.errors import with_our_errors
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse
-from pynori.limits import STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import GIL_STEP_SIZE_BYTES, STREAM_CHUNK_SIZE_BYTES
+from pynori.queries import threads
+from pynori.runtime import gil
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
 
 
 async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    """Join small pieces into chunks of STREAM_CHUNK_SIZE_BYTES or a little more."""
+    """Join small pieces into chunks of STREAM_CHUNK_SIZE_BYTES or a little more, and cut very large ones."""
     held: list[bytes] = []
     size = 0
     async for piece in as_async(chunks):
         held.append(piece)
         size += len(piece)
         if size >= STREAM_CHUNK_SIZE_BYTES:
-            yield b"".join(held)
+            for part in held if size > GIL_STEP_SIZE_BYTES else (b"".join(held),):
+                for chunk in gil.in_slices(part):
+                    yield chunk
             held.clear()
             size = 0
     if size:
@@ -44,6 +48,26 @@ async def as_async(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncItera
     else:
         for piece in chunks:
             yield piece
+
+
+async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
+    """Pieces of which one may take long. Their producer is closed at the end, once no thread is inside it."""
+    loop = asyncio.get_running_loop()
+    step = loop.run_in_executor(None, threads.gather, pieces)
+
+    def close(last: asyncio.Future[tuple[bytes, bool]]) -> None:
+        last.exception()  # it has been raised, or nobody is left to be told
+        release(pieces)
+
+    try:
+        ended = False
+        while not ended:
+            joined, ended = await asyncio.shield(step)
+            if not ended:
+                step = loop.run_in_executor(None, threads.gather, pieces)
+            yield joined
+    finally:
+        step.add_done_callback(close)
 
 
 async def close_chunks(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> None:
@@ -118,14 +142,14 @@ def prefix_stream(request: Request, database: Database, between: bytes = b"") ->
 def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:
     with scan:
         while made := write_scan(scan, STREAM_CHUNK_SIZE_BYTES if between else 1, between, b""):
-            yield made[len(between) :]
+            yield b"".join(gil.in_slices(made, len(between)))  # unlike a slice, this lets other threads run
 
 
 def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
     """Bare documents: the Node client reads nothing else here. Only results of queries stand in an `Item`."""
     try:
         for document in documents:
-            yield document + b"\n"
+            yield b"".join((document, b"\n"))
     finally:
         release(documents)
 
@@ -134,7 +158,7 @@ def as_object(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
     separator = b'{"Results":['
     try:
         for document in documents:
-            yield separator + document
+            yield b"".join((separator, document))
             separator = b","
         yield b'{"Results":[]}' if separator != b"," else b"]}"
     finally:

@@ -9,7 +9,7 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from pynori.limits import GIL_STEP_ITEMS
+from pynori.limits import GIL_STEP_ITEMS, GIL_STEP_SIZE_BYTES
 
 Item = TypeVar("Item")
 
@@ -24,6 +24,11 @@ def in_steps(items: Iterable[Item]) -> Iterator[list[Item]]:
     rest = iter(items)
     while step := list(islice(rest, GIL_STEP_ITEMS)):
         yield step
+
+
+def in_slices(data: bytes, start: int = 0) -> Iterator[bytes]:
+    """The bytes from `start` on, in pieces of GIL_STEP_SIZE_BYTES."""
+    return (data[offset : offset + GIL_STEP_SIZE_BYTES] for offset in range(start, len(data), GIL_STEP_SIZE_BYTES))
 
 
 def encoded(items: Iterable[Any]) -> msgspec.Raw:

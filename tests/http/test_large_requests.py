@@ -170,3 +170,24 @@ def test_endless_scripts_hold_up_neither_another_database_nor_the_end(run: Any, 
             await running(api, 1)
 
     run(main())
+
+
+def test_a_large_document_comes_back_whole_on_every_way(run, open_api) -> None:
+    """It is large enough to be joined, copied and cut without the GIL, and stands between two small ones."""
+    lines = [f"{number:096}" for number in range(30_000)]
+
+    async def main() -> None:
+        async with open_api() as api:
+            documents = enumerate(([], lines, []))
+            commands = [{"Type": "PUT", "Id": f"a/{id}", "Document": {"Lines": each}} for id, each in documents]
+            await api.json("POST", "/databases/db/bulk_insert", commands, 201)
+            for method, path, body in (
+                ("GET", "docs?startsWith=a/", None),
+                ("GET", "streams/docs?startsWith=a/", None),
+                ("POST", "queries", {"Query": "from @empty"}),
+            ):
+                found = (await api.json(method, f"/databases/db/{path}", body))["Results"]
+                assert [each["Lines"] for each in found] == [[], lines, []]
+            assert (await api.json("GET", "/databases/db/docs/size?id=a/1"))["ActualSize"] > 99 * len(lines)
+
+    run(main())

@@ -1,12 +1,11 @@
 """Writes what a batch of puts and deletes has done as the JSON of its answer."""
 
-from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.string cimport strlen
 
 from pynori_core.base cimport Output, output_append, output_byte, output_init, output_release
 from pynori_core.documents cimport (
-    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, CommandResult, ResultHeader, VectorEntry, flags_words, timestamp_format,
-    vector_format,
+    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, CommandResult, ResultHeader, VectorEntry, copied_bytes, flags_words,
+    timestamp_format, vector_format,
 )
 from pynori_core.encoding cimport json_write_string
 
@@ -31,7 +30,7 @@ def write_results(list results not None):
 cdef bytes output_bytes(const Output* output):
     if output.failure != OK:
         raise MemoryError
-    return PyBytes_FromStringAndSize(<const char*>output.data, <Py_ssize_t>output.size)
+    return copied_bytes(output.data, output.size)
 
 
 cdef void result_write(Output* output, const ResultHeader* header) noexcept nogil:

@@ -170,7 +170,7 @@ cdef void command_decode(const uint8_t* record, Command* command) noexcept nogil
 # The exception of a failed batch, whose records are `commands`.
 cdef object command_exception(const CommandFailure* failure, const uint8_t* commands, size_t size)
 # CommandResults of a buffer of results, as a list.
-cdef list command_results(const uint8_t* results, size_t size)
+cdef list command_results(Output* results)                 # takes the bytes away
 cdef Applied applied_results(const uint8_t* results, size_t size)
 
 
@@ -198,7 +198,8 @@ cdef class Batch:
 
 @cython.final
 cdef class CommandResult:
-    cdef bytes record                  # one ResultHeader and what follows it
+    cdef const ResultHeader* record    # with what follows it
+    cdef object owner                  # of that memory, which the results of one batch share
     cdef const ResultHeader* header(self)
 
 

@@ -4,7 +4,6 @@ from pynori_core.base import DueDateError
 
 cimport cython
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
-from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
@@ -565,11 +564,20 @@ cdef str vector_text(const VectorEntry* entries, int count):
 
 
 @cython.final
+@cython.no_gc
 cdef class CommandResult:
     """What one command of a committed batch did. Texts are made when they are asked for."""
 
+    def __init__(self, bytes record not None):
+        """For pickle and copy."""
+        self.owner = record
+        self.record = <const ResultHeader*><const char*>record
+
+    def __reduce__(self):
+        return CommandResult, ((<const char*>self.record)[:self.record.size],)
+
     cdef const ResultHeader* header(self):
-        return <const ResultHeader*><const char*>self.record
+        return self.record
 
     @property
     def kind(self) -> str:
@@ -624,8 +632,8 @@ cdef class CommandResult:
     def payload(self) -> bytes:
         """Of Batch.extend: the kind's answer. The other properties are those of the document afterwards."""
         cdef const ResultHeader* header = self.header()
-        return self.record[sizeof(ResultHeader) + header.id_size + header.collection_size
-                           + header.vector_count * sizeof(VectorEntry):]
+        return (<const char*>header)[sizeof(ResultHeader) + header.id_size + header.collection_size
+                                     + header.vector_count * sizeof(VectorEntry):header.size]
 
     @property
     def purged(self) -> int:
@@ -647,17 +655,32 @@ KIND_NAMES = {COMMAND_PUT: "PUT", COMMAND_DELETE: "DELETE", COMMAND_PURGE: "PURG
 VERBS = {COMMAND_PUT: "Put", COMMAND_DELETE: "Delete", COMMAND_CHECK: "Check"}  # in the words of a refusal
 
 
-cdef list command_results(const uint8_t* results, size_t size):
+@cython.final
+@cython.internal
+@cython.auto_pickle(False)
+cdef class ResultsMemory:
+    cdef void* data
+
+    def __dealloc__(self):
+        free(self.data)
+
+
+cdef list command_results(Output* results):
     cdef list made = []
-    cdef size_t position = 0
-    cdef const ResultHeader* header
+    cdef const uint8_t* here = results.data
     cdef CommandResult result
-    while position < size:
-        header = <const ResultHeader*>(results + position)
+    if results.size == 0:
+        return made
+    cdef const uint8_t* end = here + results.size
+    cdef ResultsMemory owner = ResultsMemory.__new__(ResultsMemory)
+    owner.data = results.data
+    output_init(results, results.limit_bytes)
+    while here < end:
         result = CommandResult.__new__(CommandResult)
-        result.record = PyBytes_FromStringAndSize(<const char*>header, header.size)
+        result.record = <const ResultHeader*>here
+        result.owner = owner
         made.append(result)
-        position += header.size
+        here += result.record.size
     return made
 
 

@@ -5,7 +5,7 @@ from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_DecodeASCII
 from libc.stddef cimport ptrdiff_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memset
+from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, OUTPUT_BYTES_MAX, atomic_add32,
@@ -23,6 +23,7 @@ from pynori_core.trees cimport (
 
 cdef enum:
     KEPT_OUTPUT_BYTES_MAX = 1048576    # a larger buffer is given back after use
+    COPY_NOGIL_BYTES = 1048576         # so many are copied, or written as JSON, without the GIL
 
 
 # ---- the environment
@@ -552,6 +553,11 @@ cdef class StoredDocument:
         return self.item.etag
 
     @property
+    def size_bytes(self) -> int:
+        """Of the body as it is stored; a head knows it too."""
+        return self.item.body_size
+
+    @property
     def json(self) -> bytes:
         """The document's JSON with the server's metadata; for a head b""."""
         if self.written is None:
@@ -592,6 +598,16 @@ cdef class StreamItem:
         return f"StreamItem({self.kind} {self.etag} {self.id!r})"
 
 
+cdef bytes copied_bytes(const uint8_t* data, size_t size):
+    if size < COPY_NOGIL_BYTES:
+        return PyBytes_FromStringAndSize(<const char*>data, <Py_ssize_t>size)
+    cdef bytes made = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>size)
+    cdef char* target = PyBytes_AS_STRING(made)
+    with nogil:
+        memcpy(target, data, size)
+    return made
+
+
 cdef bytes item_json(DocumentStore store, const DocumentTables* tables, const Item* item, ItemForm form,
                      char* vector_text, size_t* vector_size):
     """The item's JSON, and its change vector's text where that is wanted."""
@@ -603,10 +619,14 @@ cdef bytes item_json(DocumentStore store, const DocumentTables* tables, const It
         return json
     output = store_take_output(store)
     try:
-        code = item_write(tables, item, form, output, vector_text, vector_size)
+        if item.body_size < COPY_NOGIL_BYTES:
+            code = item_write(tables, item, form, output, vector_text, vector_size)
+        else:
+            with nogil:
+                code = item_write(tables, item, form, output, vector_text, vector_size)
         if code != OK:
             raise_written(code)
-        json = PyBytes_FromStringAndSize(<const char*>output.data, <Py_ssize_t>output.size)
+        json = copied_bytes(output.data, output.size)
     finally:
         store_keep_output(store, output)
     return json
@@ -626,7 +646,7 @@ cdef StoredDocument stored_document(DocumentStore store, Snapshot* snapshot, con
     cdef size_t size = <size_t>(item.body - start)
     if form != FORM_NONE:
         size += item.body_size
-    document.row = PyBytes_FromStringAndSize(<const char*>start, <Py_ssize_t>size)
+    document.row = copied_bytes(start, size)
     moved = <const uint8_t*>PyBytes_AS_STRING(document.row) - start
     document.item.etag = item.etag
     document.item.header = <const ItemHeader*>(start + moved)

@@ -492,7 +492,7 @@ cdef bytes json_of(DocumentStore store, Snapshot* snapshot, const Item* item, It
             code = item_write(&snapshot.tables, item, form, output, NULL, NULL)
         if code != OK:
             raise snapshot_exception(snapshot, code)
-        return PyBytes_FromStringAndSize(<const char*>output.data, <Py_ssize_t>output.size)
+        return copied_bytes(output.data, output.size)
     finally:
         store_keep_output(store, output)
 

@@ -1,13 +1,12 @@
 """The documents of an index's entries as the JSON of an answer, without a Python object for any of them."""
 
-from cpython.bytes cimport PyBytes_FromStringAndSize
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
 
 from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_append
 from pynori_core.documents cimport (
-    FORM_FULL, ID_KEY_SIZE_MAX, DocumentSnapshot, Item, Snapshot, identifier_key, item_write, snapshot_exception,
-    snapshot_find, snapshot_view, store_keep_output, store_take_output,
+    FORM_FULL, ID_KEY_SIZE_MAX, DocumentSnapshot, Item, Snapshot, copied_bytes, identifier_key, item_write,
+    snapshot_exception, snapshot_find, snapshot_view, store_keep_output, store_take_output,
 )
 from pynori_core.trees cimport Cursor, cursor_init
 
@@ -64,7 +63,7 @@ def write_documents(IndexSnapshot index not None, DocumentSnapshot documents not
             index.leave(&index_view, writing.index_code)
             if code != OK:
                 raise snapshot_exception(&view, code)
-            made = PyBytes_FromStringAndSize(<const char*>output.data, <Py_ssize_t>output.size)
+            made = copied_bytes(output.data, output.size)
         finally:
             store_keep_output(documents.store, output)
     finally:

@@ -175,7 +175,7 @@ cdef class Dispatcher:
         if user.answer == ANSWER_APPLIED:
             future.set_result(applied_results(user.results.data, user.results.size))
             return 0
-        cdef list results = command_results(user.results.data, user.results.size)
+        cdef list results = command_results(&user.results)
         future.set_result(results[0] if user.answer == ANSWER_SINGLE else results)
         return 0
 
@@ -321,7 +321,7 @@ cdef class DocumentWriter:
                 raise command_exception(&user.failure, user.commands, user.commands_size)
             if answer == ANSWER_APPLIED:
                 return applied_results(user.results.data, user.results.size)
-            return command_results(user.results.data, user.results.size)
+            return command_results(&user.results)
         finally:
             user_destroy(user)
 

@@ -142,7 +142,7 @@ class Insert:
         if self.pieces_size > BULK_INSERT_COMMIT_SIZE_BYTES:
             await self.commit()  # so large a document needs a batch of its own
         is_large = self.pieces_size > LOOP_BODY_SIZE_BYTES_MAX  # the first command, which began in earlier pieces
-        text = self.cut_text(data)
+        text = await gil.run(is_large, lambda: self.cut_text(data))
         if not self.keeps_ids:
             text = text[await gil.run(is_large, lambda: add_commands(self.batch, text, 0)) :]
             await self.commit_if_full()
@@ -214,6 +214,8 @@ class Insert:
         self.follows_content = False
         if not text.startswith(expected):
             raise BulkInsertProtocolViolation("commands must be separated by one comma")
+        if b'}{"Id":' not in data:  # earlier pieces hold only the beginning of the first command, which may be long
+            return text
         return text.replace(SERIES_END + b'{"Id":', SERIES_END + b',{"Id":')  # no string of JSON can hold this
 
     async def add(self, command: BulkCommand, is_large: bool = False) -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
-from contextlib import aclosing, closing
+from contextlib import aclosing, closing, nullcontext
 from typing import Any
 
 import msgspec
@@ -13,6 +13,7 @@ from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.database import CommandResult, Database
 from pynori.documents.requests import check_deletion
+from pynori.documents.view import is_large_document
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
@@ -218,8 +219,14 @@ def put(request: Request) -> Reply:
 
 
 async def put_large(request: Request, database: Database, id: str, expected: str | None) -> Response:
-    async with request.server.turns.turn(database.id):
-        return put_answer(await store(database, id, request.body, expected))
+    return put_answer(await store_body(request, database, id, expected))
+
+
+async def store_body(request: Request, database: Database, id: str, expected: str | None) -> CommandResult:
+    """Write the request's document; a large one in a turn of its database."""
+    is_large = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
+    async with request.server.turns.turn(database.id) if is_large else nullcontext():
+        return await store(database, id, request.body, expected)
 
 
 async def store(database: Database, id: str, body: bytes, expected: str | None) -> CommandResult:
@@ -238,14 +245,14 @@ async def put_new(request: Request, database: Database, id: str) -> Response:
     if request.etag(b"if-none-match") != "*":
         raise InvalidArgument("the header field 'If-None-Match' of a PUT may only be '*'")
     try:
-        return put_answer(await store(database, id, request.body, ""))
+        return put_answer(await store_body(request, database, id, ""))
     except ConcurrencyError as error:
         raise PreconditionFailed(str(error)) from error
 
 
 async def put_identity(request: Request, database: Database, name: str, expected: str | None) -> Response:
     async def write(ids: Sequence[str]) -> CommandResult:
-        return await store(database, ids[0], request.body, expected or "")
+        return await store_body(request, database, ids[0], expected or "")
 
     return put_answer(await write_identified(request, database, [name], write))
 
@@ -270,10 +277,17 @@ def delete_answer(result: CommandResult) -> Response:
     return Response(204)
 
 
-def size(request: Request) -> Response:
+def size(request: Request) -> Reply:
     """Return the size of a document in bytes."""
     database = request.open_database().database
-    found = database.get(request.required("id"))
+    id = request.required("id")
+    if is_large_document(database, id):
+        return asyncio.to_thread(size_answer, database, id)
+    return size_answer(database, id)
+
+
+def size_answer(database: Database, id: str) -> Response:
+    found = database.get(id)
     if found is None:
         return Response(404)
     actual = len(found.json)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.encoding import Document, parse_json
 
+from pynori.documents.database import Database
 from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import (
     CREATED,
@@ -18,6 +20,7 @@ from pynori.documents.patch import (
     PatchScript,
 )
 from pynori.documents.requests import Results
+from pynori.documents.view import is_large_document
 from pynori.errors import InvalidArgument, InvalidJson, from_engine
 from pynori.http.request import Request
 from pynori.http.response import Deferred, Reply, Response, encode_json
@@ -76,7 +79,7 @@ def patch(request: Request) -> Reply:
         is_test=is_test,
     )
     is_debug = is_test or request.flag("debug")
-    return Deferred(database.prepare([command]), lambda results: patch_answer(results, is_debug))
+    return run_patch(database, command, is_debug)
 
 
 def json_patch(request: Request) -> Reply:
@@ -85,7 +88,16 @@ def json_patch(request: Request) -> Reply:
     command = PatchCommand(
         request.required("id"), JsonPatch.parse(request.body), expected_change_vector=request.etag(b"if-match")
     )
-    return Deferred(database.prepare([command]), lambda results: patch_answer(results, False))
+    return run_patch(database, command, False)
+
+
+def run_patch(database: Database, command: PatchCommand, is_debug: bool) -> Reply:
+    async def large() -> Response:
+        return await asyncio.to_thread(patch_answer, await database.prepare([command]), is_debug)
+
+    if is_large_document(database, command.id):
+        return large()
+    return Deferred(database.prepare([command]), lambda results: patch_answer(results, is_debug))
 
 
 def patch_answer(results: Results, is_debug: bool) -> Response:

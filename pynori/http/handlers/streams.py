@@ -5,7 +5,7 @@ from __future__ import annotations
 from pynori.errors import InvalidArgument
 from pynori.http.request import Request
 from pynori.http.response import JSON_LINES, StreamResponse
-from pynori.http.stream import as_lines, as_object, prefix_stream
+from pynori.http.stream import as_lines, as_object, made_in_thread, prefix_stream
 
 
 def documents(request: Request) -> StreamResponse:
@@ -15,5 +15,5 @@ def documents(request: Request) -> StreamResponse:
         raise InvalidArgument(f"Query string value 'format' must be json or jsonl, but was '{form[:40]}'.")
     chunks = prefix_stream(request, request.open_database().database, b"\n" if form == "jsonl" else b",")
     if form == "jsonl":
-        return StreamResponse(as_lines(chunks), JSON_LINES)
-    return StreamResponse(as_object(chunks))
+        return StreamResponse(made_in_thread(as_lines(chunks)), JSON_LINES)
+    return StreamResponse(made_in_thread(as_object(chunks)))

@@ -48,8 +48,8 @@ class Row:
             self._count_document()
 
     def _count_document(self) -> None:
-        if self._stored is not None and (size := len(self._stored.json)) >= memory.DOCUMENT_SIZE_BYTES_MIN:
-            self._loan = memory.borrow(2 * size)  # with the result that is made of it
+        if self._stored is not None and (size := self._stored.size_bytes) >= memory.DOCUMENT_SIZE_BYTES_MIN:
+            self._loan = memory.borrow(3 * size)  # with its JSON, and the result that is made of it
 
     @property
     def snapshot(self) -> DocumentSnapshot:

@@ -31,6 +31,7 @@ from pynori.queries.results.projection import MetadataOnly, Projector, WholeDocu
 from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
+from pynori.runtime import gil
 from pynori.runtime.clock import Clock, wire_time
 
 if TYPE_CHECKING:
@@ -169,7 +170,7 @@ class Execution:
         pieces = self._between(b",", b"")
         first = next(pieces, None)
         if first is not None:
-            yield first[1:]
+            yield from gil.in_slices(first, 1)
             yield from pieces
 
     def results(self) -> Iterator[bytes]:
