@@ -100,15 +100,20 @@ def check_name(name: object) -> str:
     return name
 
 
+def checked_lock_mode(lock_mode: object) -> str:
+    """Raises: InvalidArgument."""
+    if lock_mode not in _LOCK_MODES:
+        raise InvalidArgument(f"LockMode '{lock_mode}' is not one of {', '.join(_LOCK_MODES)}")
+    return str(lock_mode)
+
+
 def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str]) -> Record:
     """A complete record from what a client gave, with an instance on each of the nodes that it has named.
 
     ids: of the topology and of the cluster transactions, base64.
     """
     check_name(given.get("DatabaseName"))
-    lock_mode = given.get("LockMode") or "Unlock"
-    if lock_mode not in _LOCK_MODES:
-        raise InvalidArgument(f"LockMode '{lock_mode}' is not one of {', '.join(_LOCK_MODES)}")
+    checked_lock_mode(given.get("LockMode") or "Unlock")
     record = complete(given)
     asked = given.get("Topology") or {}
     record["Topology"] = database_topology.new(named, ids, bool(asked.get("DynamicNodesDistribution")))

@@ -12,8 +12,8 @@ import base64
 import hashlib
 import struct
 from collections import Counter
-from collections.abc import AsyncGenerator, Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable, Iterator
+from contextlib import asynccontextmanager, closing, contextmanager
 from typing import IO, NamedTuple, Protocol
 
 from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
@@ -91,6 +91,7 @@ class Contents:
     def __init__(self, database: ContentDatabase) -> None:
         self.database = database
         self._held = Counter[bytes]()
+        self._pauses = 0
         self._dropping = asyncio.Lock()  # taken while a drop is on its way to the writer
         self._tasks = Tasks()
         self._tasks.start(f"contents of {database.name}", self._run())
@@ -107,6 +108,16 @@ class Contents:
             yield
         finally:
             self._held -= digests
+
+    @asynccontextmanager
+    async def unswept(self) -> AsyncIterator[None]:
+        """Keep the sweeper away from all contents."""
+        async with self._dropping:
+            self._pauses += 1
+        try:
+            yield
+        finally:
+            self._pauses -= 1
 
     async def missing(self, contents: Iterable[Content]) -> list[Content]:
         """Those of some held contents that are not stored whole. The others stay so while they are held."""
@@ -140,7 +151,7 @@ class Contents:
                 batch = Batch()
                 for note in [each for each in notes if each.name not in self._held][: limits.CONTENT_DROPS_STEP]:
                     batch.extend(Kind.CONTENT, note.name.hex(), note.name, grows=False)
-                if not len(batch):
+                if self._pauses or not len(batch):
                     return
                 await self.database.submit(batch)
 

@@ -60,8 +60,16 @@ def due_ticks(snapshot: DocumentSnapshot, id: str, rule: TimeRule) -> int | None
         return None
     try:
         text = msgspec.json.decode(_properties_of(_properties_of(json)["@metadata"])[rule.moment_property], type=str)
-        moment = datetime.fromisoformat(EMPTY_FRACTION.sub("", text))
     except (KeyError, ValueError, msgspec.DecodeError):
+        return None
+    return ticks_of_due_date(text)
+
+
+def ticks_of_due_date(text: str) -> int | None:
+    """None: the text is no date."""
+    try:
+        moment = datetime.fromisoformat(EMPTY_FRACTION.sub("", text))
+    except ValueError:
         return None
     return max(0, wire_ticks(moment.replace(tzinfo=moment.tzinfo or UTC))) if DAY.match(text) else None
 

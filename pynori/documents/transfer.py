@@ -57,11 +57,16 @@ def parcel_after(store: DocumentStore, etag: int) -> bytes:
     found = outgoing(store, etag, "", limits.REPLICATION_BATCH_ITEMS_MAX, limits.REPLICATION_BATCH_SIZE_BYTES_MAX)
     parcel = Parcel(format_database_id(store.database_id), found.frame, found.last_etag, found.ended, found.contents)
     if found.ended:
-        tags = {id_prefix(name)[:-1] for name, _, _, _ in store.collections()}
-        fitting = (tag for tag in tags if len((POSITION_PREFIX + tag).encode()) <= limits.COLLECTION_NAME_SIZE_MAX)
         parcel.vector = found.vector
-        parcel.numbers = {tag: store.position(POSITION_PREFIX + tag) for tag in fitting}
+        parcel.numbers = given_numbers(store)
     return msgspec.msgpack.encode(parcel)
+
+
+def given_numbers(store: DocumentStore) -> dict[str, int]:
+    """By the HiLo tag of each collection, the highest number that this instance has given away."""
+    tags = {id_prefix(name)[:-1] for name, _, _, _ in store.collections()}
+    fitting = (tag for tag in tags if len((POSITION_PREFIX + tag).encode()) <= limits.COLLECTION_NAME_SIZE_MAX)
+    return {tag: store.position(POSITION_PREFIX + tag) for tag in fitting}
 
 
 def chunk_names(parcel: Parcel) -> Iterator[list[bytes]]:

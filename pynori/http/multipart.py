@@ -6,6 +6,8 @@ import asyncio
 import re
 from collections.abc import AsyncIterator
 from email.message import Message
+from email.parser import HeaderParser
+from email.utils import collapse_rfc2231_value
 
 from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
 from pynori.http.body import GZIP, ZSTD, BodyBroken, BodyStream, GzipDecoder, ZstdDecoder
@@ -28,7 +30,7 @@ class Parts:
         self._delimiter = LINE_END + b"--" + boundary.encode("latin-1", "replace")
         self._unread = LINE_END  # the first delimiter may stand at the very beginning
         self._has_begun = False
-        self._coding = b""  # of the present part
+        self._fields = self._coding = b""  # of the present part
 
     async def next(self) -> bool:
         """Go to the content of the next part; False: the body has ended."""
@@ -41,9 +43,15 @@ class Parts:
             while await self._stream.read():
                 pass
             return False
-        found = CODING.search((await self._head(LINE_END * 2)).lower())
+        self._fields = await self._head(LINE_END * 2)
+        found = CODING.search(self._fields.lower())
         self._coding = b"" if found is None or found[1] == b"identity" else found[1]
         return True
+
+    def disposition(self, key: str) -> str:
+        """The `name` or the `filename` of the present part of a form; "": it has none."""
+        fields = HeaderParser().parsestr(self._fields.lstrip().decode(errors="replace"))
+        return collapse_rfc2231_value(fields.get_param(key, "", "content-disposition"))
 
     def pieces(self) -> AsyncIterator[bytes]:
         """The content of the present part. The .NET client compresses the one with the commands."""

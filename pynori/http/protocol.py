@@ -39,7 +39,7 @@ from pynori.http.head import (
 )
 from pynori.http.intake import hand_over, may_read_on
 from pynori.http.request import Body, Request, answering
-from pynori.http.response import Answer, Deferred, Reply, Response, StreamResponse, Upgrade, field, settle
+from pynori.http.response import PACKED, Answer, Deferred, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.shapes import error_response
 from pynori.http.short_cuts import ShortCutListener, ShortCuts
 from pynori.http.stream import close_chunks, gather
@@ -454,7 +454,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         coding = b""
         if response.size_bytes is not None:
             fields += b"Content-Length: %d\r\n" % response.size_bytes
-        elif coding := answer_coding(request):
+        elif response.content_type != PACKED and (coding := answer_coding(request)):
             fields += coding_fields(coding)
         if chunked:
             fields += b"Transfer-Encoding: chunked\r\n"

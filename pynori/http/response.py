@@ -17,6 +17,7 @@ import msgspec
 SERVER_VERSION = "7.2.0"
 JSON = b"application/json; charset=utf-8"
 TEXT = b"text/plain; charset=utf-8"
+PACKED = b"application/octet-stream"  # a stream of this type is not compressed again
 JSON_LINES = b"application/x-ndjson; charset=utf-8"
 
 encode_json: Callable[[Any], bytes] = msgspec.json.Encoder().encode

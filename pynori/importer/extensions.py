@@ -1,4 +1,4 @@
-"""The rows of an export that are no documents: attachments with their contents, counters, time series, revisions.
+"""The rows of an export that are no documents: attachments, counters, time series, revisions, conflicts.
 
 The target reads them. A content has to reach it together with the row that names it, so rows wait in a temporary file.
 A run that continues another sends them again, which changes nothing.
@@ -7,15 +7,17 @@ A run that continues another sends them again, which changes nothing.
 from __future__ import annotations
 
 import re
-import tempfile
 from collections.abc import Sequence
 
 import msgspec
 
 from pynori import limits
 from pynori.importer.target import Target
+from pynori.security.sealed_temporary import temporary_file
 
-_OPENING = re.compile(rb'\s*\{\s*"@extension"\s*:\s*"(Content|Attachment|Counter|TimeSeries|Revision)"')
+_OPENING = re.compile(
+    rb'\s*\{\s*"@extension"\s*:\s*"(Content|Attachment|Counter|TimeSeries|TimeSeriesExpiry|Revision|Conflict)"'
+)
 
 
 def extension_kind(text: bytes) -> bytes:
@@ -32,9 +34,9 @@ def extension_kind(text: bytes) -> bytes:
 class ExtensionRows:
     """Sends such rows to the target."""
 
-    def __init__(self, target: Target) -> None:
+    def __init__(self, target: Target, encrypted: bool) -> None:
         self._target = target
-        self._file = tempfile.SpooledTemporaryFile(limits.IMPORT_SEGMENT_SIZE_BYTES)  # noqa: SIM115  (see close)
+        self._file = temporary_file(limits.IMPORT_SEGMENT_SIZE_BYTES, encrypted=encrypted)
         self._indexes: list[int] = []  # of the rows in the file
 
     def close(self) -> None:

@@ -15,6 +15,7 @@ from typing import IO
 
 import msgspec
 
+from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.rows import BrokenFile, Row
 
 _FINGERPRINT_SIZE_BYTES = 12
@@ -38,7 +39,8 @@ def scratch_database() -> sqlite3.Connection:
 class Ledger:
     """The entries in a file that is open for reading and writing."""
 
-    def __init__(self, file: IO[bytes]) -> None:
+    def __init__(self, file: IO[bytes], cover: Cover = NO_COVER) -> None:
+        self._cover = cover
         self._file = file
         self.unclaimed_count = 0  # entries of earlier runs that no row has asked for
         self._size_bytes = 0
@@ -62,6 +64,7 @@ class Ledger:
         """The id that an earlier run gave to a row of this fingerprint, or "". Each id is returned once."""
         if not self.unclaimed_count:
             return ""
+        hide = self._cover.hide
         if self._index is None:
             entry = next(self._in_order)
             if entry[0] == mark:
@@ -69,26 +72,28 @@ class Ledger:
                 return entry[1]
             self._index = scratch_database()
             self._index.execute("create table entries (mark, id)")
-            self._index.executemany("insert into entries values (?, ?)", chain([entry], self._in_order))
+            rest = ((hide(each), hide(id.encode())) for each, id in chain([entry], self._in_order))
+            self._index.executemany("insert into entries values (?, ?)", rest)
             self._index.execute("create index by_mark on entries (mark)")
         found = self._index.execute(
-            "select rowid, id from entries where mark = ? order by 1 limit 1", [mark]
+            "select rowid, id from entries where mark = ? order by 1 limit 1", [hide(mark)]
         ).fetchone()
         if found is None:
             return ""
         self._index.execute("delete from entries where rowid = ?", [found[0]])
         self.unclaimed_count -= 1
-        return str(found[1])
+        return self._cover.show(found[1]).decode()
 
     def unclaimed_example(self) -> str:
         """An id that no row has asked for. Call it once, at the end, if there is one."""
-        rest = self._in_order if self._index is None else self._index.execute("select mark, id from entries limit 1")
-        return str(next(rest)[1])
+        if self._index is None:
+            return next(self._in_order)[1]
+        return self._cover.show(self._index.execute("select id from entries").fetchone()[0]).decode()
 
     def append(self, marks: Sequence[bytes], ids: Sequence[str]) -> None:
         """Add entries. They are on disk when this returns."""
         self._file.seek(self._size_bytes)
-        self._size_bytes += self._file.write(msgspec.json.encode((marks, ids)) + b"\n")
+        self._size_bytes += self._file.write(self._cover.hide(msgspec.json.encode((marks, ids))) + b"\n")
         self._file.flush()
         os.fsync(self._file.fileno())
 
@@ -106,7 +111,7 @@ class Ledger:
             if not line.endswith(b"\n"):
                 return
             try:
-                marks, ids = _decode_block(line)
+                marks, ids = _decode_block(self._cover.show(line))
             except (msgspec.DecodeError, UnicodeDecodeError):
                 if offset < size_bytes:
                     raise BrokenFile("the ids that an earlier run has noted are damaged; use --start-over") from None

@@ -29,6 +29,7 @@ _RAVENDB_DUMP = re.compile(
     r'\s*\{\s*"BuildVersion"\s*:\s*\d+\s*,\s*"(DatabaseRecord|Docs|RevisionDocuments|Tombstones|Conflicts|Indexes'
     r'|Identities|CompareExchange\w*|Counter\w+|Subscriptions|TimeSeries\w*|ReplicationHubCertificates)"\s*:\s*[\[{]'
 )
+_OLD_DUMP = re.compile(r'\s*\{\s*"(Docs|Indexes)"\s*:\s*\[')
 _CONTROL = re.compile("[\0-\x08\x0e-\x19]")
 _PROBE_LENGTH = 2_048
 
@@ -40,13 +41,15 @@ def refuse_binary(start: bytes) -> None:
             raise BrokenFile(f"this is {kind}")
 
 
+def is_dump(start: str) -> bool:
+    """Whether a text begins like a dump of RavenDB."""
+    return bool(_RAVENDB_DUMP.match(start) or (_OLD_DUMP.match(start) and '"Raven-Entity-Name"' in start))
+
+
 def refuse_dump(start: str) -> None:
     """Raises: BrokenFile for a dump of RavenDB, of which rows would be only a part."""
-    if _RAVENDB_DUMP.match(start):
-        raise BrokenFile(
-            "this is a dump or backup of RavenDB, which this version cannot import. "
-            "To copy the documents, run pynori export with the --url of the RavenDB server, and import that file"
-        )
+    if is_dump(start):
+        raise BrokenFile("this is a dump or backup of RavenDB; use pynori import, or the route /smuggler/import")
 
 
 def refuse_text(start: str) -> None:

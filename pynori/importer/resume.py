@@ -15,6 +15,7 @@ from pathlib import Path
 
 import msgspec
 
+from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.ledger import Ledger
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import BrokenFile
@@ -51,6 +52,7 @@ class Place:
     stem: Path  # the files are named by adding to it
     file_size_bytes: int = -1  # -1: nothing tells, as with a pipe
     file_modified_ns: int = 0
+    cover: Cover = NO_COVER
 
     def path(self, suffix: str) -> Path:
         return self.stem.with_name(self.stem.name + suffix)
@@ -67,6 +69,7 @@ class Resume:
     def __init__(self, place: Place, options: ImportOptions, target: Target, facts: DatabaseFacts) -> None:
         """Raises: BrokenFile, OSError."""
         self._place = place
+        self.cover = place.cover
         self._collection = (options.collection or "").lower()
         self._state_path = place.path(".import-state.json")
         self.note = ""  # for the user, about an earlier run
@@ -87,14 +90,14 @@ class Resume:
                 self._state_path.unlink(missing_ok=True)
                 file.truncate(0)
             sync_directory(self._ledger_path.parent)
-            self.ledger = Ledger(file)
+            self.ledger = Ledger(file, place.cover)
             stack.callback(self.ledger.close)
             self._adopt_earlier_state(target, facts)
             self._open = stack.pop_all()
 
     def save(self) -> None:
         temporary = self._ledger_path.with_name(self._ledger_path.name + ".new")  # the lock makes this name ours
-        temporary.write_bytes(msgspec.json.encode(self.state))
+        temporary.write_bytes(self.cover.hide(msgspec.json.encode(self.state)))
         temporary.replace(self._state_path)
 
     def finish(self, *, keep_ledger: bool) -> None:
@@ -119,7 +122,7 @@ class Resume:
 
     def _adopt_earlier_state(self, target: Target, facts: DatabaseFacts) -> None:
         try:
-            found = msgspec.json.decode(self._state_path.read_bytes(), type=State)
+            found = msgspec.json.decode(self.cover.show(self._state_path.read_bytes()), type=State)
         except (FileNotFoundError, msgspec.DecodeError, UnicodeDecodeError):
             return
         fresh = self.state

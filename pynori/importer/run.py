@@ -60,7 +60,7 @@ def run_import(reader: Reader, target: Target, place: Place, observer: Observer,
             observer.begun()
             for note in filter(None, [*reader.notes(), resume.note]):
                 observer.note(note)
-            with closing(ExtensionRows(target)) as extensions:
+            with closing(ExtensionRows(target, place.cover.is_encrypted)) as extensions:
                 _Run(reader, target, resume, observer, counts, scratch, extensions).store_all(before.document_count)
             resume.finish(keep_ledger=counts.rejected > 0)
     except sqlite3.OperationalError as error:
@@ -203,7 +203,10 @@ class _Run:
         return refused
 
     def _remember(self, ids: list[str]) -> None:
-        keys = msgspec.json.encode([lower(id) for id in ids]).decode()
+        cover, ids = self._resume.cover, [lower(id) for id in ids]
+        if cover.is_encrypted:
+            ids = [cover.hide(id.encode()).decode() for id in ids]
+        keys = msgspec.json.encode(ids).decode()
         self._scratch.execute("insert into ids select value from json_each(?)", [keys])
 
     def _count_replaced(self) -> None:
@@ -212,6 +215,7 @@ class _Run:
         query = "select sum(n - 1), min(id) from (select id, count(*) as n from ids group by id having n > 1)"
         count, example = self._scratch.execute(query).fetchone()
         if count:
+            example = self._resume.cover.show(example.encode()).decode()
             self._counts.replaced = count
             self._counts.stored -= count
             self._observer.note(

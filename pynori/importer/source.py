@@ -11,15 +11,16 @@ import gzip
 import io
 import lzma
 import re
-import tempfile
 import zlib
 from collections.abc import Callable
 from pathlib import PurePath
 from typing import IO, Any
 
 from pynori import limits
+from pynori.errors import PynoriError
 from pynori.importer.rows import BrokenFile
 from pynori.runtime.zstd import zstd
+from pynori.security.sealed_temporary import temporary_file
 
 # name -> the first bytes, and what unpacks a stream
 _COMPRESSIONS: dict[str, tuple[bytes, Callable[[Any], io.BufferedIOBase]]] = {
@@ -51,17 +52,16 @@ class PulledStream(io.RawIOBase):
 class Source:
     """A file or a pipe. Only the stream that was opened last may be read. The caller closes the file."""
 
-    def __init__(self, file: IO[bytes], name: str = "") -> None:
+    def __init__(self, file: IO[bytes], name: str = "", *, encrypted: bool = False) -> None:
         self.suffix = PurePath(re.sub(r"\.(gz|zstd?|bz2|xz)$", "", name.lower())).suffix
         is_whole = file.seekable() and file.tell() == 0
         self._pipe = None if is_whole else file
-        self._kept = file if is_whole else tempfile.SpooledTemporaryFile(limits.IMPORT_SEGMENT_SIZE_BYTES)  # noqa: SIM115
+        self._kept = file if is_whole else temporary_file(limits.IMPORT_SEGMENT_SIZE_BYTES, encrypted=encrypted)
         self._is_last_pass = False
         self.size_bytes = file.seek(0, io.SEEK_END) if is_whole else None  # that of a pipe is known at its end
         self.offset = 0  # of the current pass, in packed bytes
         self.compression = ""
-        start = self.open().read(_MAGIC_SIZE_BYTES)
-        self.compression = next((name for name, (magic, _) in _COMPRESSIONS.items() if re.match(magic, start)), "")
+        self.compression = _compression_of(self.open().read(_MAGIC_SIZE_BYTES))
 
     def close(self) -> None:
         if self._pipe is not None:
@@ -72,11 +72,12 @@ class Source:
         assert self._pipe is None or not self._is_last_pass, "a pipe is gone after its last pass"
         self._is_last_pass = last
         self.offset = self._kept.seek(0)
-        stream: io.BufferedReader = io.BufferedReader(PulledStream(self._read))
-        if not self.compression:
-            return stream
-        unpacked = _COMPRESSIONS[self.compression][1](stream)
-        return io.BufferedReader(PulledStream(lambda size: self._unpack(unpacked, size)))
+        return _unpacking(io.BufferedReader(PulledStream(self._read)), self.compression)
+
+    def packed(self) -> io.BufferedReader:
+        """The last pass, over the bytes as they came."""
+        self.compression = ""
+        return self.open(last=True)
 
     def whole(self) -> IO[bytes]:
         """All bytes as they came, for a reader that jumps about in them."""
@@ -98,10 +99,35 @@ class Source:
         self.offset += len(data)
         return data
 
-    def _unpack(self, unpacked: io.BufferedIOBase, size: int) -> bytes:
+
+def peeked(file: IO[bytes], size: int) -> tuple[bytes, io.BufferedReader]:
+    """The first bytes of a stream, and a stream that has all of its bytes."""
+    rest = io.BufferedReader(PulledStream(file.read), size)
+    start = io.BytesIO(rest.read(size))
+    return start.getvalue(), io.BufferedReader(PulledStream(lambda wanted: start.read(wanted) or rest.read(wanted)))
+
+
+def unpacked(file: IO[bytes]) -> io.BufferedReader:
+    """For a reader that needs one pass, and so no temporary file. Reading raises BrokenFile."""
+    start, stream = peeked(file, _MAGIC_SIZE_BYTES)
+    return _unpacking(stream, _compression_of(start))
+
+
+def _compression_of(start: bytes) -> str:
+    return next((name for name, (magic, _) in _COMPRESSIONS.items() if re.match(magic, start)), "")
+
+
+def _unpacking(stream: io.BufferedReader, compression: str) -> io.BufferedReader:
+    if not compression:
+        return stream
+    unpacker = _COMPRESSIONS[compression][1](stream)
+
+    def read(size: int) -> bytes:
         try:
-            return unpacked.read1(size)
+            return unpacker.read1(size)
         except (EOFError, OSError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
-            if isinstance(error, OSError) and error.errno is not None:
-                raise  # the disk has failed, not the data
-            raise BrokenFile(f"the {self.compression} data is damaged or cut short: {error}") from None
+            if isinstance(error, PynoriError) or (isinstance(error, OSError) and error.errno is not None):
+                raise  # the disk or the connection has failed, not the data
+            raise BrokenFile(f"the {compression} data is damaged or cut short: {error}") from None
+
+    return io.BufferedReader(PulledStream(read))

@@ -3,14 +3,20 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Coroutine
-from typing import Any, TypeVar
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Protocol, TypeVar
 
 from pynori import limits
 from pynori.runtime import threads
 from pynori.runtime.pool import Pool
 
 T = TypeVar("T")
+
+
+class OnLoop(Protocol):
+    """Lets a thread wait for work on an event loop."""
+
+    def __call__(self, work: Callable[[], Awaitable[T]]) -> T: ...
 
 
 class LoopThread:

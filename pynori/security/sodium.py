@@ -68,9 +68,9 @@ def _gives_the_vector(library: ctypes.CDLL) -> bool:
     return bool(decrypt(*unsealing) == 0 and data.value == _VECTOR_PLAIN and decrypt(*unsealing) != 0)
 
 
-def seal(key: bytes, plain: bytes, place: bytes) -> bytes:
-    """Encrypt with XChaCha20-Poly1305 under a random nonce. The result opens only with the same `place`."""
-    nonce = SystemRand().random_bytes(NONCE_SIZE_BYTES)
+def seal(key: bytes, plain: bytes, place: bytes, nonce: bytes = b"") -> bytes:
+    """Encrypt with XChaCha20-Poly1305 under a random nonce, unless one is given. It opens only with this `place`."""
+    nonce = nonce or SystemRand().random_bytes(NONCE_SIZE_BYTES)
     return nonce + bytes(sodium().crypto_aead_xchacha20poly1305_ietf_encrypt(plain, place, nonce, key))
 
 

@@ -20,6 +20,7 @@ from pynori.documents.numbers import exists
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
 from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
 from pynori.runtime.clock import Clock
+from pynori.runtime.loop_thread import OnLoop
 from pynori.server.operations import Operation
 
 Result = TypeVar("Result")
@@ -101,9 +102,9 @@ class Imports:
 
 
 class LocalTarget:
-    """A database of this server, as the target of an import in a thread."""
+    """A database of this process, as the target of an import in a thread."""
 
-    def __init__(self, database: Database, on_loop: LoopCalls) -> None:
+    def __init__(self, database: Database, on_loop: OnLoop) -> None:
         self._database = database
         self._on_loop = on_loop
 

@@ -44,6 +44,7 @@ class Operation:
         "_progress",
         "_result",
         "_started",
+        "classes",
         "description",
         "id",
         "killed",
@@ -55,6 +56,7 @@ class Operation:
     def __init__(self, id: int, kind: str, description: str, clock: Clock, on_change: OnChange | None = None) -> None:
         self.id = id
         self.kind = kind
+        self.classes = CLIENT_CLASSES.get(kind, ("", ""))
         self.description = description
         self.owner = ""  # the id of the caller who began it; "": the server itself, or it has no certificates
         self._on_change = on_change
@@ -108,7 +110,7 @@ class Operation:
 
     def state(self) -> dict[str, Any]:
         """What `/operations/state` answers."""
-        progress_class, result_class = CLIENT_CLASSES.get(self.kind, ("", ""))
+        progress_class, result_class = self.classes
         if self.status != "Completed":
             result_class = "Documents.Operations.OperationExceptionResult"
         return {

@@ -57,8 +57,9 @@ cdef packed struct CommandHeader:      # 40 bytes
     uint16_t collection_size           # 0: none is stated
     uint16_t source_count              # entries of the vector with which the document came from elsewhere
     uint16_t collection_key_size       # lower-cased name, behind the name
-    # Of a cluster-wide transaction: no entry of this database is added to the source; an AgreedOrder precedes the body.
-    uint16_t exact
+    # Of a cluster-wide transaction: no entry of this database is added to the source.
+    uint8_t exact
+    uint8_t timed                      # an AgreedOrder precedes the body
     uint16_t flags                     # ItemFlags that its row gets
 
 cdef packed struct ExtensionOrder:
@@ -69,7 +70,7 @@ cdef packed struct PurgeOrder:
     uint64_t etag_max                  # tombstones up to it may go
     uint64_t count_max                 # how many go at most
 
-cdef packed struct AgreedOrder:        # of an exact put or delete: before the document
+cdef packed struct AgreedOrder:        # of a put or delete that brings its time: before the document
     uint64_t last_modified             # ticks: when it was proposed, the same on every instance; 0: now
 
 cdef packed struct VersionOrder:       # COMMAND_VERSION: before the document
@@ -180,6 +181,7 @@ cdef class Batch:
     cdef readonly Py_ssize_t count
     cdef public bint from_index        # puts and deletes from now on are an index's results, and stay on this instance
     cdef public uint16_t flags         # ITEM_ARCHIVED, ITEM_REVERTED, ITEM_INTERIM: of the commands from now on
+    cdef public uint64_t ticks         # the time of the puts and deletes from now on; 0: that of their commit
     cdef size_t body_bytes
     cdef bint handed_over
     cdef int add(self, int kind, str id, str expected, str source, const AgreedOrder* agreed, const uint8_t* body,

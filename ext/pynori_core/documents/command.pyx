@@ -165,7 +165,8 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     if parts.exact and header.source_count == 0:
         error_set(error, E_INVALID, b"what is exact must have a source change vector")
         return E_INVALID
-    header.exact = <uint16_t>parts.exact
+    header.exact = <uint8_t>parts.exact
+    header.timed = parts.order != NULL and parts.kind in (COMMAND_PUT, COMMAND_DELETE)
     header.flags = parts.flags & (ITEM_ARCHIVED | ITEM_REVERTED | ITEM_INTERIM)
     if parts.from_index:
         header.flags |= ITEM_FROM_INDEX
@@ -507,6 +508,9 @@ cdef class Batch:
         if agreed != NULL:
             parts.exact = True
             parts.order = <const uint8_t*>agreed
+            parts.order_size = sizeof(AgreedOrder)
+        elif self.ticks and kind in (COMMAND_PUT, COMMAND_DELETE):
+            parts.order = <const uint8_t*>&self.ticks
             parts.order_size = sizeof(AgreedOrder)
         parts.from_index = self.from_index
         parts.flags = self.flags

@@ -6,7 +6,6 @@ GIL, for JSON as the clients write it.
 
 from libc.math cimport isfinite, isnan
 from libc.stdint cimport int64_t, uint8_t, uint32_t
-from libc.string cimport memcmp
 
 from pynori_core.base cimport OK, ErrorDetail, Output, error_clear, output_init, output_release
 from pynori_core.encoding cimport (
@@ -104,32 +103,15 @@ def pack_entries(entries, uint32_t width_max):
 # ---- from JSON
 
 
-cdef inline int64_t sent_digits(const uint8_t* text, int count) noexcept nogil:
-    cdef int64_t number = 0
-    cdef int index
-    for index in range(count):
-        number = number * 10 + (text[index] & 15)
-    return number
-
-
 cdef int64_t sent_time(const BlittableValue* value) noexcept nogil:
     """The time of a text that timestamp_format would write, with or without its Z; else -1."""
-    cdef char written[TIMESTAMP_TEXT_SIZE]
     cdef const uint8_t* text = NULL
     cdef size_t size = 0
-    cdef int64_t year, month, days, ticks
+    cdef int64_t ticks
     if value.type == BLITTABLE_STRING:
         blittable_string(value, &text, &size)
-    if not TIMESTAMP_TEXT_SIZE - 1 <= size <= TIMESTAMP_TEXT_SIZE:
-        return -1
-    month = sent_digits(text + 5, 2)
-    year = sent_digits(text, 4) - (month <= 2)     # which begins in March
-    days = year * 365 + year // 4 - year // 100 + year // 400 + (153 * ((month + 9) % 12) + 2) // 5 \
-        + sent_digits(text + 8, 2) - 307
-    ticks = (((days * 24 + sent_digits(text + 11, 2)) * 60 + sent_digits(text + 14, 2)) * 60
-             + sent_digits(text + 17, 2)) * TICKS_PER_SECOND + sent_digits(text + 20, 7)
-    timestamp_format(ticks, written)
-    return ticks // 10000 if ticks >= 0 and memcmp(text, written, size) == 0 else -1
+    ticks = timestamp_parse(text, size)
+    return ticks // 10000 if ticks >= 0 else -1
 
 
 cdef bint sent_integer(const BlittableValue* array, uint32_t index, int64_t* number) noexcept nogil:

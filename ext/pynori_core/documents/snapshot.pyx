@@ -276,6 +276,13 @@ cdef class DocumentSnapshot:
         scan.gives_items = True
         return scan_started(scan, walk_items(&scan.walk, &scan.view, etag, count))
 
+    def documents_since(self, uint64_t etag):
+        """Documents of all collections with a higher etag, in etag order."""
+        cdef SnapshotScan scan = self.items_since(etag)
+        scan.gives_items = False
+        scan.walk.documents_only = True
+        return scan
+
     def heads_since(self, uint64_t etag, uint64_t count, bint extensions=False) -> list:
         """Up to `count` of the same items, with b"" for their JSON; with `extensions`, of all kinds."""
         if extensions:

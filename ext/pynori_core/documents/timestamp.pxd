@@ -3,7 +3,7 @@
 """
 
 from libc.stddef cimport size_t
-from libc.stdint cimport uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 
 cdef enum:
     TIMESTAMP_TEXT_SIZE = 28
@@ -11,3 +11,5 @@ cdef enum:
 cdef uint64_t timestamp_now() noexcept nogil                                   # the wall clock
 cdef void timestamp_format(uint64_t ticks, char* text) noexcept nogil         # TIMESTAMP_TEXT_SIZE bytes, no terminator
 cdef uint64_t monotonic_ns() noexcept nogil                                    # for waits; begins anywhere
+# The ticks of a text that timestamp_format would write, with or without its Z; else -1.
+cdef int64_t timestamp_parse(const uint8_t* text, size_t size) noexcept nogil

@@ -1,6 +1,7 @@
 """Read the clocks and format ticks, without the GIL and without the C library's calendar."""
 
 from libc.stdint cimport uint32_t
+from libc.string cimport memcmp
 from posix.time cimport CLOCK_MONOTONIC, CLOCK_REALTIME, clock_gettime, timespec
 
 from pynori_core.base cimport atomic_load64, atomic_store64
@@ -68,6 +69,29 @@ cdef void timestamp_format(uint64_t ticks, char* text) noexcept nogil:
     text[19] = c'.'
     put_digits(text + 20, fraction, 7)
     text[27] = c'Z'
+
+
+cdef inline int64_t read_digits(const uint8_t* text, int count) noexcept nogil:
+    cdef int64_t number = 0
+    cdef int index
+    for index in range(count):
+        number = number * 10 + (text[index] & 15)
+    return number
+
+
+cdef int64_t timestamp_parse(const uint8_t* text, size_t size) noexcept nogil:
+    cdef char written[TIMESTAMP_TEXT_SIZE]
+    cdef int64_t year, month, days, ticks
+    if not TIMESTAMP_TEXT_SIZE - 1 <= size <= TIMESTAMP_TEXT_SIZE:
+        return -1
+    month = read_digits(text + 5, 2)
+    year = read_digits(text, 4) - (month <= 2)     # which begins in March
+    days = year * 365 + year // 4 - year // 100 + year // 400 + (153 * ((month + 9) % 12) + 2) // 5 \
+        + read_digits(text + 8, 2) - 307
+    ticks = (((days * 24 + read_digits(text + 11, 2)) * 60 + read_digits(text + 14, 2)) * 60
+             + read_digits(text + 17, 2)) * TICKS_PER_SECOND + read_digits(text + 20, 7)
+    timestamp_format(ticks, written)
+    return ticks if ticks >= 0 and memcmp(text, written, size) == 0 else -1
 
 
 def format_ticks(uint64_t ticks) -> str:

@@ -70,9 +70,10 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
 cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const RevisionRule* rule, Origin origin,
                        bint* revises) noexcept nogil:
     """Decide whether the new version gets a revision, and keep what it replaces where that needs one."""
-    cdef bint brings_own = origin == ARRIVED and subject.flags & ITEM_HAS_REVISIONS
     cdef bint purges = subject.body_size == 0 and rule.enabled and rule.purge_on_delete
     cdef bint interim = subject.flags & ITEM_INTERIM
+    # An import brings the revision of a deletion before the deletion itself.
+    cdef bint brings_own = subject.flags & ITEM_HAS_REVISIONS if origin == ARRIVED else interim and not owner.exists
     cdef Item old
     cdef int code = OK
     subject.flags &= ~<uint32_t>ITEM_INTERIM
@@ -252,7 +253,9 @@ cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised)
         count = item_vector(&writer.tables, &item, writer.vector)
     else:
         subject.flags &= ITEM_FLAGS_LISTS | ITEM_HAS_REVISIONS | ITEM_FROM_INDEX | ITEM_ARCHIVED
-        if subject.flags & ITEM_HAS_REVISIONS:
+        if origin == MADE_UNREVISED and not revised:
+            subject.last_modified = item.header.last_modified
+        elif subject.flags & ITEM_HAS_REVISIONS:
             subject.last_modified = max64(subject.last_modified, item.header.last_modified)
         count = vector_own(writer, &subject, NULL, 0)
     if count < 0 or writer.listed.failure != OK:

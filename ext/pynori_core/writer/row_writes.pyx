@@ -236,7 +236,7 @@ cdef int subject_start(Writer* writer, const Command* command, Subject* subject)
     subject.body = command.body
     subject.body_size = header.body_size
     subject.flags = header.flags
-    if unlikely(header.exact):
+    if unlikely(header.timed):
         subject_agreed(command, subject)
     if header.make_id:
         return subject_make_id(writer, command, subject)
@@ -247,10 +247,11 @@ cdef int subject_start(Writer* writer, const Command* command, Subject* subject)
 
 
 cdef void subject_agreed(const Command* command, Subject* subject) noexcept nogil:
-    """What the cluster has agreed on has the same time on every instance."""
+    """What the cluster has agreed on has the same time on every instance, and an import keeps its times."""
     cdef AgreedOrder agreed
     memcpy(&agreed, command.body, sizeof(AgreedOrder))
-    subject.flags = ITEM_FROM_CLUSTER
+    if command.header.exact:
+        subject.flags = ITEM_FROM_CLUSTER
     if agreed.last_modified:
         subject.last_modified = agreed.last_modified
     subject.body += sizeof(AgreedOrder)

@@ -1,12 +1,13 @@
-"""Adds one row to a batch as if another instance had sent it, so the engine checks all of it."""
+"""Adds rows to a batch as if another instance had sent them, so the engine checks all of them."""
 
 from __future__ import annotations
 
 import struct
+from collections.abc import Sequence
 
 from pynori_core.documents import Batch, add_frame, parse_vector
 
-from pynori.documents.kinds import Kind
+from pynori.errors import InvalidArgument
 
 # The structs of ext/pynori_core/documents/item_frames.pxd and change_vector.pxd.
 _FRAME = struct.Struct("<3sBIQ")
@@ -14,16 +15,24 @@ _ITEM = struct.Struct("<IBxHIHHIIQ")
 _ENTRY = struct.Struct("<Q4s16s")
 
 
-def add_row(
-    batch: Batch, kind: Kind, id: str, name: bytes, body: bytes, change_vector: str, *, collection: str = "",
-    ticks: int = 0, flags: int = 0,
-) -> None:  # fmt: skip
-    """Raises the engine's errors, and struct.error for a text that is far too long."""
+def frame_item(
+    kind: int, id: str, name: bytes, body: bytes, change_vector: str, collection: str = "", ticks: int = 0,
+    flags: int = 0,
+) -> bytes:  # fmt: skip
+    """One row. Raises: InvalidArgument, and the engine's errors."""
     vector = [
         _ENTRY.pack(etag, tag.encode().ljust(4, b"\0")[::-1], database_id)
         for tag, etag, database_id in parse_vector(change_vector)
     ]
     rest = b"".join((*vector, collection.encode(), id.encode(), name, body))
     sizes = (len(vector), len(collection.encode()), len(body), len(name))
-    item = _ITEM.pack(_ITEM.size + len(rest), kind, len(id.encode()), flags, *sizes, ticks) + rest
-    add_frame(batch, _FRAME.pack(b"PIF", 2, 1, _FRAME.size + len(item)) + item)
+    try:
+        return _ITEM.pack(_ITEM.size + len(rest), kind, len(id.encode()), flags, *sizes, ticks) + rest
+    except struct.error:
+        raise InvalidArgument("a number or a text of it is out of range") from None
+
+
+def add_items(batch: Batch, items: Sequence[bytes]) -> None:
+    """All or none. Raises the engine's errors."""
+    joined = b"".join(items)
+    add_frame(batch, _FRAME.pack(b"PIF", 2, len(items), _FRAME.size + len(joined)) + joined)

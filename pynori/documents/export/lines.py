@@ -47,4 +47,27 @@ class RevisionLine(Line, tag="Revision"):
     document: msgspec.Raw
 
 
-AnyLine = ContentLine | AttachmentLine | CounterLine | SeriesLine | RevisionLine
+class ExpiryLine(Line, tag="TimeSeriesExpiry"):
+    """last: the latest time whose entry retention has deleted."""
+
+    id: str
+    name: str
+    last: str
+
+
+class ConflictLine(Line, tag="Conflict"):
+    """A version in conflict; the document of a deletion is null.
+
+    One version stands before what the document carries, which needs a document without a conflict. Its rivals follow.
+    """
+
+    id: str
+    collection: str
+    change_vector: str
+    last_modified: str
+    is_rival: bool
+    document: msgspec.Raw
+
+
+RowLine = AttachmentLine | CounterLine | SeriesLine | ExpiryLine | RevisionLine | ConflictLine
+AnyLine = ContentLine | RowLine

@@ -9,30 +9,33 @@ from contextlib import closing
 
 import msgspec
 from pynori_core.documents import Batch
-from pynori_core.encoding import JsonCodec
 
 from pynori import limits
 from pynori.documents.attachments import listed_attachments, put_attachment
 from pynori.documents.contents import Content
 from pynori.documents.counters import CounterAction, counter_command
 from pynori.documents.database import Database
-from pynori.documents.export.frames import add_row
-from pynori.documents.export.lines import AnyLine, AttachmentLine, ContentLine, CounterLine, RevisionLine, SeriesLine
-from pynori.documents.kinds import Flag, Kind
-from pynori.documents.revisions import NAME_SIZE, members_of, moment_ticks, was_deleted
-from pynori.documents.series.commands import Entry, SeriesChange, is_incremental
+from pynori.documents.export.frames import add_items
+from pynori.documents.export.lines import (
+    AnyLine,
+    AttachmentLine,
+    ConflictLine,
+    ContentLine,
+    CounterLine,
+    ExpiryLine,
+    RowLine,
+    SeriesLine,
+)
+from pynori.documents.export.versions import conflict_item, revision_item
+from pynori.documents.kinds import Flag
+from pynori.documents.revisions import members_of, moment_ticks, was_deleted
+from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.documents.series.times import time_of
 from pynori.documents.uploads import Upload, Uploads
 from pynori.errors import BadRequest, Conflict, InvalidArgument, LimitExceeded, OperationFailed, with_our_errors
 
 _REFUSING = (BadRequest, Conflict, OperationFailed, msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 _decode = msgspec.json.Decoder(AnyLine).decode
-# The words of `@flags` that an imported revision keeps.
-_FLAGS = {
-    "DeleteRevision": Flag.DELETE_REVISION, "Revision": Flag.REVISION, "HasCounters": Flag.HAS_COUNTERS,
-    "HasTimeSeries": Flag.HAS_SERIES, "Conflicted": Flag.CONFLICTED, "Resolved": Flag.RESOLVED,
-    "Reverted": Flag.REVERTED, "ForceCreated": Flag.FORCED,
-}  # fmt: skip
 
 
 class _Metadata(msgspec.Struct):
@@ -64,7 +67,8 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
 
     has_more = True
     while has_more:
-        has_more, size_bytes, waiting = False, 0, []
+        has_more, size_bytes = False, 0
+        waiting: list[tuple[bool, tuple[int, Batch, list[Content]]]] = []
         with closing(Uploads(database.contents, inline_bytes_max=0)) as uploads:
             async for position, text in lines:
                 size_bytes += len(text)
@@ -75,7 +79,8 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
                         if line.last:
                             await uploads.finish()
                         continue
-                    waiting.append((position, *_batch_of(database, line)))
+                    is_rival = isinstance(line, ConflictLine) and line.is_rival
+                    waiting.append((is_rival, (position, *_batch_of(database, line))))
                 except _REFUSING as error:
                     refuse(position, error)
                 if uploads.size_bytes:  # its last line is missing, which must not spoil the next content
@@ -83,7 +88,8 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
                 if has_more := len(waiting) >= limits.IMPORT_STEP_LINES or size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
                     break
             await uploads.store()
-            await asyncio.gather(*(write(*each) for each in waiting))
+            for rivals in (False, True):
+                await asyncio.gather(*(write(*each) for is_rival, each in waiting if is_rival == rivals))
     return refused
 
 
@@ -103,9 +109,7 @@ async def _numbered_lines(pieces: AsyncIterable[bytes]) -> AsyncIterator[tuple[i
 
 
 @with_our_errors
-def _batch_of(
-    database: Database, line: AttachmentLine | CounterLine | SeriesLine | RevisionLine
-) -> tuple[Batch, list[Content]]:
+def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
     """The transaction of a line, and the contents that it names."""
     batch, contents = Batch(), []
     batch.flags = Flag.INTERIM  # a revision for each line would push the imported ones out
@@ -116,7 +120,12 @@ def _batch_of(
         elif isinstance(line, CounterLine):
             counter_command(line.id, [(CounterAction.PUT, line.name, line.value)]).add(batch)
         elif isinstance(line, SeriesLine):
-            _add_series(batch, line)
+            entries = [Entry(*each) for each in line.entries]
+            SeriesChange(line.id, line.name, by_policy=True).put(entries).command().add(batch)
+        elif isinstance(line, ExpiryLine):
+            SeriesChange(line.id, line.name, by_policy=True).note_expiry(time_of(line.last)).command().add(batch)
+        elif isinstance(line, ConflictLine):
+            _add_conflict(database, batch, line)
         else:
             contents = _add_revision(database, batch, bytes(line.document))
     except struct.error:
@@ -124,35 +133,22 @@ def _batch_of(
     return batch, contents
 
 
-def _add_series(batch: Batch, line: SeriesLine) -> None:
-    change, entries = SeriesChange(line.id, line.name, by_policy=True), [Entry(*each) for each in line.entries]
-    if is_incremental(line.name):
-        for time in (time_of(each.time) for each in entries):
-            change.delete(time, time)
-        change.increment(entries)
-    else:
-        change.append(entries)
-    change.command().add(batch)
+def _add_conflict(database: Database, batch: Batch, line: ConflictLine) -> None:
+    json, ticks = bytes(line.document), moment_ticks(line.last_modified, "'LastModified'")
+    with closing(database.snapshot()) as snapshot:
+        version = None if json == b"null" else json
+        add_items(batch, [conflict_item(snapshot, version, line.id, line.change_vector, ticks, line.collection)])
 
 
 def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content]:
-    """It keeps its time and change vector. As one of an old version it goes to all instances, and replaces nothing."""
+    """It keeps its time and change vector."""
     members = members_of(json)
     told = msgspec.json.decode(members.get("@metadata", b"{}"), type=_Metadata)
     ticks = moment_ticks(told.last_modified, "'@last-modified'")
     with closing(database.snapshot()) as snapshot:
         if was_deleted(snapshot, told.id, ticks, told.change_vector):
             raise InvalidArgument("this revision was deleted in this database; import it into another one")
-    metadata = members_of(members["@metadata"])
-    for name in ("@id", "@change-vector", "@last-modified", "@flags"):
-        del metadata[name]
     contents = [each.content for each in listed_attachments(json, "")]
-    flags = Flag.HAS_REVISIONS | Flag.FROM_OLD | sum({_FLAGS.get(word, 0) for word in told.flags.split(", ")})
-    codec = JsonCodec()
-    codec.parse(msgspec.json.encode({**members, "@metadata": metadata}))
-    add_row(
-        batch, Kind.REVISION, told.id, bytes(NAME_SIZE), codec.document(), told.change_vector,
-        collection=told.collection if told.collection and isinstance(told.collection, str) else "@empty",
-        ticks=ticks, flags=flags | Flag.HAS_ATTACHMENTS if contents else flags,
-    )  # fmt: skip
+    collection = told.collection if told.collection and isinstance(told.collection, str) else "@empty"
+    add_items(batch, [revision_item(json, told.id, told.change_vector, ticks, collection, told.flags, bool(contents))])
     return contents

@@ -15,12 +15,24 @@ from pynori_core.writer import DocumentWriter
 from pynori.documents.attachments import Attachment, listed_attachments
 from pynori.documents.contents import CHUNK_NUMBER, Content, read_chunk
 from pynori.documents.counters import Counter
-from pynori.documents.export.frames import add_row
-from pynori.documents.export.lines import AttachmentLine, ContentLine, CounterLine, Line, RevisionLine, SeriesLine
+from pynori.documents.export.frames import add_items, frame_item
+from pynori.documents.export.lines import (
+    AttachmentLine,
+    ConflictLine,
+    ContentLine,
+    CounterLine,
+    ExpiryLine,
+    Line,
+    RevisionLine,
+    SeriesLine,
+)
+from pynori.documents.export.versions import VERSION, heads_of, version_json
 from pynori.documents.kinds import Flag, Kind, owners_of
 from pynori.documents.revisions import history, json_of
-from pynori.documents.series.reads import Series, series_of
+from pynori.documents.series.reads import Series, stored_series
 from pynori.documents.series.rows import Header
+from pynori.documents.series.times import time_text
+from pynori.text.filters import lower
 
 _UNASKED = Flag.CONFLICTED | Flag.RESOLVED | Flag.DELETE_REVISION  # of revisions that need no configuration
 _ANY_VECTOR = "A:1-" + "Q" * 22
@@ -57,6 +69,32 @@ def _series_lines(series: Series) -> Iterator[Line]:
     for chunk in series.chunks():
         entries = [(each.timestamp, tuple(each.values), each.tag) for each in chunk.shown()]
         yield SeriesLine(series.id, series.name, entries)
+    if until := series.expired_until():
+        yield ExpiryLine(series.id, series.name, time_text(until - 1))
+
+
+def _conflict_lines(snapshot: DocumentSnapshot, is_wanted: Callable[[str], bool], rivals: bool) -> Iterator[Line]:
+    begun: set[bytes] = set()
+    for head in heads_of(snapshot, VERSION):
+        if not is_wanted(head.collection):
+            continue
+        is_rival = head.deleted or key_of(head.id) in begun
+        if not is_rival:
+            begun.add(key_of(head.id))
+        if is_rival == rivals:
+            document = msgspec.Raw(version_json(snapshot, head) or b"null")
+            yield ConflictLine(head.id, head.collection, head.change_vector, head.last_modified, is_rival, document)
+
+
+def exported_text(
+    snapshot: DocumentSnapshot, collection: str, all_revisions: bool, carried: bool = True
+) -> Iterator[bytes]:
+    """The JSON of the documents, and with `carried` that of `exported_lines`."""
+    for document in snapshot.by_prefix(""):
+        if not collection or lower(document.collection) == lower(collection):
+            yield document.json
+    if carried:
+        yield from map(msgspec.json.encode, exported_lines(snapshot, collection, all_revisions))
 
 
 def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: bool) -> Iterator[Line]:
@@ -66,16 +104,18 @@ def exported_lines(snapshot: DocumentSnapshot, collection: str, all_revisions: b
     def is_wanted(name: str) -> bool:
         return not collection or key_of(name) == key_of(collection)
 
-    for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.SEGMENT):
-        for head in map(snapshot.head, owners_of(snapshot, kind)):
-            if head is None or not is_wanted(head.collection):
+    yield from _conflict_lines(snapshot, is_wanted, rivals=False)
+    for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.SERIES):
+        for head in map(snapshot.newest, owners_of(snapshot, kind)):
+            if head is None or head.kind == "tombstone" or not is_wanted(head.collection):
                 continue
-            if kind is Kind.SEGMENT:
-                for series in series_of(snapshot, head.id):
+            if kind is Kind.SERIES:
+                for series in stored_series(snapshot, head.id):
                     yield from _series_lines(series)
             else:
                 for row in snapshot.extensions(kind, head.id):
                     yield from rows.of(kind, head.id, row.body)
+    yield from _conflict_lines(snapshot, is_wanted, rivals=True)
     for id in owners_of(snapshot, Kind.REVISION):
         if all_revisions or not all(each.item_flags & _UNASKED for each in history(snapshot, id)):
             for revision in history(snapshot, id):
@@ -114,7 +154,7 @@ def _salvaged_series(segments: Iterable[tuple[str, bytes, bytes]]) -> Iterator[L
         with closing(DocumentWriter(store)) as writer:
             for id, name, body in segments:
                 batch, series = Batch(), Header.of(body).series
-                add_row(batch, Kind.SEGMENT, id, name, body, _ANY_VECTOR)
+                add_items(batch, [frame_item(Kind.SEGMENT, id, name, body, _ANY_VECTOR)])
                 writer.execute(batch)
                 found[key_of(series)] = id, series
         with closing(DocumentSnapshot(store)) as snapshot:

@@ -68,6 +68,14 @@ class SeriesChange:
             raise self.refused("an increment must be a finite number")
         return self._add(INCREMENT, entries)
 
+    def put(self, entries: Sequence[Entry]) -> Self:
+        """As `append`, also for an incremental series."""
+        if not is_incremental(self._name):
+            return self.append(entries)
+        for time in (each.time if isinstance(each.time, int) else time_of(each.time) for each in entries):
+            self.delete(time, time)
+        return self.increment(entries)
+
     def delete(self, low: int = 0, high: int = TIME_MAX) -> Self:
         """Delete the entries of a range, both ends included."""
         self._parts.append(struct.pack("<Bqq", DELETE, low, high))

@@ -165,6 +165,14 @@ def series_of(snapshot: DocumentSnapshot, id: str) -> list[Series]:
     return [Series(snapshot, id, name) for name in metadata_of(snapshot, id).get("@timeseries") or ()]
 
 
+def stored_series(snapshot: DocumentSnapshot, id: str) -> list[Series]:
+    """Also those whose entries are all gone, and those of a document in conflict."""
+    names = [Header.of(row.body).series for row in snapshot.extensions(Kind.SERIES, id)]
+    if snapshot.head(id) is not None:
+        names += [each.name for each in series_of(snapshot, id)]
+    return [Series(snapshot, id, name) for name in {lower(each): each for each in names}.values()]
+
+
 def metadata_of(snapshot: DocumentSnapshot, id: str) -> dict[str, Any]:
     json = snapshot.json(id, True)
     return dict(msgspec.json.decode(json)["@metadata"]) if isinstance(json, bytes) else {}

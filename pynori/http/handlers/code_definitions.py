@@ -6,28 +6,18 @@ values of a field, such as `(a, b) => a.length - b.length`. Code in C# is read o
 
 from __future__ import annotations
 
-import re
 from collections.abc import Callable
-from typing import Any
 
 from pynori.errors import (
-    AnalyzerCompilationError,
     AnalyzerDoesNotExist,
-    CompilationError,
     DatabaseDoesNotExist,
     InvalidArgument,
-    JavaScriptError,
-    SorterCompilationError,
     SorterDoesNotExist,
 )
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
-from pynori.queries.scripts import sorter_program
-from pynori.text.compose import analyzer_from, short_of
-
-Definition = dict[str, str]
-_CLASS = re.compile(r"\bclass\s+(\w+)")
-_USING = re.compile(r"^\s*using\s+[\w.]+\s*;|\bnamespace\s+[\w.]+\s*[{;]|\bclass\s+\w+\s*:", re.MULTILINE)
+from pynori.server import code_checks
+from pynori.server.code_checks import Definition, definition_of
 
 
 async def put_analyzers(request: Request) -> Response:
@@ -104,32 +94,9 @@ async def follow(request: Request) -> None:
         await each.indexes.reconcile()
 
 
-def definition_of(given: Any) -> Definition:
-    name = given.get("Name") if isinstance(given, dict) else None
-    code = given.get("Code") if isinstance(given, dict) else None
-    if not isinstance(name, str) or not name.strip() or not isinstance(code, str) or not code.strip():
-        raise InvalidArgument("a definition must have a 'Name' and a 'Code' that are not empty")
-    return {"Name": name, "Code": code}
-
-
 def check_analyzer(request: Request, given: Definition) -> None:
-    try:
-        analyzer_from(given["Name"], given["Code"])
-    except CompilationError as error:
-        raise AnalyzerCompilationError(f"{error}; docs/analyzers.md describes definitions") from None
+    code_checks.check_analyzer(given)
 
 
 def check_sorter(request: Request, given: Definition) -> None:
-    name, code = given["Name"], given["Code"]
-    if _USING.search(code):
-        declared = {found.group(1) for found in _CLASS.finditer(code)}
-        if short_of(name) not in declared:
-            raise SorterCompilationError(f"Could not find type '{name}' in given assembly.")
-        raise SorterCompilationError(
-            f"the sorter '{name}' is written in C#, which this server does not run; a sorter is a JavaScript function "
-            "that compares two values of a field, such as (a, b) => a.length - b.length"
-        )
-    try:
-        request.server.scripts.engine.define(sorter_program(code))
-    except JavaScriptError as error:
-        raise SorterCompilationError(f"the sorter '{name}' cannot be used: {error}") from None
+    code_checks.check_sorter(given, request.server.scripts.engine)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from datetime import UTC, datetime
 from functools import partial
 from typing import Any
 
@@ -11,24 +10,15 @@ import msgspec
 
 from pynori.cluster.compare_exchange import ExchangeOutcome, StoredValue
 from pynori.cluster.state import ClusterState
-from pynori.errors import InvalidArgument, InvalidJson
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse, encode_json, json_response
-from pynori.runtime.clock import wire_ticks
+from pynori.server.exchange_values import ExpiringMetadata as ExpiringMetadata
+from pynori.server.exchange_values import ValueBody as ValueBody
+from pynori.server.exchange_values import expiry_of as expiry_of
+from pynori.server.exchange_values import value_of as value_of
 
 COMPARE_EXCHANGE_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
 LISTED_VALUES_STEP = 512  # read and written at once
-
-
-class ValueBody(msgspec.Struct, omit_defaults=True):
-    """A value as clients send it: what they stored is in `Object`."""
-
-    Object: msgspec.Raw = msgspec.Raw(b"null")
-    metadata: msgspec.Raw = msgspec.field(default=msgspec.Raw(), name="@metadata")
-
-
-class ExpiringMetadata(msgspec.Struct):
-    expires: str | None = msgspec.field(default=None, name="@expires")
 
 
 async def get(request: Request) -> Response | StreamResponse:
@@ -84,34 +74,6 @@ async def delete(request: Request) -> Response:
         request.database_name, request.required("key"), request.number("index", 0), request.raft_request_id()
     )
     return json_response(outcome_shape(outcome))
-
-
-def value_of(body: bytes) -> tuple[bytes, int]:
-    """The JSON text to keep for a value that was sent, and when it expires, in ticks; 0: never.
-
-    Raises: InvalidJson, InvalidArgument.
-    """
-    try:
-        value = msgspec.json.decode(body, type=ValueBody)
-    except msgspec.ValidationError as error:
-        raise InvalidArgument(f'the value is not of the form {{"Object": ...}}: {error}') from None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidJson(f"the request body is not valid JSON: {error}") from None
-    return msgspec.json.encode(value), expiry_of(value)
-
-
-def expiry_of(value: ValueBody) -> int:
-    """A moment without a zone is in UTC."""
-    if b"@expires" not in bytes(value.metadata):
-        return 0
-    try:
-        text = msgspec.json.decode(value.metadata, type=ExpiringMetadata).expires
-        if text is None:
-            return 0
-        moment = datetime.fromisoformat(text)
-        return wire_ticks(moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC))
-    except (msgspec.ValidationError, ValueError, OverflowError) as error:
-        raise InvalidArgument(f"'@expires' of the value's metadata must be a moment in time: {error}") from None
 
 
 def finder(state: ClusterState, database_name: str) -> Callable[[str], dict[str, Any] | None]:

@@ -9,10 +9,10 @@ from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.export.storing import store_lines
-from pynori.documents.export.writing import exported_lines
+from pynori.documents.export.writing import exported_text
 from pynori.errors import InvalidArgument, from_engine
 from pynori.http.request import Request
-from pynori.http.response import JSON_LINES, Response, StreamResponse, encode_json, json_response
+from pynori.http.response import JSON_LINES, Response, StreamResponse, json_response
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
 from pynori.text.filters import lower
@@ -27,11 +27,8 @@ def get(request: Request) -> StreamResponse:
 
     def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         try:
-            for document in snapshot.by_prefix(""):
-                if not collection or lower(document.collection) == collection:
-                    yield document.json + b"\n"
-            for line in exported_lines(snapshot, collection, is_configured):
-                yield encode_json(line) + b"\n"
+            for line in exported_text(snapshot, collection, is_configured):
+                yield line + b"\n"
         except EngineError as error:
             raise from_engine(error) from error
 

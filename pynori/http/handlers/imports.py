@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import io
-import tempfile
 from collections.abc import Iterator
 from contextlib import closing
 from pathlib import Path
@@ -16,6 +15,7 @@ from pynori import limits
 from pynori.errors import InvalidArgument, PynoriError, StorageFailed
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse, encode_json, json_response
+from pynori.importer.cover import Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.preview import describe, preview
 from pynori.importer.reader import open_reader
@@ -70,10 +70,12 @@ class Upload:
         self._operation = operation
         self._loop = asyncio.get_running_loop()
         self._on_loop = LoopCalls(operation)
-        self._target = LocalTarget(request.open_database().database, self._on_loop)
+        database = request.open_database().database
+        self._cover = Cover(database.options.key)
+        self._target = LocalTarget(database, self._on_loop)
         self._summary: dict[str, Any] = {"File": None, "Notes": []}
         self.counts = Counts()
-        self.rejected = tempfile.SpooledTemporaryFile(limits.CHUNK_SIZE_BYTES)  # noqa: SIM115
+        self.rejected = database.temporary_file(limits.CHUNK_SIZE_BYTES)
 
     def run(self, folder: Path) -> Response | StreamResponse:
         stream = self._request.stream
@@ -81,13 +83,14 @@ class Upload:
         body = io.BufferedReader(PulledStream(lambda size: self._on_loop(stream.read)))
         name = self._request.text("name")
         try:
-            with closing(Source(body, name)) as source:
+            with closing(Source(body, name, encrypted=self._cover.is_encrypted)) as source:
                 self._reader = reader = open_reader(source, self._options)
                 if self._request.flag("dry-run"):
                     self.rejected.close()
                     return json_response(preview(reader))
-                stem = digest(self._request.database_name.lower(), self._options.collection, name or reader.first_row())
-                run_import(reader, self._target, Place(folder / stem), self, self.counts)
+                known_by = name or self._cover.hide(reader.first_row())
+                stem = digest(self._request.database_name.lower(), self._options.collection, known_by)
+                run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
         except BrokenFile as error:
             stored = f"; {self.counts.stored} documents are stored, which the mended file will not double"
             raise InvalidArgument(f"{error}{stored if self.counts.stored else ''}") from None

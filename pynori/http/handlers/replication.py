@@ -9,17 +9,15 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.database import Database, Version
-from pynori.errors import InvalidArgument
 from pynori.http.access import Permission
 from pynori.http.handlers.databases import named_record
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse, encode_json, json_response
-from pynori.js.engine import Program, ScriptEngine
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
 from pynori.runtime.clock import wire_time
-from pynori.server.record_checks import checked_conflict_rules
+from pynori.server.code_checks import checked_solver
 
 CONFLICTS_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
 
@@ -87,23 +85,6 @@ async def put_solver(request: Request) -> Response:
     config = {**given, **checked_solver(request.json_object(), request.server.scripts.engine)}
     index = await request.server.state.records.update(name, lambda record: record.update(ConflictSolverConfig=config))
     return json_response({"RaftCommandIndex": index, "Key": name, "ConflictSolverConfig": config})
-
-
-def checked_solver(given: dict[str, Any], engine: ScriptEngine) -> dict[str, Any]:
-    """The rules that a client sends. Raises: InvalidArgument, JavaScriptError for a script that does not compile."""
-    given = checked_conflict_rules(given)
-    scripts = given.get("ResolveByCollection") or {}
-    kept = {}
-    for collection, each in scripts.items():
-        if not (each.get("Script") or "").strip():
-            raise InvalidArgument(f"'ResolveByCollection' has no 'Script' for the collection '{collection[:60]}'")
-        engine.define(Program("resolve", (each["Script"],)))
-        kept[collection] = each
-    return {
-        "ResolveByCollection": kept,
-        "ResolveToLatest": bool(given.get("ResolveToLatest")),
-        "AuthoritativeNode": given.get("AuthoritativeNode") or None,
-    }
 
 
 def connections(request: Request) -> Response:

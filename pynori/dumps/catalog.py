@@ -1,0 +1,41 @@
+"""What a database has beside its documents: the record, index definitions, identities and compare-exchange values."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from pynori.errors import InvalidArgument
+from pynori.indexes.indexes import Indexes
+
+
+@dataclass(frozen=True, slots=True)
+class Catalog:
+    """For an export. record: in the form of a dump. values: keys with their JSON, read in the export's thread."""
+
+    indexes: Mapping[str, Any]
+    automatic_indexes: Mapping[str, Any]
+    record: Mapping[str, Any] | None = None
+    identities: Mapping[str, int] = field(default_factory=dict)
+    values: Iterable[tuple[str, bytes]] = ()
+
+
+class CatalogTarget:
+    """For an import, on the event loop. This one is of a folder, which has only indexes; a server has the rest too."""
+
+    def __init__(self, indexes: Indexes) -> None:
+        self.indexes = indexes
+
+    async def put_record_part(self, name: str, value: Any) -> None:
+        """name: a field of the record. value: not empty, except in a restore."""
+        if value:
+            raise InvalidArgument("a folder has no database record")
+
+    async def put_identity(self, name: str, last: int) -> None:
+        raise InvalidArgument("a folder has no identities")
+
+    async def put_value(self, key: str, json: str | None) -> None:
+        """json: None deletes the value."""
+        if json is not None:
+            raise InvalidArgument("a folder has no compare-exchange values")

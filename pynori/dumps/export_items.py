@@ -1,0 +1,224 @@
+"""The elements of a dump that come from one snapshot: documents, their versions, and what they carry.
+
+Each method gives the pieces of one section, with a comma before each element. It gives b"" for what it passes over, so
+that the caller has its turn.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+
+import msgspec
+from msgspec.json import encode
+from pynori_core.bulk import write_scan
+from pynori_core.documents import DocumentSnapshot, StreamItem
+
+from pynori import limits
+from pynori.documents.attachments import Attachment
+from pynori.documents.contents import Content, read_chunk
+from pynori.documents.counters import VALUE_MIN, Counter
+from pynori.documents.database import Database
+from pynori.documents.export.versions import TOMBSTONE, VERSION, heads_of, version_json, with_metadata
+from pynori.documents.kinds import Kind, owners_of
+from pynori.documents.revisions import json_of
+from pynori.documents.series.commands import is_incremental
+from pynori.documents.series.reads import Series, stored_series
+from pynori.documents.series.times import time_text
+from pynori.dumps.elements import (
+    EXPORT_TYPE,
+    CounterGroup,
+    CounterValues,
+    Metadata,
+    SegmentHead,
+    SegmentPlace,
+    metadata_of,
+)
+from pynori.dumps.hilo import range_documents
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
+from pynori.dumps.segments import WIDTH_MAX, segments_of, share_tags
+from pynori.dumps.selection import Selection
+from pynori.text.filters import lower
+
+_LISTS = {"Attachments": "@attachments", "CounterGroups": "@counters", "TimeSeries": "@timeseries"}
+_GROUP_COUNTERS = 16  # RavenDB keeps its groups of counters small
+_BITMAP_ETAGS = 1_024
+
+
+def element(value: object) -> bytes:
+    return b"," + encode(value)
+
+
+class ItemExport:
+    """Raises: JavaScriptError when the script does not compile. The methods raise the engine's errors too."""
+
+    def __init__(
+        self, database: Database, snapshot: DocumentSnapshot, options: DumpOptions, result: DumpResult
+    ) -> None:
+        self._database = database
+        self._snapshot = snapshot
+        self._options = options
+        self._result = result
+        self._selection = Selection(database, options, result.clock)
+        self._written: set[Content] = set()
+        self._skipped = defaultdict[int, int](int)  # bitmaps of the etags of documents; what they carry stays here too
+        self._ranges = range_documents(database.store, snapshot, options)
+        self._unlisted = [name for type_name, name in _LISTS.items() if type_name not in options.types]
+        # A document without any of these words is written as it is.
+        words = {"@attachments", EXPORT_TYPE, "Artificial, ", *self._unlisted}
+        for word, counts in (("@hilo", self._ranges), ("@expires", not options.include_expired),
+                             ("Archived", not options.include_archived)):  # fmt: skip
+            words |= {word} if counts else set()
+        self._marks = [b""] if options.script else [word.encode() for word in words]
+
+    def documents(self) -> Iterator[bytes]:
+        snapshot, options = self._snapshot, self._options
+        chosen = (snapshot.of_collection(name) for name, *_ in snapshot.collections() if options.has_collection(name))
+        for scan in chosen if options.collections else [snapshot.documents_since(0)]:
+            while lines := write_scan(scan, limits.DUMP_PIECE_SIZE_BYTES, b"\n", b""):
+                self._result.count("Documents", lines.count(b"\n"), len(lines))
+                marks = [mark for mark in self._marks if mark in lines]
+                yield from self._marked_documents(lines, marks) if marks else [lines.replace(b"\n", b",")]
+        for json in self._ranges.values():
+            self._result.count("Documents", 1, len(json))
+            yield b"," + json
+
+    def _marked_documents(self, lines: bytes, marks: list[bytes]) -> Iterator[bytes]:
+        plain, taken = [b""], []
+        for line in lines[1:].split(b"\n"):
+            if not any(map(line.__contains__, marks)):
+                plain.append(line)
+            elif lower((metadata := metadata_of(line)).id) in self._ranges:
+                self._result.count("Documents", -1, -len(line))
+            elif self._selection.takes(metadata):
+                taken.append((metadata, line))
+            else:
+                self._skip(metadata.id)
+        yield b",".join(plain)
+        for metadata, json in self._selection.transformed(taken):
+            if json is None:
+                self._skip(metadata.id)
+            else:
+                yield from self._with_contents("Documents", metadata, json)
+
+    def _skip(self, id: str) -> None:
+        self._result.skip("Documents")
+        if (head := self._snapshot.head(id)) is not None:
+            self._skipped[head.etag // _BITMAP_ETAGS] |= 1 << head.etag % _BITMAP_ETAGS
+
+    def _is_skipped(self, owner: StreamItem) -> bool:
+        return bool(self._skipped.get(owner.etag // _BITMAP_ETAGS, 0) >> owner.etag % _BITMAP_ETAGS & 1)
+
+    def _with_contents(self, kind: str, metadata: Metadata, json: bytes) -> Iterator[bytes]:
+        for each in (metadata.attachments or ()) if "Attachments" in self._options.types else ():
+            content = each.content
+            if content in self._written:
+                continue
+            if len(self._written) >= limits.DUMP_CONTENTS_KNOWN_MAX:
+                self._written.clear()  # a content may stand in a dump twice
+            self._written.add(content)
+            self._result.count_content(kind, each.size)
+            tag = f"{lower(metadata.id)}|d|{lower(each.name)}|{content.hash}|{lower(each.content_type or '')}"
+            yield element({"@metadata": {EXPORT_TYPE: "Attachment"}, "Hash": each.hash, "Size": each.size, "Tag": tag})
+            yield from map(partial(read_chunk, self._snapshot, content), range(content.chunk_count))
+        if metadata.export_type is not None:
+            self._result.leave_out(kind, f"'{EXPORT_TYPE}' of '{metadata.id}'", "a dump uses this name for itself")
+        dropped = [name for name in (*self._unlisted, EXPORT_TYPE) if name.encode() in json]
+        yield b"," + (with_metadata(json, dict.fromkeys(dropped)) if dropped else json)
+
+    def revisions(self) -> Iterator[bytes]:
+        """The oldest first: RavenDB orders those of a document by their arrival."""
+        for id in owners_of(self._snapshot, Kind.REVISION):
+            yield b""
+            if self._skipped and (owner := self._snapshot.newest(id)) is not None and self._is_skipped(owner):
+                continue
+            for heads in self._pages(Kind.REVISION, id, limits.DUMP_STEP_ITEMS, bodies=False):
+                for head in heads:
+                    if self._options.has_collection(head.collection):
+                        json = json_of(self._snapshot, head)
+                        self._result.count("RevisionDocuments", 1, len(json))
+                        yield from self._with_contents("RevisionDocuments", metadata_of(json), json)
+
+    def _pages(self, kind: Kind, id: str, count: int, bodies: bool = True) -> Iterator[list[StreamItem]]:
+        read = partial(self._snapshot.extensions, kind, id, count=count, bodies=bodies)
+        rows = read()
+        while rows:
+            yield rows
+            rows = read(first=rows[-1].name, start=1) if len(rows) == count else []
+
+    def tombstones(self) -> Iterator[bytes]:
+        for head in heads_of(self._snapshot, TOMBSTONE):
+            yield self._version("Tombstones", head, Key=lower(head.id), Type="Document", DeletedEtag=head.etag)
+
+    def conflicts(self) -> Iterator[bytes]:
+        for head in heads_of(self._snapshot, VERSION):
+            json = version_json(self._snapshot, head)
+            body = {} if json is None else {"Doc": msgspec.Raw(json)}
+            piece = self._version("Conflicts", head, Id=head.id, **body)
+            yield piece
+            if piece and "Attachments" in self._options.types:
+                for row in self._snapshot.extensions(Kind.ATTACHMENT, head.id):
+                    what = f"attachment '{Attachment.of(row.body, '').name}' of '{head.id}'"
+                    self._result.leave_out("Conflicts", what, "its document is in conflict; resolve that first")
+
+    def _version(self, kind: str, head: StreamItem, **more: object) -> bytes:
+        if not self._options.has_collection(head.collection) or "Artificial" in head.flags:
+            return b""
+        self._result.count(kind)
+        shared = {"Collection": head.collection, "Flags": "None", "ChangeVector": head.change_vector, "Etag": head.etag}
+        return element(more | shared | {"LastModified": head.last_modified})
+
+    def _of_owners(self, kind: Kind, pieces: Callable[[StreamItem], Iterable[bytes]]) -> Iterator[bytes]:
+        for owner in filter(None, map(self._snapshot.newest, owners_of(self._snapshot, kind))):
+            is_taken = owner.kind != "tombstone" and self._options.has_collection(owner.collection)
+            yield from pieces(owner) if is_taken and not self._is_skipped(owner) else [b""]
+
+    def _own_vector(self, etag: int) -> str:
+        return f"{self._database.node_tag}:{etag}-{self._database.id}"
+
+    def counters(self) -> Iterator[bytes]:
+        return self._of_owners(Kind.COUNTER, self._counters_of)
+
+    def _counters_of(self, owner: StreamItem) -> Iterator[bytes]:
+        for rows in self._pages(Kind.COUNTER, owner.id, _GROUP_COUNTERS):
+            group = CounterValues({}, {}, [self._database.id])
+            for row in rows:
+                counter = Counter.of(row)
+                group.names[lower(counter.name)] = counter.name
+                group.values[lower(counter.name)] = [counter.value, row.etag]
+                if counter.value == VALUE_MIN:  # RavenDB cannot read this number, but two halves of it
+                    group.values[lower(counter.name)] = [VALUE_MIN // 2, row.etag] * 2
+                    group.database_ids = [self._database.id, "A" * len(self._database.id)]
+            self._result.count("Counters")
+            yield element(CounterGroup(owner.id, group, self._own_vector(max(row.etag for row in rows))))
+
+    def series(self) -> Iterator[bytes]:
+        return self._of_owners(Kind.SEGMENT, self._series_of)
+
+    def _series_of(self, owner: StreamItem) -> Iterator[bytes]:
+        found = stored_series(self._snapshot, owner.id)
+        expired = {each.name: time_text(until - 1) for each in found if (until := each.expired_until())}
+        vector = self._own_vector(self._snapshot.counts()[2])
+        for series in found:
+            for baseline, segment in self._segments(series):
+                place = SegmentPlace(owner.id, series.name, time_text(baseline), vector, owner.collection, expired)
+                expired = {}
+                yield element(SegmentHead(place, len(segment))) + segment
+
+    def _segments(self, series: Series) -> Iterator[tuple[int, bytes]]:
+        what = f"time series '{series.name}' of '{series.id}'"
+
+        def lose(tag: str) -> None:
+            why = "it is too long for a dump, or has a control character"
+            self._result.leave_out("TimeSeries", f"the tag '{tag}' in {what}", why)
+
+        for chunk in series.chunks():
+            self._result.count("TimeSeries", len(chunk.tags))
+            if len(chunk.columns) > WIDTH_MAX:
+                self._result.leave_out("TimeSeries", f"entries in {what}", f"they have more than {WIDTH_MAX} values")
+                continue
+            if is_incremental(series.name):
+                chunk.tags = share_tags(chunk, self._database.id)
+            yield from segments_of(chunk, lose)

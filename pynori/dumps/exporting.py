@@ -1,0 +1,103 @@
+"""Exports a dump: puts its sections in RavenDB's order, compresses them, and encrypts them if a key is given."""
+
+from __future__ import annotations
+
+import gzip
+import io
+from collections.abc import Iterable, Iterator
+from contextlib import ExitStack
+from typing import Any
+
+from msgspec.json import encode
+from pynori_core.documents import DocumentSnapshot
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.dumps.catalog import Catalog
+from pynori.dumps.export_items import ItemExport, element
+from pynori.dumps.indexes import automatic_element, without_analyzers
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.reader import SECTIONS
+from pynori.dumps.result import DumpResult, kind_of
+from pynori.errors import InvalidArgument
+from pynori.indexes.auto import AutoIndexDefinition
+from pynori.runtime.zstd import zstd
+from pynori.security.sealed import SealedWriter
+
+BUILD_VERSION = 72000
+_ZSTD: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}
+
+
+def export_pieces(
+    database: Database, snapshot: DocumentSnapshot, catalog: Catalog, options: DumpOptions, result: DumpResult
+) -> Iterator[bytes]:
+    """The bytes of the file. Each step blocks for a short while, and may give b"". Raises: PynoriError, EngineError."""
+    file = io.BytesIO()
+    with ExitStack() as layers:
+        below: Any = file if options.key is None else layers.enter_context(SealedWriter(file, options.key))
+        packer = gzip.GzipFile("", "wb", 1, below, 0) if options.is_gzip else zstd.ZstdFile(below, "w", options=_ZSTD)
+        layers.enter_context(packer)
+        for text in _gathered(_text(ItemExport(database, snapshot, options, result), catalog, options, result)):
+            packer.write(text)
+            yield file.getvalue()
+            file.truncate(file.seek(0))
+    result.end()
+    yield file.getvalue()
+
+
+def _gathered(pieces: Iterable[bytes]) -> Iterator[bytes]:
+    held, size_bytes = [], 0
+    for piece in pieces:
+        held.append(piece)
+        size_bytes += len(piece)
+        if size_bytes >= limits.DUMP_PIECE_SIZE_BYTES or len(held) >= limits.DUMP_STEP_ITEMS:
+            yield b"".join(held)
+            held, size_bytes = [], 0
+    yield b"".join(held)
+
+
+def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
+    def pairs(kind: str, values: Iterable[tuple[str, str]]) -> Iterator[bytes]:
+        for key, value in values:
+            result.count(kind, 1, len(value))
+            yield element({"Key": key, "Value": value})
+
+    yield b'{"BuildVersion":%d' % BUILD_VERSION
+    if catalog.record is not None:
+        result.begin("DatabaseRecord")
+        result.count("DatabaseRecord")
+        yield b',"DatabaseRecord":' + encode(catalog.record)
+    sections = {
+        "Docs": items.documents(),
+        "RevisionDocuments": items.revisions(),
+        "Tombstones": items.tombstones(),
+        "Conflicts": items.conflicts(),
+        "Indexes": _indexes(catalog, options, result),
+        "Identities": pairs("Identities", ((name, str(last)) for name, last in catalog.identities.items())),
+        "CompareExchange": pairs("CompareExchange", ((key, json.decode()) for key, json in catalog.values)),
+        "CounterGroups": items.counters(),
+        "TimeSeries": items.series(),
+    }
+    for name, pieces in sections.items():
+        if SECTIONS[name] in options.types:
+            result.begin(kind_of(SECTIONS[name]))
+            yield b',"%b":[' % name.encode()
+            for piece in pieces:
+                yield piece[1:]  # the first element has no comma before it
+                if piece:
+                    break
+            yield from pieces
+            yield b"]"
+    yield b"}"
+
+
+def _indexes(catalog: Catalog, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
+    result.count("Indexes", len(catalog.indexes) + len(catalog.automatic_indexes))
+    for stored in catalog.indexes.values():
+        definition = without_analyzers(stored) if options.remove_analyzers else stored
+        yield element({"Type": stored["Type"], "IndexDefinition": definition})
+    for name, stored in catalog.automatic_indexes.items():
+        try:
+            yield element(automatic_element(AutoIndexDefinition.from_json(stored)))
+        except InvalidArgument as error:
+            result.leave_out("Indexes", f"index '{name}'", error)

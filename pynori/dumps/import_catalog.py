@@ -1,0 +1,118 @@
+"""Stores the record, the indexes, the identities and the compare-exchange values of a dump.
+
+The record and the indexes wait for the end of the dump. So no rule expires, trims, resolves or rolls up what has only
+half arrived, and an index is built once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from functools import partial
+from typing import Any
+
+from pynori import limits
+from pynori.dumps import legacy
+from pynori.dumps.catalog import CatalogTarget
+from pynori.dumps.elements import ExchangeValue, Identity, decoded
+from pynori.dumps.indexes import definition_of, without_analyzers
+from pynori.dumps.record_parts import BOOKKEEPING, is_set, option_of
+from pynori.dumps.writes import Writes
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.indexes.auto import AutoIndexDefinition
+from pynori.indexes.definition import REPLACEMENT_PREFIX
+
+
+class CatalogImport:
+    """`flush` ends a section, and `finish` the import."""
+
+    def __init__(self, writes: Writes, target: CatalogTarget) -> None:
+        self._writes = writes
+        self._options, self._result = writes.options, writes.result
+        self._target = target
+        self._record: dict[str, Any] = {}
+        self._static: dict[str, dict[str, Any]] = {}  # by name
+        self._automatic: list[AutoIndexDefinition] = []
+        self._held_bytes = 0
+        self._calls: list[tuple[str, str, Callable[[], Awaitable[None]]]] = []  # kind, what, work
+        self._calls_bytes = 0
+
+    def _hold(self, kind: str, text: bytes) -> None:
+        self._result.count(kind, 1, len(text))
+        if self._held_bytes + len(text) > limits.DUMP_WAITING_SIZE_BYTES_MAX:
+            limit = f"DUMP_WAITING_SIZE_BYTES_MAX ({limits.DUMP_WAITING_SIZE_BYTES_MAX})"
+            raise LimitExceeded(f"the record and the index definitions have more bytes than {limit}")
+        self._held_bytes += len(text)
+
+    def add_record(self, text: bytes) -> None:
+        self._hold("DatabaseRecord", text)
+        self._record |= decoded(text, dict[str, Any])
+
+    def add_index(self, text: bytes, is_legacy: bool) -> None:
+        self._hold("Indexes", text)
+        found = legacy.index_of(text) if is_legacy and b'"IndexDefinition"' not in text else definition_of(text)
+        if found is None:
+            self._result.skip("Indexes")
+        elif isinstance(found, AutoIndexDefinition):
+            self._automatic.append(found)
+        else:
+            name = str(found.get("Name") or "").removeprefix(REPLACEMENT_PREFIX)
+            if name not in self._static or name != found.get("Name"):
+                self._static[name] = found | {"Name": name}
+
+    def add_identity(self, text: bytes, is_legacy: bool) -> None:
+        identity = decoded(text, Identity)
+        if not (is_legacy and identity.key in legacy.SERVER_IDENTITIES):
+            name = identity.key.removesuffix("/") if is_legacy else identity.key
+            put = partial(self._target.put_identity, name, identity.value)
+            self._call("Identities", f"identity '{name}'", text, put)
+
+    def add_value(self, kind: str, text: bytes) -> None:
+        value = decoded(text, ExchangeValue)
+        if kind == "CompareExchange" and value.value is None:
+            raise InvalidArgument("it has no 'Value'")
+        put = partial(self._target.put_value, value.key, value.value if kind == "CompareExchange" else None)
+        self._call(kind, f"compare-exchange value '{value.key}'", text, put)
+
+    def _call(self, kind: str, what: str, text: bytes, work: Callable[[], Awaitable[None]]) -> None:
+        self._result.count(kind, 1, len(text))
+        self._calls.append((kind, what, work))
+        self._calls_bytes += len(text)
+        if len(self._calls) >= limits.DUMP_PROPOSALS_AT_ONCE or self._calls_bytes >= limits.DUMP_PIECE_SIZE_BYTES:
+            self.flush()
+
+    def flush(self) -> None:
+        """The calls wait side by side, so the cluster agrees on them together."""
+        calls, self._calls, self._calls_bytes = self._calls, [], 0
+        errors = self._writes.on_loop(lambda: asyncio.gather(*(work() for _, _, work in calls), return_exceptions=True))
+        for (kind, what, _), error in zip(calls, errors, strict=True):
+            if error is not None:
+                with self._writes.item(kind, what):
+                    raise error
+
+    def finish(self, has_indexes: bool) -> None:
+        """has_indexes: the dump has their section."""
+        options, on_loop, indexes = self._options, self._writes.on_loop, self._target.indexes
+        for name, value in self._record.items():
+            is_asked = name not in BOOKKEEPING and options.has_record_part(option_of(name))
+            if is_asked and (is_set(name, value) or options.is_restore):
+                with self._writes.item("DatabaseRecord", f"'{name}' of the record"):
+                    on_loop(partial(self._target.put_record_part, name, value if is_set(name, value) else None))
+        if options.is_restore and has_indexes:
+            on_loop(self._forget_earlier_indexes)
+        for name, definition in self._static.items():
+            with self._writes.item("Indexes", f"index '{name}'"):
+                wanted = without_analyzers(definition) if options.remove_analyzers else definition
+                on_loop(partial(indexes.put, wanted, scripts_only=not options.is_admin, source="import"))
+        for automatic in self._automatic:
+            with self._writes.item("Indexes", f"index '{automatic.name}'"):
+                on_loop(partial(indexes.for_need, automatic))
+
+    async def _forget_earlier_indexes(self) -> None:
+        """Each file of a chain has all indexes of its moment. The locks of an earlier file do not count."""
+        indexes = self._target.indexes
+        for each in indexes.all():
+            if not isinstance(each.definition, AutoIndexDefinition) and not each.is_replacement:
+                await indexes.set_lock([each.name], "Unlock")
+                if each.name not in self._static:
+                    await indexes.delete(each.name)

@@ -1,0 +1,73 @@
+"""Stores the bytes of a dump's attachments, which come before the documents that name them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+from functools import partial
+
+from pynori import limits
+from pynori.documents.contents import CHUNK_NUMBER, CHUNK_SIZE_BYTES, Content, is_stored
+from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.uploads import Uploads, check_size
+from pynori.dumps.elements import ListedAttachment, Metadata
+from pynori.dumps.writes import Write, Writes
+
+
+class ContentImport:
+    """The caller keeps the sweeper of unused contents away."""
+
+    def __init__(self, writes: Writes) -> None:
+        self._writes = writes
+        self._is_wanted = "Attachments" in writes.options.types
+        self._recent: set[Content] = set()  # stored, or on their way
+
+    def store(self, kind: str, content: Content, pieces: Iterable[bytes]) -> None:
+        """pieces: raise at their end unless they have the hash. Nothing is stored under it before that."""
+        if not self._is_wanted:
+            return
+        self._writes.result.count_content(kind, content.size_bytes)
+        check_size(content.size_bytes)
+        if content.size_bytes > CHUNK_SIZE_BYTES:
+            self._upload(pieces)
+        elif data := b"".join(pieces):
+            command = ExtensionCommand(Kind.CONTENT, content.digest.hex(), content.digest + CHUNK_NUMBER.pack(0) + data)
+            self._writes.add(Write(kind, f"the content {content.hash}", command.add))
+        if len(self._recent) >= limits.DUMP_CONTENTS_KNOWN_MAX:
+            self._writes.settle()
+            self._recent.clear()
+        self._recent.add(content)
+
+    def _upload(self, pieces: Iterable[bytes]) -> None:
+        on_loop = self._writes.on_loop
+        uploads = Uploads(self._writes.database.contents, inline_bytes_max=0)
+
+        async def store() -> None:
+            with closing(uploads):  # what it holds from here on belongs to the loop
+                await uploads.finish()
+                await uploads.store()
+
+        try:
+            for piece in pieces:
+                on_loop(partial(uploads.write, piece))
+        except BaseException:
+            uploads.close()
+            raise
+        on_loop(store)
+
+    def attachments(self, kind: str, metadata: Metadata) -> list[ListedAttachment]:
+        """Those of a document or a revision whose bytes are here. The others are left out."""
+        found = []
+        for each in (metadata.attachments or ()) if self._is_wanted else ():
+            if each.content in self._recent or self._is_stored(each.content):
+                found.append(ListedAttachment(each.hash, each.size, each.name, each.content_type or ""))
+            else:
+                what = f"attachment '{each.name}' of '{metadata.id}'"
+                self._writes.result.leave_out(kind, what, "the dump does not hold its bytes")
+        return found
+
+    def _is_stored(self, content: Content) -> bool:
+        with closing(self._writes.database.snapshot()) as snapshot:
+            last = snapshot.extensions(Kind.CONTENT, content.digest.hex(), descending=True, count=1, bodies=False)
+            rest_bytes = content.size_bytes - (content.chunk_count - 1) * CHUNK_SIZE_BYTES
+            return is_stored(snapshot, content) and all(each.body_size == rest_bytes for each in last)

@@ -1,0 +1,114 @@
+"""Imports a CSV file by the rules of RavenDB's route, which types each value alone. `pynori.importer` types columns."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from functools import partial
+from itertools import pairwise
+from typing import IO, Any
+
+import msgspec
+
+from pynori import limits
+from pynori.documents.database import Batch
+from pynori.dumps.elements import Element, Malformed, decoded
+from pynori.dumps.result import Progress
+from pynori.dumps.writes import Write, Writes
+from pynori.errors import InvalidArgument
+from pynori.importer import decoding
+from pynori.importer.other_kinds import refuse_binary, refuse_dump
+from pynori.importer.rows import BrokenFile
+from pynori.importer.source import peeked, unpacked
+from pynori.importer.tables.records import Dialect, Record, read_records
+from pynori.runtime.encodings import evident_encoding
+
+_LITERAL = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?|true|false|null")
+
+
+class _Options(Element):
+    delimiter: str = ","
+    quote: str = '"'
+    trim_options: str = "None"
+    allow_comments: bool = False
+    comment: str = "#"
+
+
+def run_csv_import(
+    file: IO[bytes], options: bytes, collection: str, writes: Writes, report: Callable[[], None]
+) -> None:
+    """As `run_import`. options: JSON. collection: of the rows that name none."""
+    progress, result = Progress(writes.result, 0, report), writes.result
+    try:
+        with closing(writes):
+            records = _records(file, decoded(options or b"{}", _Options))
+            paths = _paths(next(records, None))
+            result.begin("Documents")
+            for record in records:
+                progress()
+                result.count("Documents", 1, len(record.text))
+                with writes.item("Documents", what := f"line {record.line}"):
+                    writes.add(Write("Documents", what, partial(_put, *_document(paths, record, collection))))
+            writes.settle()
+    except BrokenFile as error:
+        raise InvalidArgument(str(error)) from None
+    except Malformed as error:
+        raise InvalidArgument(f"the options cannot be read: {error}") from None
+    result.end()
+
+
+def _records(file: IO[bytes], options: _Options) -> Iterator[Record]:
+    marks = options.delimiter + options.quote
+    if len(options.delimiter) != 1 or len(options.quote) != 1 or len(set(marks) - set("\r\n")) != 2:
+        raise InvalidArgument("'Delimiter' and 'Quote' must be two different characters")
+    start, stream = peeked(unpacked(file), limits.IMPORT_PIECE_SIZE_BYTES)
+    refuse_binary(start)
+    refuse_dump(start.decode(errors="replace"))
+    text = decoding.decoded(stream, evident_encoding(start) or "utf-8")
+    for record in read_records(text, Dialect(options.delimiter, options.quote, options.trim_options != "None")):
+        if not (options.allow_comments and record.text[:1] == options.comment):
+            yield record
+
+
+def _paths(heading: Record | None) -> list[list[str]]:
+    """A dot in a name leads into an object."""
+    if heading is None or heading.problem:
+        raise BrokenFile("the file is empty" if heading is None else f"line {heading.line}: {heading.problem}")
+    names = ["@metadata." + name if name in ("@id", "@collection") else name for name in heading.cells]
+    paths = [name.split(".") for name in names]
+    for path, following in pairwise(sorted([*paths, ["@metadata", ""]])):
+        if following[: len(path)] == path:
+            raise BrokenFile(f"the heading has '{'.'.join(path)[:100]}' twice, or as a value and as an object")
+    return paths
+
+
+def _document(paths: list[list[str]], record: Record, collection: str) -> tuple[str, bytes]:
+    if record.problem or len(record.cells) != len(paths):
+        raise InvalidArgument(record.problem or f"it has {len(record.cells)} values, and the heading {len(paths)}")
+    document: dict[str, Any] = {}
+    try:
+        for path, cell in zip(paths, record.cells, strict=True):
+            holder = document
+            for name in path[:-1]:
+                holder = holder.setdefault(name, {})
+            holder[path[-1]] = cell if path[-1] in ("@id", "@collection") else _value(cell)
+        metadata = document.setdefault("@metadata", {})
+        metadata["@collection"] = metadata.get("@collection") or collection[:1].upper() + collection[1:]
+        return str(metadata.get("@id", "")), msgspec.json.encode(document)
+    except UnicodeEncodeError:
+        raise InvalidArgument("it is not UTF-8; pynori import reads other encodings") from None
+    except RecursionError:
+        raise InvalidArgument("it is nested too deeply") from None
+
+
+def _value(cell: str) -> object:
+    if cell.startswith("[") or _LITERAL.fullmatch(cell):
+        with suppress(msgspec.DecodeError):
+            return msgspec.json.decode(cell, type=msgspec.Raw)
+    return cell or None
+
+
+def _put(id: str, json: bytes, batch: Batch) -> None:
+    batch.flags = 0
+    batch.put(id, json)

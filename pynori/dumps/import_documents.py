@@ -1,0 +1,125 @@
+"""Stores the documents of a dump with their attachments. Each keeps its time, and gets a new change vector."""
+
+from __future__ import annotations
+
+from contextlib import closing
+from functools import partial
+
+from pynori_core.bulk import add_dumped, object_end
+
+from pynori import limits
+from pynori.documents.attachments import put_attachment
+from pynori.documents.database import Batch
+from pynori.documents.kinds import Flag
+from pynori.documents.numbers import ID_PREFIX
+from pynori.documents.revisions import moment_ticks
+from pynori.documents.uploads import Upload
+from pynori.dumps.elements import Metadata, metadata_of
+from pynori.dumps.hilo import highest_number
+from pynori.dumps.import_contents import ContentImport
+from pynori.dumps.reader import ShortCut
+from pynori.dumps.selection import Selection
+from pynori.dumps.writes import Write, Writes
+from pynori.errors import InvalidArgument
+
+KIND = "Documents"
+
+
+class DocumentImport:
+    """`add` each document, and `flush` whenever `is_full` and at the end."""
+
+    def __init__(self, writes: Writes, contents: ContentImport) -> None:
+        self._writes = writes
+        self._contents = contents
+        self._options = options = writes.options
+        self._selection = Selection(writes.database, options, writes.result.clock)
+        self._flags = int(Flag.INTERIM) if options.skip_revision_creation else 0
+        # A new revision would push out one of those that the dump brings.
+        self._flags_with_history = int(Flag.INTERIM) if "RevisionDocuments" in options.types else self._flags
+        self._waiting: list[tuple[Metadata, bytes]] = []  # for the script
+        self._waiting_bytes = 0
+
+    @property
+    def short_cut(self) -> ShortCut | None:
+        return None if self._options.looks_at_documents or self._options.collections else self._take_plain
+
+    def _take_plain(self, text: bytes, start: int) -> int:
+        batch = self._writes.batch
+        before = len(batch)
+        end = self._add_plain(text, start, batch)
+        if end > start:
+            run = text[start:end]
+            self._writes.result.count(KIND, len(batch) - before, len(run))
+            self._writes.added(Write(KIND, "documents", partial(self._add_plain, run, 0), partial(self._each_of, run)))
+        return end
+
+    def _add_plain(self, text: bytes, start: int, batch: Batch) -> int:
+        batch.flags = self._flags
+        return add_dumped(batch, text, start, self._flags_with_history)
+
+    def _each_of(self, run: bytes) -> list[Write]:
+        writes, start = [], 0
+        while (end := object_end(run, start)) >= 0:
+            with self._writes.item(KIND, "a document"):
+                writes.append(self._write(metadata_of(run[start:end]), run[start:end]))
+            start = end + 1
+        return writes
+
+    def add(self, json: bytes) -> None:
+        self._writes.result.count(KIND, 1, len(json))
+        metadata = metadata_of(json)
+        if not metadata.id or metadata.id.endswith("|"):
+            raise InvalidArgument("its '@id' is missing, or ends in '|'")
+        if self._takes(metadata, json):
+            self._waiting.append((metadata, json))
+            self._waiting_bytes += len(json)
+        else:
+            self._writes.result.skip(KIND)
+
+    def _takes(self, metadata: Metadata, json: bytes) -> bool:
+        if metadata.collection == "@hilo" and metadata.id.lower().startswith(ID_PREFIX.lower()):
+            with closing(self._writes.database.snapshot()) as snapshot:
+                present = snapshot.get(metadata.id)
+            if present is not None and highest_number(present.json) > highest_number(json):
+                return False
+        if metadata.has_flag("Artificial") and "Indexes" in self._options.types:
+            return False  # its index writes it anew, under another id
+        return self._options.has_collection(metadata.collection_name) and self._selection.takes(metadata)
+
+    @property
+    def is_full(self) -> bool:
+        return self._waiting_bytes > (limits.DUMP_PIECE_SIZE_BYTES if self._options.script else 0)
+
+    def flush(self) -> None:
+        """Raises: JavaScriptError."""
+        waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
+        for metadata, json in self._selection.transformed(waiting):
+            if json is None:
+                self._writes.result.skip(KIND)
+                continue
+            with self._writes.item(KIND, f"document '{metadata.id}'"):
+                self._writes.add(self._write(metadata, json))
+
+    def _write(self, metadata: Metadata, json: bytes) -> Write:
+        id, commands = metadata.id, []
+        ticks = moment_ticks(metadata.last_modified, "'@last-modified'") if metadata.last_modified else 0
+        flags = self._flags_with_history if metadata.has_flag("HasRevisions") else self._flags
+        for each in self._contents.attachments(KIND, metadata):
+            with self._writes.item(KIND, f"attachment '{each.name}' of '{id}'"):
+                commands.append(put_attachment(id, each.name, each.content_type or "", Upload(each.content, b"")))
+
+        def put(batch: Batch) -> None:
+            batch.flags, batch.ticks = flags | Flag.ARCHIVED if metadata.has_flag("Archived") else flags, ticks
+            batch.put(id, json)
+            batch.flags = Flag.INTERIM
+            for command in commands:
+                command.add(batch)
+
+        def replace(batch: Batch) -> None:
+            batch.flags, batch.ticks = 0, ticks
+            batch.delete(id)
+            put(batch)
+
+        # An id that has moved to another collection comes before the tombstone that it has left in the old one.
+        what, may_delete = f"document '{id}'", "Tombstones" in self._options.types
+        return Write(KIND, what, put, (lambda: [Write(KIND, what, replace)]) if may_delete else None)

@@ -1,0 +1,109 @@
+"""Stores the counters and time series of a dump, under documents that are stored already."""
+
+from __future__ import annotations
+
+from collections import Counter
+from contextlib import closing
+from itertools import groupby
+
+from pynori import limits
+from pynori.documents.counters import CounterAction, CounterOperation, counter_command
+from pynori.documents.kinds import ExtensionCommand, Kind
+from pynori.documents.names import find_named
+from pynori.documents.series.commands import SeriesChange, bounds_of, is_incremental
+from pynori.documents.series.times import TIME_MAX, time_of
+from pynori.dumps.elements import CounterGroup, CounterShare, DeletedRange, Malformed, SegmentHead, decoded
+from pynori.dumps.segments import entries_of, summed
+from pynori.dumps.writes import Write, Writes
+from pynori.errors import InvalidArgument
+from pynori.text.filters import lower
+
+
+class ExtensionImport:
+    """Values replace those that are there, so a second import adds nothing."""
+
+    def __init__(self, writes: Writes) -> None:
+        self._writes = writes
+        self._first_etag = writes.database.last_etag + 1
+        self._shares = Counter[tuple[str, str]]()  # by id and name
+        self._has_segments = False
+
+    def _takes(self, kind: str, id: str, count: int, size_bytes: int, is_deletion: bool = False) -> bool:
+        """Raises: InvalidArgument when its document is missing for no reason of the options; DocumentConflict."""
+        options, result = self._writes.options, self._writes.result
+        result.count(kind, count, size_bytes)
+        owner = self._writes.database.head(id)
+        is_filtered = options.looks_at_documents or options.collections or not options.include_archived
+        if owner is None and not is_deletion and not is_filtered:
+            raise InvalidArgument("its document is missing")
+        if owner is None or not options.has_collection(owner.collection):
+            result.skip(kind, count)
+            return False
+        return True
+
+    def _add(self, kind: str, what: str, command: ExtensionCommand) -> None:
+        self._writes.add(Write(kind, f"{what} of '{command.id}'", command.add))
+
+    def add_counters(self, text: bytes) -> None:
+        group = decoded(text, CounterGroup)
+        names = group.values.names
+        operations: list[CounterOperation] = [
+            (CounterAction.DELETE, key, 0) if isinstance(shares, str)
+            else (CounterAction.PUT, names.get(key, key), sum(shares[::2]))
+            for key, shares in group.values.values.items()
+        ]  # fmt: skip
+        is_deletion = all(action is CounterAction.DELETE for action, _, _ in operations)
+        if self._takes("Counters", group.doc_id, 1, len(text), is_deletion) and operations:
+            self._add("Counters", "the counters", counter_command(group.doc_id, operations))
+
+    def add_share(self, text: bytes) -> None:
+        """`flush_shares` ends their section."""
+        share = decoded(text, CounterShare)
+        if self._takes("Counters", share.doc_id, 1, len(text)):
+            self._shares[lower(share.doc_id), share.name] += share.value
+        if len(self._shares) >= limits.DUMP_STEP_ITEMS:
+            self.flush_shares()
+
+    def flush_shares(self) -> None:
+        """The first share of a counter replaces its value, and the later ones add to it."""
+        shares, self._shares, begun = self._shares, Counter(), set()
+        for (id, name), value in shares.items():
+            with closing(self._writes.database.snapshot()) as snapshot:
+                row = find_named(snapshot, Kind.COUNTER, id, name)
+            operations = [(CounterAction.INCREMENT, name, value)]
+            if row is not None and row.etag < self._first_etag and (id, lower(name)) not in begun:
+                operations.insert(0, (CounterAction.DELETE, name, 0))
+            begun.add((id, lower(name)))
+            with self._writes.item("Counters", f"counter '{name}' of '{id}'"):
+                self._add("Counters", f"counter '{name}'", counter_command(id, operations))
+        self._writes.settle()
+
+    def add_deleted_range(self, text: bytes) -> None:
+        kind, deleted = "TimeSeriesDeletedRanges", decoded(text, DeletedRange)
+        if self._has_segments:
+            raise InvalidArgument("it stands behind the entries, and would delete later ones")
+        if self._takes(kind, deleted.doc_id, 1, len(text), is_deletion=True):
+            change = SeriesChange(deleted.doc_id, deleted.name, by_policy=True)
+            change.delete(*bounds_of(deleted.low, deleted.high))
+            self._add(kind, f"a range in '{deleted.name}'", change.command())
+
+    def add_segment(self, text: bytes, segment: bytes) -> None:
+        place = decoded(text, SegmentHead).place
+        self._has_segments = True
+        entries = entries_of(segment, time_of(place.baseline))
+        if entries and int(entries[-1].time) > TIME_MAX:
+            raise Malformed("a segment of a time series ends after the year 9999")
+        living = [each for each in entries if each.values]
+        if not self._takes("TimeSeries", place.doc_id, len(living), len(segment), not living) or not entries:
+            return
+        change = SeriesChange(place.doc_id, place.name, by_policy=True)
+        if len(living) < len(entries):
+            for is_living, run in groupby(entries, lambda each: bool(each.values)):
+                if not is_living:
+                    times = [int(each.time) for each in run]
+                    change.delete(times[0], times[-1])
+        change.put(summed(living) if is_incremental(place.name) else living)
+        self._add("TimeSeries", f"time series '{place.name}'", change.command())
+        for name, last in place.expired.items():
+            noted = SeriesChange(place.doc_id, name, by_policy=True).note_expiry(time_of(last))
+            self._add("TimeSeries", f"the expiry of time series '{name}'", noted.command())

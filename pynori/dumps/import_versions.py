@@ -1,0 +1,165 @@
+"""Stores the revisions, the conflicts and the deletions of a dump."""
+
+from __future__ import annotations
+
+import base64
+import re
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+
+from pynori_core.documents import DocumentSnapshot, StreamItem
+
+from pynori import limits
+from pynori.documents.attachments import delete_attachment, find_attachment
+from pynori.documents.counters import CounterAction, counter_command
+from pynori.documents.database import Batch
+from pynori.documents.export.frames import add_items
+from pynori.documents.export.versions import conflict_item, revision_item, with_metadata
+from pynori.documents.kinds import ExtensionCommand, Flag
+from pynori.documents.revisions import delete_revisions, history, is_deletion, moment_ticks
+from pynori.dumps.elements import ConflictVersion, Tombstone, decoded, metadata_of
+from pynori.dumps.import_contents import ContentImport
+from pynori.dumps.writes import Write, Writes
+from pynori.errors import InvalidArgument
+from pynori.text.filters import lower
+
+_SEPARATOR = "\x1e"  # between the parts of a tombstone's key
+_ODD_DATABASE_ID = re.compile(r"(?<=-)[A-Za-z0-9+/]{21}(?![AQgw])[A-Za-z0-9+/]")
+
+
+def _vector_of(text: str) -> str:
+    """A sharded database writes two vectors, of which the second is the version. RavenDB takes any id of 22 letters."""
+    return _ODD_DATABASE_ID.sub(
+        lambda id: base64.b64encode(base64.b64decode(id[0] + "=="))[:22].decode(), text.rpartition("|")[2]
+    )
+
+
+def _write_of(kind: str, what: str, item: bytes) -> Write:
+    return Write(kind, what, partial(add_items, items=[item]))
+
+
+class VersionImport:
+    """`flush_revisions` ends their section, and `flush_conflicts` the import."""
+
+    def __init__(self, writes: Writes, contents: ContentImport) -> None:
+        self._writes = writes
+        self._contents = contents
+        self._revisions: list[tuple[str, bytes]] = []  # ids and items of the next frame
+        self._revisions_bytes = 0
+        self._begun: set[str] = set()  # ids in conflict of which one version is stored
+        self._rivals: list[Write] = []
+        self._conflicts_bytes = 0
+
+    def _takes(self, kind: str, text: bytes, collection: str | None) -> bool:
+        self._writes.result.count(kind, 1, len(text))
+        is_taken = collection is None or self._writes.options.has_collection(collection)
+        self._writes.result.skip(kind, not is_taken)
+        return is_taken
+
+    def add_revision(self, json: bytes) -> None:
+        told = metadata_of(json)
+        if not self._takes("RevisionDocuments", json, told.collection_name):
+            return
+        attachments = self._contents.attachments("RevisionDocuments", told)
+        if told.attachments:
+            json = with_metadata(json, {"@attachments": attachments or None})
+        ticks = moment_ticks(told.last_modified or "", "'@last-modified'")
+        vector = _vector_of(told.change_vector or "")
+        item = revision_item(json, told.id, vector, ticks, told.collection_name, told.flags or "", bool(attachments))
+        self._revisions.append((told.id, item))
+        self._revisions_bytes += len(item)
+        if self._revisions_bytes >= limits.CHUNK_SIZE_BYTES:
+            self.flush_revisions()
+
+    def flush_revisions(self) -> None:
+        revisions, self._revisions, self._revisions_bytes = self._revisions, [], 0
+
+        def each() -> list[Write]:
+            return [_write_of("RevisionDocuments", f"a revision of '{id}'", item) for id, item in revisions]
+
+        if revisions:
+            items = [item for _, item in revisions]
+            self._writes.add(Write("RevisionDocuments", "revisions", partial(add_items, items=items), each))
+
+    def add_conflict(self, text: bytes) -> None:
+        """A document in conflict takes no counters and series. So all versions but one wait until those are stored."""
+        version = decoded(text, ConflictVersion)
+        collection = version.collection or "@empty"
+        if not self._takes("Conflicts", text, collection):
+            return
+        json = None if bytes(version.doc) == b"null" else bytes(version.doc)
+        for each in (json and metadata_of(json).attachments) or ():
+            what = f"attachment '{each.name}' of '{version.id}'"
+            self._writes.result.leave_out("Conflicts", what, "a dump lacks the attachments of documents in conflict")
+        ticks = moment_ticks(version.last_modified, "'LastModified'")
+        with closing(self._writes.database.snapshot()) as snapshot:
+            item = conflict_item(snapshot, json, version.id, _vector_of(version.change_vector), ticks, collection)
+        write = _write_of("Conflicts", f"a version of '{version.id}'", item)
+        if json is None or lower(version.id) in self._begun:
+            self._rivals.append(write)
+        else:
+            self._begun.add(lower(version.id))
+            self._writes.add(write)
+        self._conflicts_bytes += len(text)
+        if self._conflicts_bytes >= limits.DUMP_WAITING_SIZE_BYTES_MAX:
+            self.flush_conflicts()
+
+    def flush_conflicts(self) -> None:
+        rivals, self._rivals, self._begun, self._conflicts_bytes = self._rivals, [], set(), 0
+        for write in rivals:
+            self._writes.add(write)
+
+    def add_tombstone(self, text: bytes, id_prefix: str = "") -> None:
+        tombstone = decoded(text, Tombstone)
+        if not self._takes("Tombstones", text, tombstone.collection):
+            return
+        if len(tombstone.key.partition(_SEPARATOR)[0].encode()) > limits.ID_SIZE_BYTES_MAX:
+            return  # nothing here has such an id
+        with closing(self._writes.database.snapshot()) as snapshot:
+            if tombstone.type == "Document":
+                add = self._deletion(snapshot, id_prefix + tombstone.key, tombstone)
+            else:
+                command = self._removal(snapshot, tombstone)
+                add = None if command is None else command.add
+        if add is not None:
+            self._writes.add(Write("Tombstones", f"the deletion of '{tombstone.key}'", add))
+
+    def _deletion(self, snapshot: DocumentSnapshot, id: str, tombstone: Tombstone) -> Callable[[Batch], None] | None:
+        present = snapshot.newest(id)
+        if present is None or lower(tombstone.collection or present.collection) != lower(present.collection):
+            return None
+        if not self._writes.options.has_collection(present.collection):
+            return None
+        last = next(history(snapshot, id), None)
+        ticks = moment_ticks(tombstone.last_modified, "'LastModified'") if tombstone.last_modified else 0
+
+        def delete(batch: Batch) -> None:
+            batch.flags, batch.ticks = Flag.INTERIM if last is not None and is_deletion(last) else 0, ticks
+            batch.delete(id)
+
+        return delete
+
+    def _removal(self, snapshot: DocumentSnapshot, tombstone: Tombstone) -> ExtensionCommand | None:
+        """Of a revision, an attachment or a counter."""
+        id, *rest = parts = tombstone.key.split(_SEPARATOR)
+        if tombstone.type == "Revision":
+            revision = snapshot.revision(_vector_of(parts[-1]), True)
+            return None if revision is None or revision.deleted else self._revision_removal(revision)
+        if tombstone.type not in ("Attachment", "Counter") or not rest:
+            raise InvalidArgument(f"Pynori knows no such deletion of the type '{tombstone.type}'")
+        owner = snapshot.head(id)
+        if owner is None or not self._writes.options.has_collection(owner.collection):
+            return None
+        if tombstone.type == "Counter":
+            return counter_command(id, [(CounterAction.DELETE, rest[0], 0)])
+        # One that was replaced leaves a tombstone too, with the hash and the type that it had.
+        found = find_attachment(snapshot, id, rest[1]) if rest[0] == "d" and len(rest) == 4 else None
+        if found is None or [found.content.hash, lower(found.content_type)] != rest[2:]:
+            return None
+        return delete_attachment(id, found.name)
+
+    def _revision_removal(self, revision: StreamItem) -> ExtensionCommand:
+        if not self._writes.options.is_admin:
+            raise InvalidArgument("only a database admin may delete revisions")
+        return delete_revisions(revision.id, [revision])

@@ -1,0 +1,132 @@
+"""Imports a dump: leads each element to the part that stores its kind."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from contextlib import closing
+from functools import partial
+from typing import IO
+
+from pynori.dumps import legacy
+from pynori.dumps.catalog import CatalogTarget
+from pynori.dumps.import_catalog import CatalogImport
+from pynori.dumps.import_contents import ContentImport
+from pynori.dumps.import_documents import DocumentImport
+from pynori.dumps.import_extensions import ExtensionImport
+from pynori.dumps.import_versions import VersionImport
+from pynori.dumps.reader import SECTIONS, DumpReader, open_dump
+from pynori.dumps.result import Progress, kind_of
+from pynori.dumps.writes import REFUSALS, Writes
+from pynori.errors import InvalidArgument, OperationCanceled, with_our_errors
+
+_NAMES = [
+    re.compile(rb'"(?:%b)"\s*:\s*"((?:[^"\\]|\\.){1,200})' % fields)
+    for fields in (rb"@id", rb"DocId|Id|Key|SubscriptionName|[Nn]ame|Hash")
+]
+
+
+def run_import(file: IO[bytes], target: CatalogTarget, writes: Writes, report: Callable[[], None]) -> None:
+    """Blocks, and closes `writes`. What was read before an error stays. Raises: PynoriError.
+
+    The caller pauses the sweeper of contents. report: called now and then; it may raise to end the import.
+    """
+    progress = Progress(writes.result, writes.options.items_per_s_max, report)
+    with closing(writes), open_dump(file, writes.options.key, progress) as reader:
+        _Import(reader, writes, target).run()
+    writes.result.end()
+
+
+class _Import:
+    def __init__(self, reader: DumpReader, writes: Writes, target: CatalogTarget) -> None:
+        self._reader = reader
+        self._writes = writes
+        self._contents = ContentImport(writes)
+        self._documents = DocumentImport(writes, self._contents)
+        self._versions = versions = VersionImport(writes, self._contents)
+        self._extensions = extensions = ExtensionImport(writes)
+        self._catalog = catalog = CatalogImport(writes, target)
+        self._adders: dict[str, Callable[[bytes], None]] = {
+            **dict.fromkeys(("Docs", "Results"), self._add_document),
+            **dict.fromkeys(("Tombstones", "DocsDeletions"), versions.add_tombstone),
+            **dict.fromkeys(("CompareExchange", "CmpXchg"), partial(catalog.add_value, "CompareExchange")),
+            "CompareExchangeTombstones": partial(catalog.add_value, "CompareExchangeTombstones"),
+            "RevisionDocuments": versions.add_revision,
+            "Conflicts": versions.add_conflict,
+            "Attachments": self._add_old_attachment,
+            "AttachmentsDeletions": partial(versions.add_tombstone, id_prefix=legacy.FILES_PREFIX),
+            "CounterGroups": extensions.add_counters,
+            "Counters": extensions.add_share,
+            "TimeSeriesDeletedRanges": extensions.add_deleted_range,
+            "TimeSeries": lambda text: extensions.add_segment(text, b"".join(reader.raw)),
+            "DatabaseRecord": catalog.add_record,
+            "Indexes": lambda text: catalog.add_index(text, reader.is_legacy),
+            "Identities": lambda text: catalog.add_identity(text, reader.is_legacy),
+        }
+
+    @with_our_errors
+    def run(self) -> None:
+        types, has_indexes = self._writes.options.types, False
+        try:
+            for section in self._reader.sections():
+                type_name = SECTIONS.get(section)
+                if type_name is None or type_name in types:
+                    has_indexes |= section == "Indexes"
+                    self._store(section, kind_of(type_name or "DatabaseRecord"))
+                else:
+                    self._pass_over(keeps_contents=type_name == "Documents" and "RevisionDocuments" in types)
+        finally:
+            self._versions.flush_conflicts()  # one version alone would look like the document
+            self._writes.settle()
+        self._catalog.finish(has_indexes)
+
+    def _pass_over(self, keeps_contents: bool) -> None:
+        for _ in self._reader.elements():
+            if keeps_contents and self._reader.content is not None:
+                self._contents.store("RevisionDocuments", self._reader.content, self._reader.raw)
+
+    def _store(self, section: str, kind: str) -> None:
+        reader, documents, result = self._reader, self._documents, self._writes.result
+        add = with_our_errors(self._adders.get(section) or partial(self._refuse, kind))
+        result.begin(kind)
+        for text in reader.elements(documents.short_cut if section == "Docs" and not reader.is_legacy else None):
+            try:
+                if reader.content is None:
+                    add(text)
+                else:
+                    self._contents.store(kind, reader.content, reader.raw)
+            except OperationCanceled:
+                raise
+            except REFUSALS as error:
+                result.leave_out(kind, f"{_name_of(text)} in {section}", error)
+            if documents.is_full:
+                documents.flush()
+        documents.flush()
+        self._versions.flush_revisions()
+        self._extensions.flush_shares()
+        self._catalog.flush()
+        self._writes.settle()  # the next section reads what this one has written
+        result.counts[kind].processed = True
+
+    def _refuse(self, kind: str, text: bytes) -> None:
+        self._writes.result.count(kind, 1, len(text))
+        raise InvalidArgument("Pynori does not have this feature")
+
+    def _add_document(self, text: bytes) -> None:
+        json, is_revision = legacy.document_of(text) if self._reader.is_legacy else (text, False)
+        if json is not None and not is_revision:
+            self._documents.add(json)
+        elif json is not None and "RevisionDocuments" in self._writes.options.types:
+            self._writes.result.begin("RevisionDocuments")
+            self._versions.add_revision(json)
+
+    def _add_old_attachment(self, text: bytes) -> None:
+        upload, document = legacy.attachment_of(text)
+        self._contents.store("Documents", upload.content, [upload.inline])
+        self._documents.add(document)
+
+
+def _name_of(element: bytes) -> str:
+    """For a message, also about an element that cannot be decoded."""
+    found = next(filter(None, (pattern.search(element) for pattern in _NAMES)), None)
+    return "an element" if found is None else f"'{found[1].decode(errors='replace')}'"

@@ -1,0 +1,127 @@
+"""What an import or an export of a dump covers."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+import msgspec
+from pynori_core.documents import key_of
+
+from pynori import limits
+from pynori.errors import InvalidArgument
+from pynori.security.keys import Key
+
+DEFAULT_TYPES = frozenset({
+    "DatabaseRecord", "Documents", "Attachments", "RevisionDocuments", "Conflicts", "Indexes", "Identities",
+    "CompareExchange", "CounterGroups", "Subscriptions", "TimeSeries", "TimeSeriesDeletedRanges",
+    "ReplicationHubCertificates",
+})  # fmt: skip
+TYPES = DEFAULT_TYPES | {"Tombstones", "CompareExchangeTombstones"}
+_TYPE_NAMES = {name.lower(): name for name in TYPES} | {
+    "counters": "CounterGroups", "revisions": "RevisionDocuments", "legacyattachments": "Attachments",
+    "legacydocumentdeletions": "Tombstones", "legacyattachmentdeletions": "Tombstones",
+}  # fmt: skip
+
+
+class _Given(msgspec.Struct, rename="pascal"):
+    operate_on_types: str | list[str] | None = None
+    operate_on_database_record_types: str | list[str] | None = None
+    operate_on_database_record_type: str | list[str] | None = None  # as the Node.js client spells it
+    collections: list[str] | None = None
+    include_expired: bool | None = None
+    include_artificial: bool | None = None
+    include_archived: bool | None = None
+    remove_analyzers: bool | None = None
+    skip_revision_creation: bool | None = None
+    transform_script: str | None = None
+    encryption_key: str | None = None
+    compression_algorithm: str | None = None
+    max_read_ops_per_second: int | None = None
+
+
+@dataclass(frozen=True, slots=True)
+class DumpOptions:
+    """The options of RavenDB's smuggler, and those of a restore."""
+
+    types: frozenset[str] = DEFAULT_TYPES
+    record_parts: frozenset[str] | None = None  # in lower case; None: all
+    collections: frozenset[bytes] = field(default_factory=frozenset)  # their keys; without any, all
+    include_expired: bool = True
+    include_artificial: bool = False
+    include_archived: bool = True
+    remove_analyzers: bool = False
+    skip_revision_creation: bool = False
+    script: str = ""
+    key: Key | None = None
+    is_gzip: bool = False
+    items_per_s_max: int = 0  # 0: no bound
+    is_restore: bool = False  # the file's settings come too, and indexes and tasks that it lacks go
+    disable_tasks: bool = True
+    # What the caller may do. Parts that need more are left out.
+    is_admin: bool = True
+    is_operator: bool = True
+
+    @classmethod
+    def for_restore(cls, disable_tasks: bool = False, skip_indexes: bool = False) -> DumpOptions:
+        """For each file of a chain of backups."""
+        types = TYPES - {"Indexes"} if skip_indexes else TYPES
+        return cls(types, skip_revision_creation=True, is_restore=True, disable_tasks=disable_tasks)
+
+    @classmethod
+    def from_json(cls, json: bytes) -> DumpOptions:
+        """As clients send them; a name may begin in lower case. Raises: InvalidArgument."""
+        try:
+            named = msgspec.json.decode(json.removeprefix(b"\xef\xbb\xbf").strip() or b"{}", type=dict)
+            given = msgspec.convert({name[:1].upper() + name[1:]: each for name, each in named.items()}, _Given)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise InvalidArgument(f"the options cannot be read: {error}") from None
+        compression = (given.compression_algorithm or "zstd").lower()
+        if compression not in ("zstd", "gzip"):
+            raise InvalidArgument("'CompressionAlgorithm' must be Zstd or Gzip")
+        if given.max_read_ops_per_second is not None and given.max_read_ops_per_second < 1:
+            raise InvalidArgument("'MaxReadOpsPerSecond' must be 1 or more")
+        if any(len(name.encode()) > limits.ID_SIZE_BYTES_MAX for name in given.collections or ()):
+            raise InvalidArgument(f"a name in 'Collections' has at most {limits.ID_SIZE_BYTES_MAX} bytes")
+        parts = given.operate_on_database_record_types
+        parts = given.operate_on_database_record_type if parts is None else parts
+        return cls(
+            types=DEFAULT_TYPES if given.operate_on_types is None else types_of(given.operate_on_types),
+            record_parts=None if parts is None else frozenset(map(str.lower, _words(parts))),
+            collections=frozenset(map(key_of, given.collections or ())),
+            include_expired=given.include_expired is not False,
+            include_artificial=bool(given.include_artificial),
+            include_archived=given.include_archived is not False,
+            remove_analyzers=bool(given.remove_analyzers),
+            skip_revision_creation=bool(given.skip_revision_creation),
+            script=(given.transform_script or "").strip(),
+            key=Key(given.encryption_key, "'EncryptionKey'") if given.encryption_key else None,
+            is_gzip=compression == "gzip",
+            items_per_s_max=given.max_read_ops_per_second or 0,
+        )
+
+    def has_collection(self, name: str) -> bool:
+        if not self.collections:
+            return True
+        return len(name.encode()) <= limits.ID_SIZE_BYTES_MAX and key_of(name) in self.collections
+
+    def has_record_part(self, name: str) -> bool:
+        return self.record_parts is None or name.lower() in self.record_parts
+
+    @property
+    def looks_at_documents(self) -> bool:
+        """Whether any document may be changed or skipped for its content."""
+        return bool(self.script) or not self.include_expired
+
+
+def types_of(names: str | Iterable[str]) -> frozenset[str]:
+    """Raises: InvalidArgument."""
+    words = [word for word in _words(names) if word.lower() not in ("none", "unknown")]
+    for word in words:
+        if word.lower() not in _TYPE_NAMES:
+            raise InvalidArgument(f"a dump has no type '{word[:40]}'; it has {', '.join(sorted(TYPES))}")
+    return frozenset(_TYPE_NAMES[word.lower()] for word in words)
+
+
+def _words(names: str | Iterable[str]) -> list[str]:
+    return (names if isinstance(names, str) else ",".join(names)).replace(",", " ").split()

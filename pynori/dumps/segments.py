@@ -1,0 +1,88 @@
+"""Segments of time series as RavenDB stores them. The engine's room `bulk` reads and writes the bits of the entries."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Callable, Iterator
+from itertools import groupby, pairwise, zip_longest
+
+from pynori_core.base import EngineError, decompress
+from pynori_core.bulk import read_segment_bits, write_segment
+
+from pynori.documents.series.commands import Entry
+from pynori.documents.series.reads import Chunk
+from pynori.dumps.elements import Malformed
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+
+WIDTH_MAX = 32  # values of an entry
+_HEADER = struct.Struct("<8xHHxBBx")  # entries, bytes of the tags, values of an entry, version
+_COLUMN_SIZE_BYTES = 48
+_BITS = struct.Struct("<IHH")  # plain bits, bytes of the compressed ones before them, and how many bytes those give
+_TAG_SIZE_BYTES_MAX = 255  # as it is stored
+_ESCAPED = b'\b\t\n\f\r"\\'
+
+
+def entries_of(segment: bytes, baseline: int) -> list[Entry]:
+    """In the order of their times; a deleted one has no values. Raises: Malformed."""
+    try:
+        count, tags_size, width, version = _HEADER.unpack_from(segment)
+        offset = _HEADER.size + width * _COLUMN_SIZE_BYTES + tags_size
+        bit_count, packed_size, unpacked_size = _BITS.unpack_from(segment, offset)
+        tags = _tags_of(segment[offset - tags_size : offset])
+        bits = segment[offset + _BITS.size :]
+        if packed_size:
+            bits = decompress(bits[:packed_size], unpacked_size) + bits[packed_size:]
+        return read_segment_bits(bits, bit_count + 8 * unpacked_size, count, width, not version, baseline, tags, Entry)
+    except (struct.error, ValueError, IndexError, EngineError) as error:
+        raise Malformed(f"a segment of a time series cannot be read: {error}") from None
+
+
+def _tags_of(table: bytes) -> list[str]:
+    tags, offset = [], 0
+    for stored_size in table[-1 - table[-1] : -1] if table else ():
+        size = table[offset]  # below 256, so a second byte of it is always 1
+        start = offset + len(_varint(size))
+        tags.append(table[start : start + size].decode())
+        offset += stored_size
+    return tags
+
+
+def summed(shares: list[Entry]) -> list[Entry]:
+    """The entries of an incremental series. A segment has what each node has added and taken away."""
+    return [
+        Entry(time, tuple(map(sum, zip_longest(*(each.values for each in group), fillvalue=0.0))))  # type: ignore[arg-type]
+        for time, group in groupby(shares, lambda each: each.time)
+    ]
+
+
+def share_tags(chunk: Chunk, database_id: str) -> list[str | None]:
+    """The tags that make the entries of an incremental series the shares of one node."""
+    return [f"TC:{'DEC' if value < 0 else 'INC'}-{database_id}" for value in chunk.columns[0]]
+
+
+def segments_of(chunk: Chunk, on_lost_tag: Callable[[str], None]) -> Iterator[tuple[int, bytes]]:
+    """The baseline and the bytes of each segment."""
+    stored: dict[str | None, bytes | None] = {}
+    for tag in set(chunk.tags):
+        stored[tag] = None if tag is None else _stored_tag(tag.encode())
+        if tag is not None and stored[tag] is None:
+            on_lost_tag(tag)
+    tags, start = list(map(stored.get, chunk.tags)), 0
+    while start < len(tags):
+        segment, count = write_segment(chunk.times, chunk.columns, tags, start)
+        yield chunk.times[start], segment
+        start += count
+
+
+def _stored_tag(tag: bytes) -> bytes | None:
+    """None: RavenDB cannot hold it."""
+    places = [place for place, byte in enumerate(tag) if byte in _ESCAPED]
+    gaps = [place - before - 1 for before, place in pairwise([-1, *places])]
+    stored = _varint(len(tag)) + tag + b"".join(map(_varint, [len(gaps), *gaps]))
+    has_control = min(tag.translate(None, _ESCAPED), default=32) < 32
+    return None if has_control or len(stored) > _TAG_SIZE_BYTES_MAX else stored
+
+
+def _varint(number: int) -> bytes:
+    """Of a number below 256."""
+    return bytes([number] if number < 128 else [number, 1])

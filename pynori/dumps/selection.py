@@ -1,0 +1,85 @@
+"""Which documents an import or an export takes, and what its script makes of them."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+
+import msgspec
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.export.versions import with_metadata
+from pynori.documents.time_rules import ticks_of_due_date
+from pynori.dumps.elements import Metadata
+from pynori.dumps.options import DumpOptions
+from pynori.errors import JavaScriptError
+from pynori.js.bridge import ScriptOutcome, document_input
+from pynori.js.engine import Program
+from pynori.js.many import PlainCalls
+from pynori.runtime.clock import Clock, wire_ticks
+
+_SKIP = re.compile(r"(Error: )?skip( \(line .*)?", re.IGNORECASE)
+
+
+class Selection:
+    """Raises: JavaScriptError when the script does not compile."""
+
+    def __init__(self, database: Database, options: DumpOptions, clock: Clock) -> None:
+        self._options = options
+        self._now_ticks = wire_ticks(clock.now())
+        self._scripts = database.scripts
+        self._program = Program("patch", (options.script,), (), database.id)
+        if options.script:
+            self._scripts.define(self._program)
+            self._plain_calls = PlainCalls(self._scripts, self._program, b"{}")
+
+    def takes(self, metadata: Metadata) -> bool:
+        options = self._options
+        if not options.include_expired and isinstance(metadata.expires, str):
+            ticks = ticks_of_due_date(metadata.expires)
+            if ticks is not None and ticks <= self._now_ticks:
+                return False
+        return (options.include_artificial or not metadata.has_flag("Artificial")) and (
+            options.include_archived or not metadata.has_flag("Archived")
+        )
+
+    def transformed(self, documents: Sequence[tuple[Metadata, bytes]]) -> Iterator[tuple[Metadata, bytes | None]]:
+        """Each document as the script leaves it; None: it has thrown 'skip'. Raises: JavaScriptError."""
+        if not self._options.script:
+            yield from documents
+            return
+        for start in range(0, len(documents), limits.DUMP_STEP_ITEMS):
+            some = documents[start : start + limits.DUMP_STEP_ITEMS]
+            made = self._plain_calls.run([json.replace(b"\n", b" ") for _, json in some])
+            left = [document_input(json, told.id) for (told, json), new in zip(some, made, strict=True) if not new]
+            outcomes = iter(self._scripts.call_long(self._program, left, _refuse_load) if left else ())
+            for (told, _), new in zip(some, made, strict=True):
+                json = new or _document_of(told.id, next(outcomes))
+                yield told, json and _with_identity(json, told)
+
+
+def _refuse_load(id: str) -> bytes | None:
+    raise JavaScriptError("a transform script sees only its own document, and cannot load anything")
+
+
+def _document_of(id: str, outcome: ScriptOutcome | JavaScriptError) -> bytes | None:
+    if isinstance(outcome, JavaScriptError):
+        if _SKIP.fullmatch(str(outcome)):
+            return None
+        raise JavaScriptError(f"the transform script failed on '{id}': {outcome}")
+    if outcome.writes:
+        raise JavaScriptError("a transform script changes only its own document, and cannot write anything else")
+    return bytes(outcome.document)
+
+
+def _with_identity(json: bytes, told: Metadata) -> bytes:
+    """A script does not change what the server owns."""
+    owned = {
+        "@id": told.id, "@change-vector": told.change_vector, "@last-modified": told.last_modified,
+        "@flags": told.flags, "@attachments": told.attachments,
+    }  # fmt: skip
+    try:
+        return with_metadata(json, owned)
+    except msgspec.DecodeError as error:
+        raise JavaScriptError(f"the transform script has made no document of '{told.id}': {error}") from None

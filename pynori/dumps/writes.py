@@ -1,0 +1,121 @@
+"""Gathers the writes of an import into transactions. One is on its way while the next is filled.
+
+A transaction that is refused is halved until the items to blame stand alone. They are left out, and all others stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextlib import contextmanager
+from typing import NamedTuple
+
+from pynori import limits
+from pynori.documents.database import Batch, Database
+from pynori.documents.kinds import Flag
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
+from pynori.errors import BadRequest, Conflict, OperationCanceled, OperationFailed, with_our_errors
+from pynori.runtime.loop_thread import OnLoop
+
+REFUSALS = (BadRequest, Conflict, OperationFailed)  # about one item; any other error ends an import
+
+
+class Write(NamedTuple):
+    """kind, what: for the result. instead: what is tried when it is refused, such as its parts."""
+
+    kind: str
+    what: str
+    add: Callable[[Batch], object]
+    instead: Callable[[], Sequence[Write]] | None = None
+
+
+class Writes:
+    """The target of one import. Call `settle` at the end, and `close` in any case."""
+
+    def __init__(self, database: Database, on_loop: OnLoop, options: DumpOptions, result: DumpResult) -> None:
+        self.database = database
+        self.on_loop = on_loop
+        self.options = options
+        self.result = result
+        self.batch = Batch()
+        self._writes: list[Write] = []
+        self._sender = ThreadPoolExecutor(1, "dump-writes")
+        self._sent: tuple[Future[None], list[Write]] | None = None
+
+    def close(self) -> None:
+        self._sender.shutdown()
+
+    @contextmanager
+    def item(self, kind: str, what: str) -> Iterator[None]:
+        """Around the work on one item, which is left out if it is refused."""
+        try:
+            yield
+        except OperationCanceled:
+            raise
+        except REFUSALS as error:
+            self.result.leave_out(kind, what, error)
+
+    def add(self, write: Write) -> None:
+        try:
+            _add(self.batch, write)
+        except REFUSALS:
+            self.settle()
+            self._store([write])
+        else:
+            self.added(write)
+
+    def added(self, write: Write) -> None:
+        """Note a write that the caller has put into `batch`."""
+        self._writes.append(write)
+        if self.batch.size_bytes >= limits.DUMP_COMMIT_SIZE_BYTES or len(self.batch) >= limits.DUMP_COMMIT_COMMANDS:
+            self._send()
+
+    def settle(self) -> None:
+        """Wait until all is stored."""
+        self._send()
+        self._wait()
+
+    def _send(self) -> None:
+        self._wait()
+        if self._writes:
+            self._sent = self._sender.submit(self._submit, self.batch), self._writes
+        self.batch, self._writes = Batch(), []
+
+    def _wait(self) -> None:
+        if self._sent is not None:
+            (future, writes), self._sent = self._sent, None
+            try:
+                future.result()
+            except REFUSALS as error:
+                self._refused(writes, error)
+
+    def _submit(self, batch: Batch) -> None:
+        self.on_loop(lambda: self.database.submit(batch))
+
+    def _store(self, writes: Sequence[Write]) -> None:
+        batch = Batch()
+        try:
+            for write in writes:
+                _add(batch, write)
+            if writes:
+                self._submit(batch)
+        except REFUSALS as error:
+            self._refused(writes, error)
+
+    def _refused(self, writes: Sequence[Write], error: Exception) -> None:
+        if isinstance(error, OperationCanceled):
+            raise error
+        if len(writes) > 1:
+            self._store(writes[: len(writes) // 2])
+            self._store(writes[len(writes) // 2 :])
+        elif writes[0].instead is not None:
+            self._store(writes[0].instead())
+        else:
+            self.result.leave_out(writes[0].kind, writes[0].what, error)
+
+
+@with_our_errors
+def _add(batch: Batch, write: Write) -> None:
+    batch.flags, batch.ticks = Flag.INTERIM, 0  # what a document carries makes no revision, and leaves its time
+    write.add(batch)

@@ -1,0 +1,98 @@
+"""Imports and exports of a folder that no program has open."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import AsyncExitStack, closing, contextmanager
+from pathlib import Path
+from typing import IO, TypeVar
+
+from pynori_core.base import EngineError
+
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.dumps.catalog import Catalog, CatalogTarget
+from pynori.dumps.exporting import export_pieces
+from pynori.dumps.importing import run_import
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
+from pynori.dumps.writes import Writes
+from pynori.embed.definitions import FolderDefinitions
+from pynori.embed.store import open_store
+from pynori.errors import DatabaseInUse, from_engine
+from pynori.indexes.indexes import Indexes
+from pynori.indexes.worker import IndexThreads
+from pynori.runtime.clock import SystemClock
+from pynori.runtime.loop_thread import LoopThread
+from pynori.security.keys import Key
+
+Result = TypeVar("Result")
+
+
+class OpenFolder:
+    """A database on an event loop of its own. Its methods block, and raise PynoriError."""
+
+    def __init__(
+        self, thread: LoopThread, opened: AsyncExitStack, directory: Path, create: bool, key: Key | None
+    ) -> None:
+        self._thread = thread
+        self._opened = opened
+        self.database = thread.run(self._open(directory, create, key))
+        self._definitions = FolderDefinitions(directory, self.database.id)
+
+    async def _open(self, directory: Path, create: bool, key: Key | None) -> Database:
+        store = open_store(directory, create)
+        database = Database(store, directory, directory.name, DatabaseOptions(key=key), SystemClock())
+        self._opened.push_async_callback(database.close)
+        await database.tombstones.stop()  # a folder keeps them for `changes` and `watch`
+        await self._opened.enter_async_context(database.contents.unswept())
+        return database
+
+    async def _open_indexes(self) -> Indexes:
+        definitions, threads = self._definitions, IndexThreads(self._thread.pool)
+        indexes = Indexes(self.database, definitions, definitions.index_directory, threads, SystemClock())
+        self._opened.push_async_callback(indexes.close)
+        await indexes.open()
+        return indexes
+
+    def on_loop(self, work: Callable[[], Awaitable[Result]]) -> Result:
+        async def call() -> Result:
+            return await work()
+
+        return self._thread.run(call())
+
+    def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
+        """Once for each opening."""
+        target = CatalogTarget(self.on_loop(self._open_indexes))
+        run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
+
+    def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
+        if self._definitions.is_of_server:
+            what = "the record, identities and compare-exchange values"
+            result.leave_out("DatabaseRecord", what, "the server of this folder keeps them; export through it")
+        catalog = Catalog(*self._definitions.index_tables(self.database.name))
+        with closing(self.database.snapshot()) as snapshot:
+            yield from export_pieces(self.database, snapshot, catalog, options, result)
+
+
+@contextmanager
+def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iterator[OpenFolder]:
+    """key: of the database. Raises: PynoriError."""
+    opened = AsyncExitStack()
+    with closing(LoopThread("dumps", asyncio.SelectorEventLoop())) as thread:
+        try:
+            yield OpenFolder(thread, opened, directory.resolve(), create, key)
+        except DatabaseInUse as error:
+            raise DatabaseInUse(f"A program has {directory} open; end it first") from error
+        except EngineError as error:
+            raise from_engine(error) from error
+        finally:
+            thread.run(opened.aclose())
+
+
+def import_into_folder(
+    directory: Path, file: IO[bytes], options: DumpOptions, result: DumpResult, key: Key | None = None
+) -> None:
+    """Creates the database unless the folder has one. Blocks. Raises: PynoriError."""
+    with opened_folder(directory, True, key) as folder:
+        folder.import_dump(file, options, result)

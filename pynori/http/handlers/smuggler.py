@@ -1,0 +1,141 @@
+"""Dumps in RavenDB's format, as its clients import and export them. The first request loads what does the work."""
+
+from __future__ import annotations
+
+import asyncio
+import io
+from collections.abc import AsyncIterator, Awaitable, Callable
+from contextlib import aclosing, asynccontextmanager, suppress
+from dataclasses import replace
+from functools import partial
+from importlib import import_module
+from typing import IO, NamedTuple
+from urllib.parse import quote
+
+from pynori import limits
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
+from pynori.errors import InvalidArgument, JavaScriptError, LimitExceeded, OperationCanceled, PynoriError
+from pynori.http.access import Permission
+from pynori.http.multipart import Parts
+from pynori.http.request import Request
+from pynori.http.response import PACKED, Response, StreamResponse, field, json_response
+from pynori.http.stream import read_ahead
+from pynori.importer.source import PulledStream
+from pynori.server.imports import LoopCalls
+from pynori.server.operations import Operation
+
+RESULT_CLASS = "Documents.Smuggler.SmugglerResult"
+OPTION_PARTS = ("importoptions", "csvimportoptions")
+
+
+async def export(request: Request) -> Response | StreamResponse:
+    """Return the database of one moment as a dump."""
+    if request.number("startetag", 0) or request.number("startraftindex", 0):
+        raise InvalidArgument("an export holds a whole moment; for the changes since one, make an incremental backup")
+    options = _options_of(request, request.body)
+
+    async def pieces() -> AsyncIterator[bytes]:
+        async with _operation(request, "DatabaseExport") as (operation, result):
+            from pynori.server.dumps import export_dump
+
+            dump = export_dump(request.server, request.open_database(), operation, options, result)
+            async with aclosing(dump):
+                async for piece in dump:
+                    yield piece
+
+    name = field("Content-Disposition", f"attachment; filename*=UTF-8''{quote(request.database_name)}.ravendbdump")
+    return await read_ahead(StreamResponse(pieces(), PACKED, name), limits.STREAM_CHUNK_SIZE_BYTES)
+
+
+async def import_dump(request: Request) -> Response:
+    """Store a dump. The body is a form with `importOptions` and then the file, or the file alone."""
+    async with _operation(request, "DatabaseImport") as (operation, result), _upload(request, operation) as upload:
+        from pynori.server import dumps
+
+        options = _options_of(request, upload.options)
+        await dumps.import_dump(request.server, request.open_database(), operation, upload.file, options, result)
+    return json_response(operation.state()["Result"])
+
+
+async def import_csv(request: Request) -> Response:
+    """Store the rows of a CSV file in `collection`, by RavenDB's rules."""
+    async with (
+        _operation(request, "CollectionImportFromCsv") as (operation, result),
+        _upload(request, operation) as upload,
+    ):
+        from pynori.dumps.import_csv import run_csv_import
+        from pynori.server.dumps import run_writes
+
+        collection = request.text("collection") or upload.name.partition(".")[0] or request.required("collection")
+        work = partial(run_csv_import, upload.file, upload.options, collection)
+        await run_writes(request.server, request.open_database(), operation, DumpOptions(), result, work)
+    return json_response(operation.state()["Result"])
+
+
+def _options_of(request: Request, json: bytes) -> DumpOptions:
+    is_admin, is_operator = request.may(Permission.DATABASE_ADMIN), request.may(Permission.OPERATOR)
+    return replace(DumpOptions.from_json(json), is_admin=is_admin, is_operator=is_operator)
+
+
+@asynccontextmanager
+async def _operation(request: Request, kind: str) -> AsyncIterator[tuple[Operation, DumpResult]]:
+    operations, result = request.open_database().operations, DumpResult(request.server.clock)
+    id = request.number("operationid", 0) or operations.next_id()
+    operation = operations.start(id, kind, "Export" if kind == "DatabaseExport" else "Import", request.caller.id)
+    operation.classes = f"{RESULT_CLASS}+SmugglerProgress", RESULT_CLASS
+    try:
+        await asyncio.to_thread(import_module, "pynori.server.dumps")
+        yield operation, result
+    except BaseException as error:
+        operation.fail(error if isinstance(error, Exception) else OperationCanceled("The client has gone"))
+        raise
+    operation.complete(result.to_json())
+
+
+class _Upload(NamedTuple):
+    options: bytes
+    name: str
+    file: IO[bytes]  # for a thread
+
+
+@asynccontextmanager
+async def _upload(request: Request, operation: Operation) -> AsyncIterator[_Upload]:
+    stream, on_loop = request.stream, LoopCalls(operation)
+    assert stream is not None
+    content_type = request.fields.get(b"content-type", b"")
+
+    def file_of(read: Callable[[], Awaitable[bytes]]) -> IO[bytes]:
+        return io.BufferedReader(PulledStream(lambda _: on_loop(read)))
+
+    try:
+        if not content_type.lower().startswith(b"multipart/"):
+            yield _Upload(b"", "", file_of(stream.read))
+            return
+        parts = Parts(stream, content_type)
+        options = await _options_part(parts)
+        pieces = (piece async for piece in parts.pieces() if piece)
+        yield _Upload(options, parts.disposition("filename"), file_of(lambda: anext(pieces, b"")))
+        if await parts.next():
+            raise InvalidArgument("the file is imported, but not the part behind it; options must come first")
+    except (InvalidArgument, JavaScriptError) as error:
+        operation.fail(error)
+        with suppress(PynoriError):  # clients read no answer before they have sent all
+            while await stream.read():
+                pass
+        raise
+
+
+async def _options_part(parts: Parts) -> bytes:
+    """Goes on to the part with the file."""
+    options = b""
+    while await parts.next():
+        if parts.disposition("name").lower() not in OPTION_PARTS:
+            return options
+        async for piece in parts.pieces():
+            options += piece
+            if len(options) > limits.DUMP_OPTIONS_SIZE_BYTES_MAX:
+                raise LimitExceeded(
+                    f"the options exceed DUMP_OPTIONS_SIZE_BYTES_MAX ({limits.DUMP_OPTIONS_SIZE_BYTES_MAX})"
+                )
+    raise InvalidArgument("the form has no part with a file")
