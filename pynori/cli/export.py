@@ -1,21 +1,25 @@
-"""`pynori export`: the documents of a database as JSON lines with their @metadata, as `pynori import` takes them."""
+"""`pynori export`: a database as JSON lines or as a dump of RavenDB, as `pynori import` takes them."""
 
 from __future__ import annotations
 
 import os
 import sys
 from collections.abc import Iterator
+from contextlib import ExitStack, closing, nullcontext
 from pathlib import Path
+from typing import Any, BinaryIO
 
 import click
 import msgspec
 
-from pynori.cli import exit_codes
+from pynori.cli import dumps, exit_codes
 from pynori.cli.files import whole_file, write_lines
 from pynori.cli.rows import BrokenFile, array_elements
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.http import HttpClient, RequestFailed, database_path
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
 from pynori.importer.extensions import extension_kind
 
 
@@ -28,7 +32,7 @@ class _Document(msgspec.Struct):
 
 
 @click.command
-@click.option("--database", required=True, help="The database to export.")
+@click.option("--database", help="The database to export.")
 @click.option("--collection", help="Export only the documents of this collection.")
 @click.option(
     "--output",
@@ -37,31 +41,41 @@ class _Document(msgspec.Struct):
     help="The file to write. Without it, the documents go to stdout.",
 )
 @click.option("--documents-only", is_flag=True, help="Leave out attachments, counters, time series and revisions.")
+@click.option(
+    "--format",
+    "form",
+    type=click.Choice(["jsonl", "dump"], case_sensitive=False),
+    help="A dump is RavenDB's format, with indexes and configurations.  [default: dump for *.ravendbdump, else jsonl]",
+)
+@click.option("--gzip", is_flag=True, help="Dumps: compress with gzip instead of zstd, for older versions of RavenDB.")
+@dumps.dump_options
 @URL
-def command(database: str, collection: str | None, output: Path | None, url: str, documents_only: bool = False) -> None:
-    """Write the documents of a database as JSON lines, and behind them what they carry.
+def command(
+    database: str | None, collection: str | None, output: Path | None, url: str, documents_only: bool = False,
+    form: str | None = None, **given: Any,
+) -> None:  # fmt: skip
+    """Write the documents of a database and what they carry, as JSON lines or as a dump of RavenDB.
 
     \b
     pynori export --database shop --output shop.jsonl
     pynori export --database shop --collection Orders | gzip > orders.jsonl.gz
+    pynori export --folder shop --output shop.ravendbdump
     """
-    carried = 0
-
-    def counted(line: bytes) -> bytes:
-        nonlocal carried
-        carried += bool(extension_kind(line))
-        return line
-
+    dumps.check_target(database, given)
+    is_dump = dumps.has_dump_name(output) if form is None else form == "dump"
+    if not is_dump:
+        dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip"), "JSON lines; add --format dump")
+    elif output is None and sys.stdout.isatty():
+        raise click.UsageError("A dump is binary; name a file with --output.")
+    elif documents_only:
+        dumps.refuse_options(given, ["types"], "--documents-only")
+        given["types"] = "Documents"
     try:
-        with server_at(url) as client:
-            statistics = client.get_json(database_path(database, "/stats"))
-            read = _everything if not documents_only and _carries(statistics) else _documents
-            lines = map(counted, read(client, database, collection))
-            if output is None:
-                count = write_lines(sys.stdout.buffer, lines)
+        with nullcontext(sys.stdout.buffer) if output is None else whole_file(output) as file:
+            if is_dump:
+                result = _write_dump(file, database, url, dumps.options_json(given, collection), given)
             else:
-                with whole_file(output) as file:
-                    count = write_lines(file, lines)
+                summary = _write_lines(file, database, url, collection, documents_only, given)
     except BrokenFile as error:
         end(exit_codes.FAILED, f"the server's answer has broken off: {error}")
     except BrokenPipeError:
@@ -70,13 +84,58 @@ def command(database: str, collection: str | None, output: Path | None, url: str
         sys.exit(exit_codes.DONE)
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename or output or 'standard output'}: {error.strerror}")
-    say(f"{count - carried} documents exported" + (f", and {carried} lines of what they carry" if carried else ""))
-    if conflicts := statistics.get("CountOfDocumentsConflicts"):
-        say(f"Warning: an export leaves out documents in conflict, and this database has {conflicts}.")
+    if is_dump:
+        dumps.report("The dump is written.", result)
+    say(summary)
+
+
+def _write_dump(
+    file: BinaryIO, database: str | None, url: str, options: bytes, given: dict[str, Any]
+) -> dict[str, Any]:
+    if database is None:
+        with dumps.folder_at(given) as folder:
+            file.writelines(folder.export_dump(DumpOptions.from_json(options), counted := DumpResult()))
+        result = counted.to_json()
+    else:
+        with server_at(url) as client:
+            remote = dumps.RemoteDump(client, database)
+            file.writelines(remote.receive(options))
+            result = remote.result()
+    file.flush()
+    return result
+
+
+def _write_lines(
+    file: BinaryIO, database: str | None, url: str, collection: str | None, documents_only: bool, given: dict[str, Any]
+) -> str:
+    """Returns what to say when the file is whole."""
+    carried = 0
+
+    def counted(line: bytes) -> bytes:
+        nonlocal carried
+        carried += bool(extension_kind(line))
+        return line
+
+    with ExitStack() as stack:
+        if database is None:
+            from pynori.documents.export.writing import exported_text
+
+            opened = stack.enter_context(dumps.folder_at(given)).database
+            snapshot, conflicts = stack.enter_context(closing(opened.snapshot())), opened.conflict_count
+            lines = exported_text(snapshot, collection or "", True, not documents_only)
+        else:
+            client = stack.enter_context(server_at(url))
+            statistics = client.get_json(database_path(database, "/stats"))
+            read = _everything if not documents_only and _carries(statistics) else _documents
+            lines, conflicts = read(client, database, collection), statistics.get("CountOfDocumentsConflicts")
+        count = write_lines(file, map(counted, lines))
+    if conflicts and documents_only:
+        say(f"Warning: --documents-only leaves out documents in conflict, and this database has {conflicts}.")
+    return f"{count - carried} documents exported" + (f", and {carried} lines of what they carry" if carried else "")
 
 
 def _carries(statistics: dict[str, object]) -> bool:
-    kinds = ("RevisionDocuments", "Attachments", "CounterEntries", "TimeSeriesSegments")
+    kinds = ("RevisionDocuments", "Attachments", "CounterEntries", "TimeSeriesSegments", "DocumentsConflicts")
     return any(statistics.get(f"CountOf{kind}") for kind in kinds)
 
 
@@ -93,7 +152,7 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
     except RequestFailed as error:
         if not error.wire_name.endswith("RouteNotFoundException"):
             raise
-        say("This server gives only its documents, without attachments, counters, time series and revisions.")
+        say("This server gives only its documents, without conflicts and what documents carry; --format dump has all.")
         yield from _documents(client, database, collection)
     if begun:
         raise BrokenFile("it ends within a line")

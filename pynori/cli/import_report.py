@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import sys
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import ExitStack, contextmanager
+from contextlib import AbstractContextManager, ExitStack, contextmanager, nullcontext
 from pathlib import Path
 from typing import BinaryIO
 
@@ -57,8 +57,7 @@ class Report:
         self._rejected: BinaryIO | None = None
         try:
             with ExitStack() as self._open:
-                is_terminal = sys.stderr.isatty()
-                self._show = self._open.enter_context(_bar()) if is_terminal else ProgressLines(SystemClock())
+                self._show = self._open.enter_context(shown_progress())
                 yield
         except BrokenFile:
             if self.counts.rows:
@@ -119,6 +118,10 @@ class ProgressLines:
                 left_s = (now_ms - self._pass_began_ms) / 1_000 * (size_bytes - offset) / offset
                 done += f", {offset / size_bytes:.0%}, {left_s:.0f} s left"
             say(done)
+
+
+def shown_progress() -> AbstractContextManager[ShowProgress]:
+    return _bar() if sys.stderr.isatty() else nullcontext(ProgressLines(SystemClock()))
 
 
 @contextmanager

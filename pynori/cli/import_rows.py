@@ -1,4 +1,4 @@
-"""`pynori import`: store the rows of a file in a database of a running server. `pynori.importer` does the work."""
+"""`pynori import`: store the rows of a file, or a dump. `pynori.importer` and `pynori.dumps` do the work."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ import stat
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import closing, nullcontext, suppress
+from contextlib import closing, contextmanager, nullcontext, suppress
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, BinaryIO
@@ -15,7 +15,8 @@ from typing import Any, BinaryIO
 import click
 import msgspec
 
-from pynori.cli import exit_codes
+from pynori import limits
+from pynori.cli import dumps, exit_codes
 from pynori.cli.import_report import Report, show_preview
 from pynori.cli.rows import BrokenFile, Row, detect_form, read_rows
 from pynori.cli.server import URL, server_at
@@ -23,13 +24,18 @@ from pynori.cli.terminal import end
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.documents.numbers import id_prefix
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
+from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
+from pynori.importer.other_kinds import is_dump
 from pynori.importer.preview import preview
 from pynori.importer.reader import Reader, open_reader
 from pynori.importer.resume import Place, State, digest
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
-from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
+from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused, Target
+from pynori.security.sealed import is_sealed
 
 __all__ = ["BrokenFile", "ImportRun", "Row", "State", "command", "detect_form", "id_prefix", "read_rows"]
 
@@ -52,21 +58,23 @@ def _import_options(function: Callable[..., None]) -> Callable[..., None]:
 @click.option("--create", is_flag=True, help="Create the database, unless it exists.")
 @click.option("--dry-run", is_flag=True, help="Show how the beginning of the file is read, and store nothing.")
 @_import_options
+@dumps.dump_options
 def command(file: Path, database: str | None, url: str, create: bool, dry_run: bool = False, **given: Any) -> None:
-    """Store the rows of a CSV, JSON or Excel file in a collection. The file may be compressed; - is standard input.
+    """Store the rows of a CSV, JSON or Excel file, or a dump of RavenDB. It may be compressed; - is standard input.
 
     \b
     pynori import people.csv --collection People --dry-run
     pynori import people.csv --database crm --collection People --id-field email
     pynori import orders.jsonl.gz --database shop --collection Orders --create
     pynori import export.jsonl --database shop                     rows with @metadata
+    pynori import shop.ravendbdump --folder shop --create          into an embedded database
 
     \b
     The import guesses what no option says. After an interruption, the same command goes on where it was.
     Exit codes: 0 all rows are stored, 8 some were rejected, 3 no server, 5 no such database, 1 failed.
     """
-    if database is None and not dry_run:
-        raise click.UsageError("Missing option '--database'.")
+    if not dry_run:
+        dumps.check_target(database, given)
     try:
         options = parse_options(lambda option: _texts(given.get(option.field)))
     except ValueError as error:
@@ -74,17 +82,22 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
     try:
         with (
             nullcontext(sys.stdin.buffer) if file == STANDARD_INPUT else file.open("rb") as stream,
-            closing(Source(stream, file.name)) as source,
+            closing(Source(stream, file.name, encrypted=bool(given.get("key_file")))) as source,
         ):
-            reader = open_reader(source, options)
-            if dry_run or database is None:
-                show_preview(preview(reader))
+            if options.rows_at is None and _is_dump(file, source):
+                for option in OPTIONS:
+                    if given.get(option.field) and option.name != "collection":
+                        raise click.UsageError(f"--{option.name} does not apply to a dump.")
+                if dry_run:
+                    dumps.show_sections(source.packed(), dumps.options_json(given, None))
+                else:
+                    _import_dump(source, database, url, create, given)
                 return
-            with server_at(url) as client:
-                if create:
-                    _create_database(client, database)
-                run = ImportRun(client, file, database, options.collection, options.id_field)
-                run.store(reader)
+            dumps.refuse_options(given, dumps.DUMP_ONLY, "a file of rows")
+            if dry_run:
+                show_preview(preview(open_reader(source, options)))
+            else:
+                _import_rows(file, open_reader(source, options), database, url, create, given)
     except BrokenFile as error:
         end(exit_codes.FAILED, f"{file}: {error}")
     except BrokenPipeError:
@@ -93,6 +106,46 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
         end(exit_codes.FAILED, f"{error.filename or file}: {error.strerror}")
     except KeyboardInterrupt:
         end(exit_codes.INTERRUPTED, "interrupted; the same command goes on from here")
+
+
+def _is_dump(file: Path, source: Source) -> bool:
+    if dumps.has_dump_name(file):
+        return True
+    start = source.open().read(limits.IMPORT_PIECE_SIZE_BYTES)
+    return is_sealed(start) or is_dump(start.decode("utf-8-sig", "replace"))
+
+
+def _import_dump(source: Source, database: str | None, url: str, create: bool, given: dict[str, Any]) -> None:
+    options = dumps.options_json(given, given.get("collection"))
+    with dumps.watched(source.packed(), source.size_bytes) as file:
+        if database is None:
+            with dumps.folder_at(given, create) as folder:
+                folder.import_dump(file, DumpOptions.from_json(options), counted := DumpResult())
+            result = counted.to_json()
+        else:
+            with _server_with(url, database, create) as client:
+                remote = dumps.RemoteDump(client, database)
+                remote.send(file, options)
+                result = remote.result()
+    dumps.report("The dump is imported.", result)
+
+
+def _import_rows(
+    file: Path, reader: Reader, database: str | None, url: str, create: bool, given: dict[str, Any]
+) -> None:
+    collection, id_field = reader.options.collection, reader.options.id_field
+    if database is None:
+        from pynori.server.imports import LocalTarget
+
+        with dumps.folder_at(given, create) as folder:
+            run = ImportRun(
+                LocalTarget(folder.database, folder.on_loop), file, folder.database.name, collection, id_field
+            )
+            run.store(reader, Cover(folder.database.options.key))
+    else:
+        with _server_with(url, database, create) as client:
+            run = ImportRun(client, file, database, collection, id_field)
+            run.store(reader)
     run.report()
 
 
@@ -102,21 +155,25 @@ def _texts(value: str | bool | tuple[str, ...] | None) -> Sequence[str]:
     return [] if value is None else [str(value)]
 
 
-def _create_database(client: HttpClient, database: str) -> None:
-    try:
-        client.call("PUT", "/admin/databases?replicationFactor=1", {"DatabaseName": database})
-    except RequestFailed as error:
-        if error.status != 409:
-            raise
+@contextmanager
+def _server_with(url: str, database: str, create: bool) -> Iterator[HttpClient]:
+    with server_at(url) as client:
+        try:
+            if create:
+                client.call("PUT", "/admin/databases?replicationFactor=1", {"DatabaseName": database})
+        except RequestFailed as error:
+            if error.status != 409:
+                raise
+        yield client
 
 
 class ImportRun:
     """One import of one file."""
 
     def __init__(
-        self, client: HttpClient, file: Path, database: str, collection: str | None, id_field: str | None
+        self, client: HttpClient | Target, file: Path, database: str, collection: str | None, id_field: str | None
     ) -> None:
-        self._target = RemoteTarget(client, database)
+        self._target = RemoteTarget(client, database) if isinstance(client, HttpClient) else client
         self._file = file
         self._database = database
         self._options = ImportOptions(collection, id_field)
@@ -127,9 +184,9 @@ class ImportRun:
         with closing(Source(source, self._file.name)) as opened:
             self.store(open_reader(opened, replace(self._options, form=form, keep_text=keep_text)))
 
-    def store(self, reader: Reader) -> None:
+    def store(self, reader: Reader, cover: Cover = NO_COVER) -> None:
         """Import the rows that are not done yet."""
-        place = self._place(reader)
+        place = replace(self._place(reader), cover=cover)
         with self._report.watching(reader, place.path(".rejected.jsonl")):
             run_import(reader, self._target, place, self._report, self._report.counts)
 

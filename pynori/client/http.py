@@ -15,6 +15,8 @@ from pynori import limits
 from pynori.runtime.address import Address, with_scheme
 from pynori.runtime.sockets import ClientTls, dial_blocking
 
+JSON = "application/json; charset=utf-8"
+
 
 class ServerNotReachable(Exception):
     """No server answers at the address, or the connection has ended before the answer."""
@@ -52,9 +54,11 @@ class HttpClient:
     def close(self) -> None:
         self._connection.close()
 
-    def request(self, method: str, path: str, body: bytes | Iterator[bytes] | None = None) -> bytes:
+    def request(
+        self, method: str, path: str, body: bytes | Iterator[bytes] | None = None, content_type: str = JSON
+    ) -> bytes:
         """The body of the answer. Raises: RequestFailed for a status of 400 and more, ServerNotReachable."""
-        response = self._send(method, path, body)
+        response = self._send(method, path, body, content_type)
         try:
             content = response.read(limits.CLIENT_RESPONSE_SIZE_BYTES_MAX + 1)
         except (OSError, http.client.HTTPException) as error:
@@ -93,9 +97,11 @@ class HttpClient:
             if not response.isclosed():
                 self.close()
 
-    def _send(self, method: str, path: str, body: bytes | Iterator[bytes] | None) -> http.client.HTTPResponse:
+    def _send(
+        self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str = JSON
+    ) -> http.client.HTTPResponse:
         was_open = self._connection.sock is not None
-        headers = {"Content-Type": "application/json; charset=utf-8"} if body is not None else {}
+        headers = {"Content-Type": content_type} if body is not None else {}
         if not was_open:
             self._connection.sock = self._dial()
         try:
@@ -104,7 +110,7 @@ class HttpClient:
         except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
             self.close()
             if was_open and method in ("GET", "PUT"):
-                return self._send(method, path, body)  # the server had closed the idle connection
+                return self._send(method, path, body, content_type)  # the server had closed the idle connection
             raise self._lost(error) from error
         except (OSError, http.client.HTTPException) as error:
             self.close()

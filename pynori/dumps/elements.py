@@ -38,18 +38,17 @@ class Element(msgspec.Struct, rename="pascal", gc=False):
     """The base of the shapes."""
 
 
-class NamedContent(Element):
+class ListedAttachment(Element, kw_only=True):
+    """The fields have the order in which the engine lists them. The element before a content has no name and type."""
+
+    name: str = ""
     hash: Digest
+    content_type: str | None = None
     size: Size
 
     @property
     def content(self) -> Content:
         return Content(self.hash, self.size)
-
-
-class ListedAttachment(NamedContent):
-    name: str
-    content_type: str | None = None
 
 
 class Metadata(msgspec.Struct, rename=lambda name: "@" + name.replace("_", "-"), gc=False):

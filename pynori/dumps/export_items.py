@@ -155,8 +155,7 @@ class ItemExport:
     def conflicts(self) -> Iterator[bytes]:
         for head in heads_of(self._snapshot, VERSION):
             json = version_json(self._snapshot, head)
-            body = {} if json is None else {"Doc": msgspec.Raw(json)}
-            piece = self._version("Conflicts", head, Id=head.id, **body)
+            piece = self._version("Conflicts", head, Id=head.id, Doc=msgspec.Raw(json or b"null"))
             yield piece
             if piece and "Attachments" in self._options.types:
                 for row in self._snapshot.extensions(Kind.ATTACHMENT, head.id):

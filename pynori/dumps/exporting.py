@@ -1,4 +1,4 @@
-"""Exports a dump: puts its sections in RavenDB's order, compresses them, and encrypts them if a key is given."""
+"""Exports a dump: puts its sections in order, compresses them, and encrypts them if a key is given."""
 
 from __future__ import annotations
 
@@ -63,10 +63,6 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
             yield element({"Key": key, "Value": value})
 
     yield b'{"BuildVersion":%d' % BUILD_VERSION
-    if catalog.record is not None:
-        result.begin("DatabaseRecord")
-        result.count("DatabaseRecord")
-        yield b',"DatabaseRecord":' + encode(catalog.record)
     sections = {
         "Docs": items.documents(),
         "RevisionDocuments": items.revisions(),
@@ -79,6 +75,11 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
         "TimeSeries": items.series(),
     }
     for name, pieces in sections.items():
+        # Behind the documents, or RavenDB would add revisions; before the conflicts, or it would resolve them.
+        if name == "Conflicts" and catalog.record is not None:
+            result.begin("DatabaseRecord")
+            result.count("DatabaseRecord")
+            yield b',"DatabaseRecord":' + encode(catalog.record)
         if SECTIONS[name] in options.types:
             result.begin(kind_of(SECTIONS[name]))
             yield b',"%b":[' % name.encode()

@@ -6,6 +6,8 @@ from collections.abc import Iterable
 from contextlib import closing
 from functools import partial
 
+from msgspec.structs import replace
+
 from pynori import limits
 from pynori.documents.contents import CHUNK_NUMBER, CHUNK_SIZE_BYTES, Content, is_stored
 from pynori.documents.kinds import ExtensionCommand, Kind
@@ -60,7 +62,7 @@ class ContentImport:
         found = []
         for each in (metadata.attachments or ()) if self._is_wanted else ():
             if each.content in self._recent or self._is_stored(each.content):
-                found.append(ListedAttachment(each.hash, each.size, each.name, each.content_type or ""))
+                found.append(replace(each, content_type=each.content_type or ""))
             else:
                 what = f"attachment '{each.name}' of '{metadata.id}'"
                 self._writes.result.leave_out(kind, what, "the dump does not hold its bytes")

@@ -92,7 +92,8 @@ def attachment_of(text: bytes) -> tuple[Upload, bytes]:
     """An attachment stood alone. Returns its content, and a document for it. Raises: as `decoded`."""
     old = decoded(text, _Attachment)
     upload = Upload.of(old.data)
-    listed = ListedAttachment(*upload.content, old.key, str(old.metadata.get("Content-Type") or ""))
+    content_type = str(old.metadata.get("Content-Type") or "")
+    listed = ListedAttachment(name=old.key, hash=upload.content.digest, content_type=content_type, size=len(old.data))
     metadata = {
         "@id": FILES_PREFIX + old.key, "@collection": "@files", "@attachments": [listed],
         "@legacy-attachment-metadata": old.metadata,

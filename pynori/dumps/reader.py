@@ -13,7 +13,7 @@ from pynori_core.bulk import object_end
 
 from pynori import limits
 from pynori.documents.contents import Content, new_hasher
-from pynori.dumps.elements import EXPORT_TYPE, Malformed, NamedContent, SegmentHead, decoded, metadata_of
+from pynori.dumps.elements import EXPORT_TYPE, ListedAttachment, Malformed, SegmentHead, decoded, metadata_of
 from pynori.errors import Corrupt, InvalidArgument, WrongKey
 from pynori.importer.other_kinds import refuse_binary
 from pynori.importer.rows import BrokenFile
@@ -208,7 +208,7 @@ class DumpReader:
                     raise self.damaged(f"no segment has {size_bytes:,} bytes")
                 self.raw = self._bytes(size_bytes)
             elif self._section in ("Docs", "RevisionDocuments") and _announces_content(text):
-                self.content = decoded(text, NamedContent).content
+                self.content = decoded(text, ListedAttachment).content
                 self.raw = self._verified(self.content)
         except InvalidArgument as error:
             raise self.damaged(str(error)) from None

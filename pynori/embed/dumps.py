@@ -17,7 +17,7 @@ from pynori.dumps.importing import run_import
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
-from pynori.embed.definitions import FolderDefinitions
+from pynori.embed.definitions import FolderDefinitions, data_directory_of
 from pynori.embed.store import open_store
 from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
@@ -37,6 +37,7 @@ class OpenFolder:
     ) -> None:
         self._thread = thread
         self._opened = opened
+        self._directory = directory
         self.database = thread.run(self._open(directory, create, key))
         self._definitions = FolderDefinitions(directory, self.database.id)
 
@@ -67,7 +68,7 @@ class OpenFolder:
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
 
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
-        if self._definitions.is_of_server:
+        if data_directory_of(self._directory) is not None:
             what = "the record, identities and compare-exchange values"
             result.leave_out("DatabaseRecord", what, "the server of this folder keeps them; export through it")
         catalog = Catalog(*self._definitions.index_tables(self.database.name))

@@ -45,7 +45,7 @@ def _travels(setting: str) -> bool:
     return setting.lower() in SETTING_NAMES and "path" not in setting.lower()
 
 
-def dumped_record(record: Record, options: DumpOptions, result: DumpResult) -> dict[str, Any]:
+def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, result: DumpResult) -> dict[str, Any]:
     """The parts that the options ask for."""
     dumped: dict[str, Any] = {"DatabaseName": record["DatabaseName"], "Encrypted": False}
     for field in dict.fromkeys((*CONFIGURATIONS, *CODE, *FOR_OPERATORS, "Settings", *MISSING_TASKS, "PeriodicBackups")):
@@ -66,6 +66,8 @@ def dumped_record(record: Record, options: DumpOptions, result: DumpResult) -> d
                 dumped.setdefault(place, {})[name] = each
         else:
             dumped[field] = value
+    if has_conflicts and options.has_record_part(SOLVER):
+        dumped.setdefault(SOLVER, DEFAULTS[SOLVER])  # by default, RavenDB resolves them
     return dumped
 
 

@@ -86,10 +86,10 @@ async def export_dump(
     """The bytes of the file, which threads make. The caller ends the operation. Raises: PynoriError."""
     state, job, reported_ms = server.state, Job(opened.database.id), 0.0
     with closing(opened.database.snapshot()) as snapshot:
-        record = opened.record
+        record, has_conflicts = opened.record, opened.database.conflict_count > 0
         catalog = Catalog(
             record["Indexes"], record["AutoIndexes"],
-            dumped_record(record, options, result) if "DatabaseRecord" in options.types else None,
+            dumped_record(record, has_conflicts, options, result) if "DatabaseRecord" in options.types else None,
             state.identities.last(opened.name), _values(state, opened.name),
         )  # fmt: skip
         pieces = export_pieces(opened.database, snapshot, catalog, options, result)

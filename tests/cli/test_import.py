@@ -235,7 +235,8 @@ def test_export_warns_of_conflicts(recorder: Recorder) -> None:
     """Documents in conflict are in no stream."""
     assert "conflict" not in run(recorder, "export", "--database", "shop").output
     recorder.conflicts = 2
-    assert "in conflict, and this database has 2" in run(recorder, "export", "--database", "shop").output
+    result = run(recorder, "export", "--database", "shop", "--documents-only")
+    assert "in conflict, and this database has 2" in result.output
 
 
 def test_export_and_import_again(recorder: Recorder, tmp_path: Path) -> None:

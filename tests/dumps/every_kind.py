@@ -13,7 +13,7 @@ from typing import Any
 from tests.dumps.remote import CONFIGURED, Remote, document, dump_of
 
 ODD = (
-    r'{"n":[12.50,1.5E-7,-0.0,123456789012345678901234567890],"t":"ü😀\"\\\n],{","o":{"a":1,"@metadata":{"@id":"no"}}}'
+    r'{"n":[12.50,1.5E-7,-0.0,123456789012345678901234567890],"t":"ü😀\"\\\n],{","o":{"a":1}}'
 )
 REVISED = ("people/1", "people/2", "people/gone")
 TAGS = (None, None, "a", 'say "ü"\\\n', "x" * 200, *map(str, range(200)))
@@ -48,8 +48,9 @@ def series(id: str, name: str, entries: list[Any]) -> Any:
 
 def conflict(id: str, *names: str | None) -> list[Any]:
     return [
-        {"Id": id, "Collection": "Things", "Flags": "None", "ChangeVector": f"{tag}:1-{tag * 21}A", "Etag": 1,
-         "LastModified": moment(0), **({"Doc": {"name": name, "@metadata": {"@collection": "Things"}}} if name else {})}
+        {"Id": id, "Collection": "Things", "Flags": "None", "ChangeVector": f"{tag}:{len(id)}-{tag * 21}A",
+         "Etag": 1, "LastModified": moment(0),
+         "Doc": name and {"name": name, "@metadata": {"@collection": "Things"}}}
         for tag, name in zip("XYZ", names, strict=False)
     ]  # fmt: skip
 
@@ -113,7 +114,7 @@ def fill(db: Remote, seed: int) -> None:
 
 
 def everything(db: Remote) -> dict[str, Any]:
-    """Without what each server decides for itself: flags, change vectors, and times of documents that carry something."""
+    """Without what each server decides: flags, change vectors, and times of documents that carry something."""
     found, record = db.content(), db.record()
     found["revisions"] = {id: db.revisions(id) for id in REVISED}
     for each in found["revisions"]["people/1"]:
@@ -127,7 +128,8 @@ def everything(db: Remote) -> dict[str, Any]:
         for name in {"@attachments", "@counters", "@timeseries"} & metadata.keys():
             metadata[name] = sorted(json.dumps(one, sort_keys=True) for one in metadata[name])
             metadata.pop("@last-modified", None)
-    query = "from Things where id() = 'things/3' select timeseries(from Ragged group by 100 years select first(), last(), min(), max(), count())"
+    inner = "from Ragged group by 100 years select first(), last(), min(), max(), count()"
+    query = f"from Things where id() = 'things/3' select timeseries({inner})"
     (summary,) = db.call("POST", "queries", json={"Query": query}).json()["Results"][0]["Results"]
     found["summary"] = {name: summary[name] for name in ("First", "Last", "Min", "Max", "Count")}
     found["indexes"] = {

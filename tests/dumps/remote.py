@@ -17,6 +17,11 @@ def digits(text: str | bytes) -> Any:
     return json.loads(text, parse_float=lambda number: f"number {number}")
 
 
+def own_entries(name: str, entries: list[Any]) -> list[Any]:
+    """Without the tags by which RavenDB tells the nodes of an incremental series apart."""
+    return [each[:2] for each in entries] if "INC:" in name else entries
+
+
 def dump_of(**sections: Any) -> bytes:
     return json.dumps({"BuildVersion": 54, **sections}, separators=(",", ":")).encode()
 
@@ -83,7 +88,7 @@ class Remote:
 
     def entries(self, id: str, name: str) -> list[Any]:
         found = self.get("timeseries", docId=id, name=name)["Entries"]
-        return [[each["Timestamp"], each["Values"], each["Tag"]] for each in found]
+        return own_entries(name, [[each["Timestamp"], each["Values"], each["Tag"]] for each in found])
 
     def content(self) -> dict[str, Any]:
         """In the form of the expected results beside RavenDB's files."""
@@ -96,12 +101,13 @@ class Remote:
                 counters[id] = self.counters(id)
             for name in each["@metadata"].get("@timeseries", ()):
                 series[f"{id} :: {name}"] = self.entries(id, name)
+        conflicts = self.get("replication/conflicts")["Results"]
         values = {each["Key"].lower(): each["Value"] for each in self.get("cmpxchg")["Results"]}
         return {
             "documents": documents, "attachments": attachments, "counters": counters, "timeSeries": series,
             "identities": self.get("debug/identities"),
             "compareExchange": {key: value for key, value in values.items() if not key.startswith("rvn-atomic/")},
-            "conflicts": {each["Id"]: self.versions(each["Id"]) for each in self.get("replication/conflicts")["Results"]},
+            "conflicts": {each["Id"]: self.versions(each["Id"]) for each in conflicts},
         }  # fmt: skip
 
     def versions(self, id: str) -> list[str]:

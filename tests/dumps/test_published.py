@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.dumps.remote import CONFIGURED, digits
+from tests.dumps.remote import CONFIGURED, digits, own_entries
 from tests.published import published, why_skipped
 
 FOLDER = published("ravendb")
@@ -36,7 +36,8 @@ def test_dumps(new, name: str) -> None:
     assert_documents(found["documents"], name)
     assert found["attachments"] == {key: each["sha256"] for key, each in wanted["attachments"].items()}
     assert {id: len(versions) for id, versions in found["conflicts"].items()} == wanted["conflicts"]
-    for kind in ("counters", "timeSeries", "identities", "compareExchange"):
+    assert found["timeSeries"] == {key: own_entries(key, each) for key, each in wanted["timeSeries"].items()}
+    for kind in ("counters", "identities", "compareExchange"):
         assert found[kind] == wanted[kind]
     for kind in ("Documents", "RevisionDocuments", "Conflicts", "Counters", "TimeSeries", "Identities", "Indexes"):
         assert result[kind]["ReadCount"] == wanted["answer"][kind]["ReadCount"], kind

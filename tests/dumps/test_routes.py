@@ -106,10 +106,13 @@ def test_deletions(new) -> None:
     keys = {"moved": "Document", f"has|d|old|{old}|a/b": "Attachment", f"has|d|replaced|{old}|a/b": "Attachment",
             f"kept|{vector}": "Revision", "has|c": "Counter"}  # fmt: skip
     dump = dump_of(
-        Docs=[document("moved", "Others"), document("last")], CompareExchangeTombstones=[{"Key": "k"}],
-        Tombstones=[{"Key": key.replace("|", "\x1e"), "Type": kind, "Collection": "Things"} for key, kind in keys.items()],
+        Docs=[document("moved", "Others"), document("last")],
+        CompareExchangeTombstones=[{"Key": "k"}],
+        Tombstones=[
+            {"Key": key.replace("|", "\x1e"), "Type": kind, "Collection": "Things"} for key, kind in keys.items()
+        ],
         CounterGroups=[{"DocId": "has", "Values": {"@vals": {"a": "deleted"}}}],
-    )  # fmt: skip
+    )
     assert copy.load(dump, OperateOnTypes=WITH_DELETIONS)["LeftOut"] == []
     found = copy.content()
     assert found["documents"]["moved"]["@metadata"]["@collection"] == "Others" and not copy.revisions("kept")
@@ -180,14 +183,23 @@ def test_bad_files_and_options_name_their_cause(filled, new) -> None:
     db, packed, sealed = new(), filled.export(), filled.export(EncryptionKey=KEY)
     plain = zstd.decompress(packed)
     for dump, options, cause in (
-        (b"", {}, "is empty"), (packed[:-9], {}, "cut short"), (plain[:600_000], {}, "cut short"),
-        (plain[:600_000] + b"??" + plain[600_002:], {}, "do not have their hash"), (dump_of() * 2, {}, "follow its end"),
-        (plain.replace(b'"size":2', b'"size"?2'), {}, "not valid JSON"), (b"a,b\n1,2\n", {}, "no dump of RavenDB"),
-        (b"PK\x03\x04", {}, "snapshot"), (b"%PDF-", {}, "PDF"), (random.Random(1).randbytes(9_000_000), {}, "encrypted"),
-        (sealed, {}, "give its key"), (sealed[:-99], {"EncryptionKey": KEY}, "cut off"),
-        (sealed[:30], {"EncryptionKey": KEY}, "cut off"), (sealed, {"EncryptionKey": "A" * 43 + "="}, "another key"),
-        (packed, {"OperateOnTypes": "Docs"}, "no type 'Docs'"), (packed, {"Collections": "A"}, "Collections"),
-    ):  # fmt: skip
+        (b"", {}, "is empty"),
+        (packed[:-9], {}, "cut short"),
+        (plain[:600_000], {}, "cut short"),
+        (plain[:600_000] + b"??" + plain[600_002:], {}, "do not have their hash"),
+        (dump_of() * 2, {}, "follow its end"),
+        (plain.replace(b'"size":2', b'"size"?2'), {}, "not valid JSON"),
+        (b"a,b\n1,2\n", {}, "no dump of RavenDB"),
+        (b"PK\x03\x04", {}, "snapshot"),
+        (b"%PDF-", {}, "PDF"),
+        (random.Random(1).randbytes(9_000_000), {}, "encrypted"),
+        (sealed, {}, "give its key"),
+        (sealed[:-99], {"EncryptionKey": KEY}, "cut off"),
+        (sealed[:30], {"EncryptionKey": KEY}, "cut off"),
+        (sealed, {"EncryptionKey": "A" * 43 + "="}, "another key"),
+        (packed, {"OperateOnTypes": "Docs"}, "no type 'Docs'"),
+        (packed, {"Collections": "A"}, "Collections"),
+    ):
         assert cause in db.load(dump, 400, **options)["Message"]
     assert not db.record()["Indexes"]
     for script, cause in (("throw new Error('no')", "failed on"), ("put('a', {})", "cannot write"), ("(", "Syntax")):

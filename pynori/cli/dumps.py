@@ -1,0 +1,183 @@
+"""The half of `pynori import` and `pynori export` that moves RavenDB's dumps, and the folders that both verbs take."""
+
+from __future__ import annotations
+
+import io
+import sys
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO, TYPE_CHECKING, Any, NoReturn
+
+import click
+import msgspec
+
+from pynori import limits
+from pynori.cli import exit_codes
+from pynori.cli.backup_places import KEY_FILE, key_in, result_of
+from pynori.cli.import_report import shown_progress
+from pynori.cli.place import ending_on_errors
+from pynori.cli.terminal import say, show
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
+from pynori.dumps.options import DumpOptions, types_of
+from pynori.dumps.result import KINDS
+from pynori.errors import InvalidArgument
+from pynori.importer.source import PulledStream
+from pynori.runtime.encodings import evident_encoding
+from pynori.runtime.log import one_line
+from pynori.runtime.rand import SystemRand
+
+if TYPE_CHECKING:
+    from pynori.embed.dumps import OpenFolder
+
+DUMP_ONLY = ("types", "script", "dump_key_file")
+_OPTIONS = (
+    click.option(
+        "--folder",
+        type=click.Path(file_okay=False, path_type=Path),
+        help="An embedded database, in the place of --database.",
+    ),
+    click.option("--key-file", type=KEY_FILE, help="The key of an encrypted folder."),
+    click.option("--types", help="Dumps: take only these, such as Documents,Attachments,Indexes."),
+    click.option(
+        "--script",
+        type=click.Path(exists=True, dir_okay=False, path_type=Path),
+        help="Dumps: JavaScript that changes each document.",
+    ),
+    click.option("--dump-key-file", type=KEY_FILE, help="Dumps: the key that encrypts the file."),
+)
+
+
+def dump_options(function: Callable[..., None]) -> Callable[..., None]:
+    for add in reversed(_OPTIONS):
+        function = add(function)
+    return function
+
+
+def has_dump_name(file: Path | None) -> bool:
+    """Such as .ravendbdump, .ravendump and .ravendb-full-backup."""
+    return file is not None and file.suffix.lower().startswith(".ravend")
+
+
+def check_target(database: str | None, given: Mapping[str, Any]) -> None:
+    if database is None and not given.get("folder"):
+        raise click.UsageError("Missing option '--database'.")
+    if database is not None:
+        refuse_options(given, ("folder", "key_file"), "a server's --database")
+
+
+def refuse_options(given: Mapping[str, Any], names: Sequence[str], what: str) -> None:
+    for name in names:
+        if given.get(name):
+            raise click.UsageError(f"--{name.replace('_', '-')} does not apply to {what}.")
+
+
+@contextmanager
+def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFolder]:
+    """Its errors end the program."""
+    from pynori.embed.dumps import opened_folder
+
+    with ending_on_errors(), opened_folder(given["folder"], create, key_in(given.get("key_file"))) as folder:
+        yield folder
+
+
+def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
+    """The options as a server takes them."""
+    options: dict[str, Any] = {"SkipRevisionCreation": True, "Collections": [collection] if collection else []}
+    if given.get("gzip"):
+        options["CompressionAlgorithm"] = "Gzip"
+    try:
+        if given.get("types"):
+            options["OperateOnTypes"] = ",".join(sorted(types_of(given["types"])))
+        if given.get("script"):
+            script = given["script"].read_bytes()
+            options["TransformScript"] = script.decode(evident_encoding(script) or "utf-8").lstrip("\ufeff")
+        if key := key_in(given.get("dump_key_file")):
+            options["EncryptionKey"] = key.text()
+    except InvalidArgument as error:
+        raise click.UsageError(str(error)) from None
+    except UnicodeDecodeError:
+        raise click.UsageError(f"{given['script']} is not UTF-8.") from None
+    return msgspec.json.encode(options)
+
+
+@contextmanager
+def watched(file: IO[bytes], size_bytes: int | None) -> Iterator[IO[bytes]]:
+    """The same file, which shows how far it has been read."""
+    offset = 0
+
+    def read(size: int) -> bytes:
+        nonlocal offset
+        piece = file.read(max(size, limits.CHUNK_SIZE_BYTES))
+        offset += len(piece)
+        move(f"{offset // limits.MIB:,} MB read", offset, size_bytes)
+        return piece
+
+    with shown_progress() as move:
+        yield io.BufferedReader(PulledStream(read))
+
+
+def show_sections(file: IO[bytes], options: bytes) -> None:
+    """The dry run of an import."""
+    from pynori.dumps.reader import check_dump
+
+    with ending_on_errors():
+        counts = check_dump(file, DumpOptions.from_json(options).key)
+    show("The dump is whole. Nothing was stored.", *(f"  {name}: {count:,}" for name, count in counts.items()))
+
+
+class RemoteDump:
+    """One import or export of a server, which may be RavenDB."""
+
+    def __init__(self, client: HttpClient, database: str) -> None:
+        self._client = client
+        self._database = database
+        self._id = client.get_json(database_path(database, "/operations/next-operation-id"))["Id"]
+
+    def _path(self, verb: str) -> str:
+        return database_path(self._database, f"/smuggler/{verb}", {"operationId": self._id})
+
+    def send(self, file: IO[bytes], options: bytes) -> None:
+        boundary = SystemRand().random_bytes(16).hex()
+        head = f"--{boundary}\r\nContent-Disposition: form-data; name=".encode()
+
+        def form() -> Iterator[bytes]:
+            yield b'%b"importOptions"\r\n\r\n%b\r\n%b"file"; filename="dump"\r\n\r\n' % (head, options, head)
+            yield from iter(lambda: file.read(limits.CHUNK_SIZE_BYTES), b"")
+            yield f"\r\n--{boundary}--\r\n".encode()
+
+        with self._explained():
+            self._client.request("POST", self._path("import"), form(), f"multipart/form-data; boundary={boundary}")
+
+    def receive(self, options: bytes) -> Iterator[bytes]:
+        with self._explained():
+            yield from self._client.stream("POST", self._path("export"), options)
+
+    @contextmanager
+    def _explained(self) -> Iterator[None]:
+        """A server that fails in the middle can only end the connection. Its operation has the reason."""
+        try:
+            yield
+        except ServerNotReachable:
+            with suppress(RequestFailed):
+                self.result()
+            raise
+
+    def result(self) -> dict[str, Any]:
+        paths = (database_path(self._database, f"/operations/{verb}") for verb in ("state", "kill"))
+        return result_of(self._client, {"OperationId": self._id}, *paths)
+
+
+def report(done: str, result: Mapping[str, Any]) -> NoReturn:
+    """Say what was read and what was left out, and exit."""
+    counts = {kind: result.get(kind) or {} for kind in KINDS}
+    counts["Attachments"] = counts["Documents"].get("Attachments") or {}
+    say(done)
+    for kind, each in counts.items():
+        words = (("read", "ReadCount"), ("skipped", "SkippedCount"), ("left out", "ErroredCount"))
+        if told := [f"{each[field]:,} {word}" for word, field in words if each.get(field)]:
+            say(f"  {kind}: {', '.join(told)}")
+    problems = [each.partition("] ")[2] for each in result.get("Messages") or () if " INFO] " not in each[:20]]
+    for problem in problems:
+        say(one_line(problem))
+    sys.exit(exit_codes.PARTLY_DONE if any(each.get("ErroredCount") for each in counts.values()) else exit_codes.DONE)

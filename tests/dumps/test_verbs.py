@@ -1,0 +1,76 @@
+"""`pynori import` and `pynori export` with dumps and with folders."""
+
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+import pynori
+from pynori.cli import export, import_rows
+from pynori.security.keys import Key
+
+
+@pytest.fixture
+def run(server_url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch):
+    monkeypatch.chdir(tmp_path)
+
+    def invoke(line: str, exit_code: int = 0, **more):
+        verb, *words = line.split()
+        command = {"import": import_rows, "export": export}[verb].command
+        done = CliRunner().invoke(command, [*words, "--url", server_url], catch_exceptions=False, **more)
+        assert done.exit_code == exit_code, done.output
+        return done
+
+    return invoke
+
+
+@pytest.mark.parametrize("name", ["all.ravendbdump", "all.jsonl"])
+def test_from_a_server_through_a_folder_and_back(run, filled, new, name: str) -> None:
+    """A folder names what it has no place for. A pipe is known by its content."""
+    copy, is_dump = new(), "dump" in name
+    run(f"export --database {filled.name} -o {name}")
+    said = run(f"import {name} --folder shop --create", 8 if is_dump else 0).output
+    if is_dump:
+        assert "identity 'numbered|': a folder has no identities" in said
+        assert "Docs: 55" in run(f"import {name} --dry-run").output
+    run(f"export --folder shop -o {name}")
+    run(f"import - --database {copy.name}", input=Path(name).read_bytes())
+    found, wanted = copy.content(), filled.content()
+    for kind in ("attachments", "counters", "timeSeries", "conflicts", *["documents"] * is_dump):
+        assert found[kind] == wanted[kind]
+    assert copy.record()["Indexes"] == (filled.record()["Indexes"] if is_dump else {})
+
+
+def test_the_ids_of_a_folder_go_on(run, new) -> None:
+    """Also that of a deleted document is not given again. Key, script and collection apply."""
+    with pynori.open("shop") as shop:
+        for _ in range(3):
+            shop.collection("Items").put({"n": 1})
+        shop.collection("Others").put({})
+        shop.delete("items/3-A")
+        assert "end it first" in run("export --folder shop -o a.ravendbdump", 1).output
+    Path("key").write_text(Key.generate().text())
+    Path("a.js").write_text("this.n += 1", encoding="utf-16")
+    run("export --folder shop -o a.bin --format dump --gzip --collection items --script a.js --dump-key-file key")
+    copy = new()
+    assert "give its key" in run(f"import a.bin --database {copy.name}", 1).output
+    run(f"import a.bin --database {copy.name} --dump-key-file key")
+    assert [each.get("n") for each in copy.documents().values()] == [None, 2, 2]
+    assert copy.get("hilo/next", tag="items")["Low"] == 4
+
+
+def test_mistakes(run, filled) -> None:
+    """Each is named, and a failed export leaves no file."""
+    Path("cut.ravendbdump").write_bytes(filled.export()[:-5])
+    Path("late.js").write_text("if (this.age) throw new Error('too old')")
+    for line, exit_code, cause in (
+        ("import cut.ravendbdump --dry-run", 1, "cut short"),
+        ("import cut.ravendbdump --folder none", 5, "none"),
+        ("import cut.ravendbdump --folder a --database a", 2, "--folder does not apply"),
+        ("import cut.ravendbdump --database a --id-field a", 2, "--id-field does not apply"),
+        ("import cut.ravendbdump --database a --types Docs", 2, "no type 'Docs'"),
+        ("export --database a --types Documents", 2, "--format dump"),
+        (f"export --database {filled.name} -o out.ravendbdump --script late.js", 1, "too old"),
+    ):
+        assert cause in run(line, exit_code).output
+    assert not list(Path().glob("out*"))
