@@ -30,7 +30,7 @@ from pynori.runtime.rand import SystemRand
 if TYPE_CHECKING:
     from pynori.embed.dumps import OpenFolder
 
-DUMP_ONLY = ("types", "script", "dump_key_file")
+DUMP_ONLY = ("only", "script", "dump_key_file")
 _OPTIONS = (
     click.option(
         "--folder",
@@ -38,7 +38,7 @@ _OPTIONS = (
         help="An embedded database, in the place of --database.",
     ),
     click.option("--key-file", type=KEY_FILE, help="The key of an encrypted folder."),
-    click.option("--types", help="Dumps: take only these, such as Documents,Attachments,Indexes."),
+    click.option("--only", help="Dumps: take only these types, such as Documents,Attachments,Indexes."),
     click.option(
         "--script",
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
@@ -87,8 +87,8 @@ def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
     if given.get("gzip"):
         options["CompressionAlgorithm"] = "Gzip"
     try:
-        if given.get("types"):
-            options["OperateOnTypes"] = ",".join(sorted(types_of(given["types"])))
+        if given.get("only"):
+            options["OperateOnTypes"] = ",".join(sorted(types_of(given["only"])))
         if given.get("script"):
             script = given["script"].read_bytes()
             options["TransformScript"] = script.decode(evident_encoding(script) or "utf-8").lstrip("\ufeff")

@@ -68,8 +68,8 @@ def command(
     elif output is None and sys.stdout.isatty():
         raise click.UsageError("A dump is binary; name a file with --output.")
     elif documents_only:
-        dumps.refuse_options(given, ["types"], "--documents-only")
-        given["types"] = "Documents"
+        dumps.refuse_options(given, ["only"], "--documents-only")
+        given["only"] = "Documents"
     try:
         with nullcontext(sys.stdout.buffer) if output is None else whole_file(output) as file:
             if is_dump:

@@ -94,7 +94,7 @@ class ExtensionImport:
         if entries and int(entries[-1].time) > TIME_MAX:
             raise Malformed("a segment of a time series ends after the year 9999")
         living = [each for each in entries if each.values]
-        if not self._takes("TimeSeries", place.doc_id, len(living), len(segment), not living) or not entries:
+        if not self._takes("TimeSeries", place.doc_id, len(entries), len(segment), not living) or not entries:
             return
         change = SeriesChange(place.doc_id, place.name, by_policy=True)
         if len(living) < len(entries):

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from functools import partial
+from itertools import filterfalse
 from typing import Any
 
 from pynori.cluster.records import DEFAULTS, Record, checked_lock_mode
@@ -37,7 +38,7 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
 }
 CODE = ("Analyzers", "Sorters")
 STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
-FOR_OPERATORS = (SOLVER, "LockMode", REPLICATIONS, *STRING_TYPES)
+FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES)
 NO_BACKUPS = "a backup task names places and keys of its server; define it anew"
 
 
@@ -48,7 +49,7 @@ def _travels(setting: str) -> bool:
 def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, result: DumpResult) -> dict[str, Any]:
     """The parts that the options ask for."""
     dumped: dict[str, Any] = {"DatabaseName": record["DatabaseName"], "Encrypted": False}
-    for field in dict.fromkeys((*CONFIGURATIONS, *CODE, *FOR_OPERATORS, "Settings", *MISSING_TASKS, "PeriodicBackups")):
+    for field in (*CONFIGURATIONS, SOLVER, *CODE, *FOR_OPERATORS, "Settings", *MISSING_TASKS, "PeriodicBackups"):
         value, what = record.get(field), f"'{field}' of the record"
         if not is_set(field, value) or value == DEFAULTS.get(field) or not options.has_record_part(option_of(field)):
             continue
@@ -59,7 +60,9 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
         elif field == "PeriodicBackups" or field in MISSING_TASKS:
             result.leave_out(KIND, what, NO_BACKUPS if field == "PeriodicBackups" else "Pynori does not run such tasks")
         elif field == "Settings":
-            dumped[field] = [{name: each} for name, each in record[field].items()]
+            dumped[field] = [{name: each} for name, each in record[field].items() if _travels(name)]
+            for name in filterfalse(_travels, record[field]):
+                result.leave_out(KIND, f"setting '{name}'", "only those of indexes are exported")
         elif field in CODE:
             for name, each in record[field].items():
                 place = field if code_checks.is_csharp(each["Code"]) else OWN_PREFIX + field
@@ -85,7 +88,7 @@ class RecordImport:
         field = field.removeprefix(OWN_PREFIX)
         if value is None:
             record = self._state.records.get(self._database) or {}
-            if field in (*CONFIGURATIONS, *FOR_OPERATORS) and record.get(field) != DEFAULTS.get(field):
+            if field in (*CONFIGURATIONS, SOLVER, *FOR_OPERATORS) and record.get(field) != DEFAULTS.get(field):
                 await self._set(field, DEFAULTS.get(field))
             return
         if field in FOR_OPERATORS and not self._options.is_operator:

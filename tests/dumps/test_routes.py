@@ -80,7 +80,7 @@ def test_refused_items_are_listed(new) -> None:
         CounterGroups=[{"DocId": "nobody", "Values": {"@vals": {"a": [1, 1]}}}],
         Identities=[{"Key": "n|", "Value": "3"}], Novelties=[{"Name": "new"}],
     ))  # fmt: skip
-    named = ["PeriodicBackups", "DataDir", "Revisions", "SqlEtls", "xxx", "@id", "half", "lost", "n/7", "nobody", "new"]
+    named = ["PeriodicBackups", "DataDir", "Revisions", "SqlEtls", "xx", "@id", "half", "lost", "n/7", "nobody", "new"]
     assert len(result["LeftOut"]) == len(named) and all(f"'{each}" in " ".join(result["LeftOut"]) for each in named)
     found, record = db.content(), db.record()
     assert len(found["documents"]) == 22 and found["documents"]["Raven/Hilo/n"]["Max"] == 99

@@ -68,8 +68,8 @@ def test_mistakes(run, filled) -> None:
         ("import cut.ravendbdump --folder none", 5, "none"),
         ("import cut.ravendbdump --folder a --database a", 2, "--folder does not apply"),
         ("import cut.ravendbdump --database a --id-field a", 2, "--id-field does not apply"),
-        ("import cut.ravendbdump --database a --types Docs", 2, "no type 'Docs'"),
-        ("export --database a --types Documents", 2, "--format dump"),
+        ("import cut.ravendbdump --database a --only Docs", 2, "no type 'Docs'"),
+        ("export --database a --only Documents", 2, "--format dump"),
         (f"export --database {filled.name} -o out.ravendbdump --script late.js", 1, "too old"),
     ):
         assert cause in run(line, exit_code).output
