@@ -73,7 +73,7 @@ def test_groups_are_prepared_while_others_are_written(monkeypatch: pytest.Monkey
         class Slow:
             """The database, writing only when it is told to."""
 
-            name, node_tag = database.name, database.node_tag
+            id, name, node_tag = database.id, database.name, database.node_tag
             get, head = database.get, database.head
             last_etag = 0
 
