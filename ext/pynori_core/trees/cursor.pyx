@@ -4,6 +4,10 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, compare_bytes, load64_be, unlikely
 from pynori_core.storage cimport TREE_INTEGER, LeafEntry, TreeHeader
 
+cdef enum:
+    ENTRIES_AHEAD = 3              # of a walk, for which memory is asked
+    LINES_AHEAD = 4                # of each
+
 
 cdef void cursor_init(Cursor* cursor, Tree* tree) noexcept nogil:
     cursor.tree = tree
@@ -205,6 +209,23 @@ cdef inline int leaf_guess(const uint8_t* leaf, const void* key) noexcept nogil:
     return <int>distance
 
 
+cdef inline bint next_has_key(Cursor* cursor, const void* key) noexcept nogil:
+    """Step to the next entry of an integer leaf if it has this key, as in a scan.
+
+    Appended entries descend in their page while each is read upwards, so the processor does not see what comes.
+    """
+    cdef uint32_t position = cursor.path.slots[cursor.path.depth - 1] + 1
+    cdef const LeafEntry* entry = leaf_entry(cursor.leaf, position) if position < page_count(cursor.leaf) else NULL
+    cdef int line
+    if entry == NULL or entry.key_size != INTEGER_KEY_SIZE or load64_be(leaf_key(entry)) != load64_be(key):
+        return False
+    cursor.path.slots[cursor.path.depth - 1] = <uint16_t>position
+    if position + ENTRIES_AHEAD < page_count(cursor.leaf):
+        for line in range(LINES_AHEAD):
+            prefetch(cursor.leaf + slot_offset(cursor.leaf, position + ENTRIES_AHEAD) + line * CACHE_LINE)
+    return True
+
+
 cdef int cursor_find_near(Cursor* cursor, const void* key, size_t key_size) noexcept nogil:
     cdef bint found = False
     cdef int code = OK
@@ -213,6 +234,8 @@ cdef int cursor_find_near(Cursor* cursor, const void* key, size_t key_size) noex
         code = cursor_descend(cursor, key, key_size, &found)
         if code == OK:
             position = cursor.path.slots[cursor.path.depth - 1]
+    elif cursor.tree.flags & TREE_INTEGER and key_size == INTEGER_KEY_SIZE and next_has_key(cursor, key):
+        return cursor_load(cursor)
     else:
         if not leaf_spans(cursor, key, key_size):
             code = near_child(cursor, key, key_size)

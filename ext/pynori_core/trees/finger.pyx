@@ -3,7 +3,7 @@
 from libc.string cimport memcpy
 
 from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, unlikely
-from pynori_core.storage cimport LEAF_RUN, TREE_INTEGER, BranchEntry, LeafEntry, TreeHeader, txn_modify_range
+from pynori_core.storage cimport LEAF_RUN, TREE_INTEGER, Env, LeafEntry, PageHeader, txn_modify, txn_modify_range
 
 
 cdef void finger_init(Finger* finger, Tree* tree) noexcept nogil:
@@ -28,30 +28,49 @@ cdef int finger_get(Finger* finger, const void* key, size_t key_size, Value* val
 cdef uint8_t* finger_reserve(Finger* finger, const void* key, size_t key_size, uint64_t value_size) noexcept nogil:
     cdef Tree* tree = finger.tree
     cdef const uint8_t* leaf = NULL
-    cdef const LeafEntry* old
-    cdef TreeHeader* header
+    cdef const LeafEntry* old = NULL
     cdef uint8_t* place
     cdef uint32_t start
     cdef int code = finger_move(finger, <const uint8_t*>key, key_size, &leaf)
     if code == OK:
         old = leaf_entry(leaf, finger.near)
-        if old != NULL and not old.flags & LEAF_RUN and old.value_size == value_size:
-            start = <uint32_t>(leaf_value(old) - leaf)
-            place = txn_modify_range(tree.txn, finger.path.pages[finger.path.depth - 1], start, start + old.value_size)
-            return place + start if place != NULL else NULL
-    if code != E_NOT_FOUND or key_size + value_size > INLINE_SIZE_MAX:
+    if key_size + value_size > INLINE_SIZE_MAX or (code != E_NOT_FOUND and (old == NULL or old.flags & LEAF_RUN)):
         return tree_reserve(tree, key, key_size, value_size, PUT_UPSERT)
-    header = header_modify(tree)
-    if unlikely(header == NULL):
+    if old != NULL and old.value_size == value_size:
+        start = <uint32_t>(leaf_value(old) - leaf)
+        place = txn_modify_range(tree.txn, finger.path.pages[finger.path.depth - 1], start, start + old.value_size)
+        return place + start if place != NULL else NULL
+    if finger.own == NULL:
+        finger.savepoint = savepoint_number(tree)
+        finger.header = header_modify(tree)
+        finger.own = txn_modify(tree.txn, finger.path.pages[finger.path.depth - 1])
+    if unlikely(tree.txn.error.code != OK):
         return NULL
-    header.entries += 1
+    if old == NULL:
+        finger.header.entries += 1
+    elif unlikely(not page_remove(finger.own, finger.near)):
+        tree_corrupt(tree, finger.path.pages[finger.path.depth - 1], "entries overlap")
+        return NULL
+    place = finger_insert(finger, key, key_size, <uint32_t>value_size)
+    return place + LEAF_KEY_OFFSET + key_size if place != NULL else NULL
+
+
+cdef inline uint8_t* finger_insert(Finger* finger, const void* key, size_t key_size,
+                                   uint32_t value_size) noexcept nogil:
+    """As leaf_put, without looking up the leaf while its gap has room."""
+    cdef uint32_t size = leaf_entry_size(key_size, value_size)
+    cdef uint8_t* leaf = finger.own
+    cdef uint8_t* place
     finger.near = finger.path.slots[finger.path.depth - 1]
-    place = leaf_put(tree, &finger.path, leaf, key, key_size, <uint32_t>value_size)
-    return <uint8_t*>leaf_value(<LeafEntry*>place) if place != NULL else NULL
+    if unlikely(page_gap(leaf) < size + SLOT_SIZE):
+        return leaf_put(finger.tree, &finger.path, leaf, key, key_size, value_size)
+    run_note(leaf, finger.near, (<PageHeader*>leaf).insert_run + 1 if run_goes_on(leaf, finger.near) else 1)
+    place = page_insert(leaf, finger.near, size)
+    leaf_entry_fill(place, size, key, key_size, value_size)
+    return place
 
 
 cdef uint8_t* finger_update(Finger* finger, const void* key, size_t key_size, uint64_t* value_size) noexcept nogil:
-    """As tree_update."""
     cdef const uint8_t* leaf = NULL
     if finger_move(finger, <const uint8_t*>key, key_size, &leaf) != OK:
         return NULL
@@ -68,6 +87,24 @@ cdef int finger_put(Finger* finger, const void* key, size_t key_size, const void
     return OK
 
 
+cdef int finger_delete(Finger* finger, const void* key, size_t key_size) noexcept nogil:
+    cdef const uint8_t* leaf = NULL
+    cdef int code = finger_move(finger, <const uint8_t*>key, key_size, &leaf)
+    if code != OK:
+        return code
+    finger.near -= finger.near > 0
+    finger.tree.last_page = finger.path.pages[finger.path.depth - 1]   # the page that leaf_delete changes
+    return leaf_delete(finger.tree, &finger.path, leaf) or pages_merge(finger.tree, &finger.path, finger.path.depth - 1)
+
+
+cdef int finger_seek_before(Finger* finger, Cursor* cursor, const void* key, size_t key_size) noexcept nogil:
+    cdef int code = finger_move(finger, <const uint8_t*>key, key_size, &cursor.leaf)
+    cursor.path = finger.path
+    if code == E_NOT_FOUND:
+        return cursor_previous(cursor)
+    return code or cursor_load(cursor)
+
+
 cdef int finger_move(Finger* finger, const uint8_t* key, size_t key_size, const uint8_t** leaf) noexcept nogil:
     """Lead the path to the key, or with E_NOT_FOUND to where it belongs."""
     cdef Tree* tree = finger.tree
@@ -78,7 +115,11 @@ cdef int finger_move(Finger* finger, const uint8_t* key, size_t key_size, const 
     if unlikely(not key_valid(tree, key_size)):
         return E_INVALID
     if path.depth and finger.stamp == tree.txn.stamp:
-        leaf[0] = tree_page(tree, path.pages[path.depth - 1], 0)
+        if finger.own != NULL and finger.savepoint != savepoint_number(tree):
+            finger.own = NULL
+        leaf[0] = finger.own
+        if leaf[0] == NULL:
+            leaf[0] = tree_page(tree, path.pages[path.depth - 1], 0)
         if leaf[0] != NULL:
             position = finger_search(finger, leaf[0], key, key_size, &found)
     if position < 0:
@@ -87,10 +128,16 @@ cdef int finger_move(Finger* finger, const uint8_t* key, size_t key_size, const 
             path.depth = 0
             return code
         finger.stamp = tree.txn.stamp
+        finger.own = NULL
+        finger.knows_bound = False
         position = path.slots[path.depth - 1]
     path.slots[path.depth - 1] = position
     finger.near = position if found or position == 0 else position - 1
     return OK if found else E_NOT_FOUND
+
+
+cdef inline uint32_t savepoint_number(const Tree* tree) noexcept nogil:
+    return (<const Env*>tree.txn.env).writer.savepoint
 
 
 cdef inline int finger_search(Finger* finger, const uint8_t* leaf, const uint8_t* key, size_t key_size,
@@ -116,17 +163,25 @@ cdef inline int finger_search(Finger* finger, const uint8_t* leaf, const uint8_t
     return leaf_search(leaf, finger.tree.flags & TREE_INTEGER, key, key_size, found)
 
 
-cdef bint before_next_leaf(Finger* finger, const uint8_t* key, size_t key_size) noexcept nogil:
+cdef inline bint before_next_leaf(Finger* finger, const uint8_t* key, size_t key_size) noexcept nogil:
     """Whether the key lies below the separator that ends the finger's leaf."""
+    if not finger.knows_bound:
+        finger.knows_bound = bound_find(finger)
+    return finger.knows_bound and (
+        finger.bound == NULL or compare_keys(branch_key(finger.bound), finger.bound.key_size, key, key_size) > 0)
+
+
+cdef bint bound_find(Finger* finger) noexcept nogil:
+    """False: a branch is damaged, which the descent will report."""
     cdef const Path* path = &finger.path
-    cdef const BranchEntry* separator
     cdef const uint8_t* page
     cdef int level
+    finger.bound = NULL
     for level in range(path.depth - 2, -1, -1):
         page = tree_page(finger.tree, path.pages[level], path.depth - 1 - level)
         if unlikely(page == NULL):
             return False
         if path.slots[level] < page_count(page):
-            separator = branch_entry(page, path.slots[level])
-            return separator != NULL and compare_keys(branch_key(separator), separator.key_size, key, key_size) > 0
+            finger.bound = branch_entry(page, path.slots[level])
+            return finger.bound != NULL
     return True

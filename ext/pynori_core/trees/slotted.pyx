@@ -73,7 +73,8 @@ cdef uint8_t* page_insert(uint8_t* page, uint32_t position, uint32_t size) noexc
         if unlikely(not page_compact(page)) or unlikely(page_gap(page) < size + SLOT_SIZE):
             return NULL
     slot = page + SLOTS_START + SLOT_SIZE * position
-    memmove(slot + SLOT_SIZE, slot, header.lower - SLOTS_START - SLOT_SIZE * position)
+    if position < header.count:
+        memmove(slot + SLOT_SIZE, slot, header.lower - SLOTS_START - SLOT_SIZE * position)
     header.upper = <uint16_t>(header.upper - size)
     header.lower = <uint16_t>(header.lower + SLOT_SIZE)
     header.count += 1
