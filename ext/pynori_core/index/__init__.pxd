@@ -2,6 +2,7 @@
 
 include "matches.pxd"
 include "posting.pxd"
+include "sorting.pxd"
 include "batch.pxd"
 include "entry.pxd"
 include "times.pxd"

@@ -298,6 +298,17 @@ class IndexWriter:
     """One write transaction: all of it is durable after `commit`, or nothing. Leaving the `with` block without an
     exception commits. What was put is seen by the writer's own `entries_of` and `meta` only."""
 
+    def merge(self) -> None:
+        """Bring what was put into the trees now, so that `changed_bytes` counts its pages."""
+
+    @property
+    def size_before_bytes(self) -> int:
+        """Of all pages that the index had when this writer began."""
+
+    @property
+    def rewritten_bytes(self) -> int:
+        """The part of `changed_bytes` in pages that were there before, which each further commit may write again."""
+
     @property
     def changed_bytes(self) -> int:
         """The memory of the pages that it has changed, and of the entries that are not in pages yet."""

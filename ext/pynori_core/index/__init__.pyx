@@ -5,6 +5,7 @@ One extension module, its parts from the bottom up: a part uses those above it i
 
 include "matches.pyx"
 include "posting.pyx"
+include "sorting.pyx"
 include "batch.pyx"
 include "entry.pyx"
 include "times.pyx"

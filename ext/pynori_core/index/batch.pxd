@@ -1,4 +1,4 @@
-"""What is to be put into an index, gathered in memory: documents, their entries as records, and how it is sorted.
+"""What is to be put into an index, gathered in memory: documents, and their entries as records.
 
 A writer calls `batch_document`, then for each entry `batch_term` and `batch_token` as often as it likes and
 `batch_entry`, then `batch_document_end`. A document that comes twice counts as it came last. `batch_flush` merges a
@@ -52,12 +52,6 @@ cdef struct IndexBatch:
     size_t id_size
     BatchEntry** tail                  # where the next entry of the current document is hung
 
-cdef struct SortItem:                  # bytes to be sorted, and whose they are
-    uint64_t cache                     # the next 8 bytes to compare
-    const uint8_t* data
-    uint32_t size
-    uint32_t index
-
 cdef void batch_init(IndexBatch* batch) noexcept nogil
 cdef void batch_release(IndexBatch* batch) noexcept nogil
 cdef void batch_clear(IndexBatch* batch) noexcept nogil
@@ -72,8 +66,3 @@ cdef int batch_entry(IndexBatch* batch, const uint8_t* stored, size_t stored_siz
 cdef void batch_document_end(IndexBatch* batch) noexcept nogil
 # The current document has no entries after all.
 cdef void batch_document_drop(IndexBatch* batch) noexcept nogil
-
-# Sorts by bytes. No item may be the beginning of another one, but for equal ones. `depth`: bytes that are in the caches
-# already and equal within what they do not tell apart: 0 fills the caches first.
-cdef void sort_bytes(SortItem* items, size_t count, uint32_t depth) noexcept nogil
-cdef uint64_t sort_cache(const uint8_t* data, uint32_t size, uint32_t depth) noexcept nogil

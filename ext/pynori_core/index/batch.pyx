@@ -1,22 +1,20 @@
-"""Gather documents for an index; sort byte strings."""
+"""Gather documents for an index."""
 
 from libc.stdint cimport UINT16_MAX, uint16_t
 from libc.stdlib cimport free, qsort, realloc
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_NO_MEMORY, E_TOO_LARGE, OK, arena_init, arena_release, arena_reset, arena_take, compare_bytes, hash64, load64_be,
+    E_NO_MEMORY, E_TOO_LARGE, OK, arena_init, arena_release, arena_reset, arena_take, compare_bytes, hash64,
     output_append, output_clear, output_init, output_release, output_reserve, store64,
 )
 from pynori_core.documents cimport identifier_key
-from pynori_core.trees cimport prefetch
 
 cdef enum:
     DOCUMENTS_FIRST = 256
     EACH_FIRST = 64
     FEW_TERMS = 24                 # sorted by insertion
     HEADS_SIZE_MAX = 32            # of one field in a record: number, hash, tokens, size
-    SORT_FEW = 16
 
 
 cdef void batch_init(IndexBatch* batch) noexcept nogil:
@@ -284,112 +282,3 @@ cdef void batch_document_drop(IndexBatch* batch) noexcept nogil:
     batch.documents[batch.count - 1].entries = NULL
     batch.documents[batch.count - 1].entry_count = 0
     batch_document_end(batch)
-
-
-# ---- sorting
-
-cdef uint64_t sort_cache(const uint8_t* data, uint32_t size, uint32_t depth) noexcept nogil:
-    cdef uint64_t value = 0
-    cdef uint32_t index
-    if depth + 8 <= size:
-        return load64_be(data + depth)
-    if size >= 8 and depth < size:
-        return load64_be(data + size - 8) << (8 * (depth + 8 - size))
-    for index in range(depth, size):
-        value |= <uint64_t>data[index] << (56 - 8 * (index - depth))
-    return value
-
-
-cdef void sort_few(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    """By insertion; `depth` is where the bytes behind the caches begin."""
-    cdef SortItem moved
-    cdef size_t index, place
-    for index in range(1, count):
-        moved = items[index]
-        place = index
-        while place > 0 and item_less(&moved, &items[place - 1], depth):
-            items[place] = items[place - 1]
-            place -= 1
-        items[place] = moved
-
-
-cdef inline bint item_less(const SortItem* left, const SortItem* right, uint32_t depth) noexcept nogil:
-    if left.cache != right.cache:
-        return left.cache < right.cache
-    if left.size <= depth or right.size <= depth:
-        return left.size < right.size
-    return compare_bytes(left.data + depth, left.size - depth, right.data + depth, right.size - depth) < 0
-
-
-cdef inline uint64_t middle_of(uint64_t a, uint64_t b, uint64_t c) noexcept nogil:
-    if a > b:
-        a, b = b, a
-    return a if c < a else (c if c < b else b)
-
-
-cdef void sort_bytes(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    cdef size_t index
-    if depth == 0:
-        for index in range(count):
-            items[index].cache = sort_cache(items[index].data, items[index].size, 0)
-        depth = 8
-    sort_deep(items, count, depth)
-
-
-cdef void sort_deep(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    """Quicksort by the caches; those that are equal get the next 8 bytes and are sorted by them.
-
-    The larger part goes on in the loop, so that the stack stays small.
-    """
-    cdef uint64_t pivot
-    cdef size_t split
-    cdef bint equal
-    while count > SORT_FEW:
-        pivot = pivot_of(items, count)
-        split = partition(items, count, pivot - 1) if pivot else 0
-        equal = split == 0             # the pivot is the lowest: split off those that equal it
-        if equal:
-            split = partition(items, count, pivot)
-        if not equal or caches_refill(items, split, depth):
-            if split > count - split:
-                sort_deep(items + split, count - split, depth)
-                count = split
-                depth += 8 * equal
-                continue
-            sort_deep(items, split, depth + 8 * equal)
-        items += split
-        count -= split
-    sort_few(items, count, depth)
-
-
-cdef inline uint64_t pivot_of(const SortItem* items, size_t count) noexcept nogil:
-    """Of three scattered items: ids that count up have patterns that defeat fixed places."""
-    cdef uint64_t dice = (count + items[0].cache + items[0].index) * <uint64_t>0x9E3779B97F4A7C15
-    cdef size_t third = count // 3
-    cdef size_t place = ((dice >> 32) * third) >> 32
-    return middle_of(items[place].cache, items[third + place].cache, items[count - 1 - place].cache)
-
-
-cdef size_t partition(SortItem* items, size_t count, uint64_t highest) noexcept nogil:
-    """Move the items with caches up to `highest` to the front, without a branch; returns their number."""
-    cdef SortItem moved
-    cdef size_t front = 0
-    cdef size_t index
-    for index in range(count):
-        moved = items[index]
-        items[index] = items[front]
-        items[front] = moved
-        front += moved.cache <= highest
-    return front
-
-
-cdef bint caches_refill(SortItem* items, size_t count, uint32_t depth) noexcept nogil:
-    """False when no item has further bytes."""
-    cdef size_t index
-    cdef bint more = False
-    for index in range(count):
-        if index + SORT_FEW < count:
-            prefetch(items[index + SORT_FEW].data)
-        more |= items[index].size > depth
-        items[index].cache = sort_cache(items[index].data, items[index].size, depth)
-    return more

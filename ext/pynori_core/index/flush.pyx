@@ -9,8 +9,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.storage cimport TreeHeader
 from pynori_core.trees cimport (
-    Cursor, Finger, Value, cursor_first, cursor_init, cursor_next, cursor_seek_before, finger_get, finger_init,
-    finger_put, prefetch, tree_delete, tree_header,
+    Cursor, Finger, Value, cursor_first, cursor_init, cursor_next, finger_delete, finger_get, finger_init,
+    finger_put, finger_seek_before, prefetch, tree_header,
 )
 
 cdef enum:
@@ -85,8 +85,7 @@ cdef int batch_flush(IndexBatch* batch, IndexTrees* trees, FlushCounts* counts) 
         code = documents_find(&flush)
     if code == OK:
         entries_number(&flush)
-        documents_order(&flush)
-        code = documents_compare(&flush, counts)
+        code = documents_order(&flush) or documents_compare(&flush, counts)
     if code == OK:
         code = entries_write(&flush)
     if code == OK:
@@ -146,7 +145,6 @@ cdef int documents_find(Flush* flush) noexcept nogil:
     cdef const TreeHeader* header = tree_header(&flush.trees.documents)
     cdef Value value
     cdef size_t index
-    cdef uint32_t newest
     cdef int code
     if header == NULL:
         return flush.trees.txn.error.code
@@ -154,18 +152,11 @@ cdef int documents_find(Flush* flush) noexcept nogil:
         flush.items[index].data = batch.documents[index].key
         flush.items[index].size = batch.documents[index].key_size
         flush.items[index].index = <uint32_t>index
-    sort_bytes(flush.items, batch.count, 0)
-    newest = 0
+    if sort_bytes(flush.items, batch.count, 0) != OK:
+        return E_NO_MEMORY
     for index in range(1, batch.count):
-        if (flush.items[index].size == flush.items[newest].size
-                and memcmp(flush.items[index].data, flush.items[newest].data, flush.items[index].size) == 0):
-            if flush.items[index].index > flush.items[newest].index:
-                batch.documents[flush.items[newest].index].superseded = True
-                newest = <uint32_t>index
-            else:
-                batch.documents[flush.items[index].index].superseded = True
-        else:
-            newest = <uint32_t>index
+        if sorted_same(&flush.items[index - 1], &flush.items[index]):
+            batch.documents[flush.items[index - 1].index].superseded = True
     if header.entries == 0:
         return OK
     finger_init(&flush.finger, &flush.trees.documents)
@@ -198,7 +189,7 @@ cdef int document_old(Flush* flush, BatchDocument* document, const Value* value)
     return OK
 
 
-cdef void documents_order(Flush* flush) noexcept nogil:
+cdef int documents_order(Flush* flush) noexcept nogil:
     """Fill flush.by_entry, so that records, columns and lengths are changed from left to right."""
     cdef const BatchDocument* document
     cdef bint ascending = True
@@ -209,8 +200,7 @@ cdef void documents_order(Flush* flush) noexcept nogil:
         place = document.old[0] if document.old_count else flush.first_new + index
         flush.by_entry[index] = SortItem(place, NULL, 0, <uint32_t>index)
         ascending &= index == 0 or flush.by_entry[index - 1].cache < place
-    if not ascending:
-        sort_bytes(flush.by_entry, flush.batch.count, 8)
+    return OK if ascending else sort_bytes(flush.by_entry, flush.batch.count, 8)
 
 
 cdef void entries_number(Flush* flush) noexcept nogil:
@@ -246,6 +236,7 @@ cdef int documents_compare(Flush* flush, FlushCounts* counts) noexcept nogil:
     cdef size_t index
     cdef uint32_t place
     cdef int code = OK
+    finger_init(&flush.finger, &flush.trees.lengths)
     cursor_init(&flush.entries, &flush.trees.entries)
     for index in range(batch.count):
         document = document_at(flush, flush.by_entry, index)
@@ -282,7 +273,7 @@ cdef int flush_documents(Flush* flush) noexcept nogil:
         if document.superseded or document.entry_count == document.old_count:
             continue
         if document.entry_count == 0:
-            code = tree_delete(&flush.trees.documents, document.key, document.key_size)
+            code = finger_delete(&flush.finger, document.key, document.key_size)
         elif document.entry_count == 1:
             size = varint_write(bytes, document.entries.id)
             code = finger_put(&flush.finger, document.key, document.key_size, bytes, size)
@@ -326,7 +317,7 @@ cdef int entries_write(Flush* flush) noexcept nogil:
             place += 1
         while place < document.old_count:
             store64_be(key, document.old[place])
-            code = tree_delete(&flush.trees.entries, key, sizeof(key))
+            code = finger_delete(&flush.finger, key, sizeof(key))
             if code != OK:
                 return code
             place += 1
@@ -491,7 +482,7 @@ cdef int presence_note(Flush* flush, uint32_t field, uint64_t id, bint removed) 
 
 cdef int tokens_note(Flush* flush, uint32_t field, uint64_t id, uint64_t old, uint64_t new) noexcept nogil:
     flush.trees.fields.records[field].tokens += new - old
-    return length_write(flush.trees, field, id, new) if old != new else OK
+    return length_write(flush.trees, &flush.finger, field, id, new) if old != new else OK
 
 
 # ---- changes by term
@@ -607,7 +598,9 @@ cdef int terms_write(Flush* flush) noexcept nogil:
         items[index].size = group.size
         items[index].index = <uint32_t>index
         items[index].cache = group_cache(group)
-    sort_bytes(items, flush.group_count, 6)
+    if sort_bytes(items, flush.group_count, 6) != OK:
+        free(items)
+        return E_NO_MEMORY
     cursor_init(&flush.cursor, &flush.trees.terms)
     finger_init(&flush.finger, &flush.trees.terms)
     changes_order(flush, items)
@@ -740,7 +733,7 @@ cdef int block_find(Flush* flush, const uint8_t* key, size_t prefix, bint* found
     flush.old.count = 0
     if term_is_new(flush, key, prefix):
         return OK
-    code = cursor_seek_before(cursor, key, prefix + 8)
+    code = finger_seek_before(&flush.finger, cursor, key, prefix + 8)
     if code == E_NOT_FOUND:
         code = cursor_first(cursor)
     elif code == OK and not at_term(cursor, key, prefix):
@@ -797,7 +790,7 @@ cdef int blocks_write(Flush* flush, uint8_t* key, size_t prefix, bint found, uin
         return E_NO_MEMORY
     if found and (merged.count == 0 or merged.ids[0] != old_first):
         store64_be(key + prefix, old_first)
-        code = tree_delete(&flush.trees.terms, key, prefix + 8)
+        code = finger_delete(&flush.finger, key, prefix + 8)
         if code != OK:
             return code
     return blocks_put(flush, key, prefix)

@@ -10,7 +10,7 @@ from libc.string cimport memcpy
 
 from pynori_core.base cimport OK, load64, load64_be, store64_be
 from pynori_core.storage cimport Txn
-from pynori_core.trees cimport Cursor, Tree, Value
+from pynori_core.trees cimport Cursor, Finger, Tree, Value
 
 cdef enum:
     INDEX_FORMAT = 3                   # earlier ones are read as they are: they only lack some flags
@@ -118,7 +118,8 @@ cdef int block_at(IndexTrees* trees, Cursor* cursor, Block* block) noexcept nogi
 # Tokens of an entry in a text field, 0 if none; `group` and `lengths` keep the last block (group begins as UINT64_MAX).
 cdef uint32_t length_read(IndexTrees* trees, uint32_t field, uint64_t id, uint64_t* group,
                           const uint8_t** lengths) noexcept nogil
-cdef int length_write(IndexTrees* trees, uint32_t field, uint64_t id, uint64_t tokens) noexcept nogil
+# `finger` is one in `lengths`.
+cdef int length_write(IndexTrees* trees, Finger* finger, uint32_t field, uint64_t id, uint64_t tokens) noexcept nogil
 
 # Columns: for each entry the first 8 bytes of its lowest term in a field that is no text, as a big-endian number, which
 # compares as the terms do unless it is equal; 0: the entry does not have the field. They answer in one look at memory

@@ -10,8 +10,8 @@ from pynori_core.base cimport (
 from pynori_core.storage cimport TREE_INTEGER
 from pynori_core.documents cimport monotonic_ns
 from pynori_core.trees cimport (
-    PUT_UPSERT, cursor_find_near, cursor_init, cursor_next, cursor_seek, cursor_value, tree_create, tree_get, tree_open,
-    tree_put, tree_reserve, tree_update,
+    PUT_UPSERT, cursor_find_near, cursor_init, cursor_next, cursor_seek, cursor_value, finger_update, tree_create,
+    tree_get, tree_open, tree_put, tree_reserve, tree_update,
 )
 
 cdef enum:
@@ -293,14 +293,14 @@ cdef uint32_t length_read(IndexTrees* trees, uint32_t field, uint64_t id, uint64
     return load16(lengths[0] + 2 * (id & ((1 << LENGTHS_SHIFT) - 1)))
 
 
-cdef int length_write(IndexTrees* trees, uint32_t field, uint64_t id, uint64_t tokens) noexcept nogil:
+cdef int length_write(IndexTrees* trees, Finger* finger, uint32_t field, uint64_t id, uint64_t tokens) noexcept nogil:
     cdef uint8_t key[10]
     cdef uint64_t size = LENGTHS_SIZE
     cdef uint8_t* lengths
     if tokens > LENGTH_MAX:
         tokens = LENGTH_MAX
     lengths_key(key, field, id >> LENGTHS_SHIFT)
-    lengths = tree_update(&trees.lengths, key, sizeof(key), &size)
+    lengths = finger_update(finger, key, sizeof(key), &size)
     if lengths == NULL and trees.txn.error.code == OK:
         if tokens == 0:
             return OK

@@ -4,7 +4,7 @@ cimport cython
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_GET_SIZE
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize, PyUnicode_DecodeUTF8
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t
+from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
@@ -16,7 +16,7 @@ from pynori_core.documents cimport (
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_OBJECT, BlittableValue, FieldSink, blittable_get, blittable_root,
 )
-from pynori_core.storage cimport PAGE_SIZE
+from pynori_core.storage cimport PAGE_SIZE, Allocation, Env
 from pynori_core.trees cimport PUT_UPSERT, SET_ALL, tree_delete, tree_put
 from pynori_core.base import CorruptError
 
@@ -92,6 +92,22 @@ cdef class IndexWriter:
     def changed_bytes(self):
         self.live()
         return self.txn.owner.env.writer.touched_pages * PAGE_SIZE + batch_bytes(&self.batch)
+
+    @property
+    def size_before_bytes(self):
+        self.live()
+        return used_pages(&self.txn.owner.env.sealed) * PAGE_SIZE
+
+    @property
+    def rewritten_bytes(self):
+        self.live()
+        cdef const Env* env = self.txn.owner.env
+        cdef int64_t added_pages = used_pages(&env.writer.allocation) - used_pages(&env.sealed)
+        return (<int64_t>env.writer.touched_pages - max(0, added_pages)) * PAGE_SIZE
+
+    def merge(self):
+        self.live()
+        self.flush()
 
     def fields(self):
         self.live()
@@ -287,6 +303,10 @@ cdef class IndexWriter:
         batch_release(&self.batch)
         if self.txn is not None:
             self.txn.abort()
+
+
+cdef inline int64_t used_pages(const Allocation* allocation) noexcept nogil:
+    return <int64_t>(allocation.file_pages - allocation.free_pages)
 
 
 cdef IndexWriter writer_open(WriteTxn txn):

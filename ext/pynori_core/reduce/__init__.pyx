@@ -4,6 +4,7 @@ One extension module, its parts from the bottom up: a part uses those above it i
 """
 
 include "rows.pyx"
+include "mapped.pyx"
 include "groups.pyx"
 include "results.pyx"
 include "store.pyx"

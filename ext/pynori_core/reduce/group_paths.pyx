@@ -218,7 +218,7 @@ cdef int row_map(GroupFeed* feed, const FeedDocument* document, size_t row, Sums
         code = code or part_write(feed, document, index, row)
     output_byte(out, c"]")
     key_size = out.size - start
-    if row == REDUCE_ROWS_MAX or out.size > REDUCE_KEY_SIZE_MAX:
+    if row == REDUCE_ROWS_MAX or out.size - feed.state.first_byte > REDUCE_KEY_SIZE_MAX:
         error_set(&work_of(feed).error, E_EXPRESSION,
                   b"a document gives at most %d rows to groups, with at most %d bytes together",
                   <int>REDUCE_ROWS_MAX, <int>REDUCE_KEY_SIZE_MAX)

@@ -51,7 +51,8 @@ cdef int reduction_begin(Reduction* reduction) noexcept nogil:
     state.dirty_count = state.dirty_capacity = 0
     for index in range(count):
         chunks[index] = SortItem(0, <const uint8_t*>&reduction.dirty[index], sizeof(DirtyChunk), 0)
-    sort_bytes(chunks, count, 0)
+    if sort_bytes(chunks, count, 0) != OK:
+        return reduce_no_memory(state)
     for index in range(1, count + 1):
         if code == OK and (index == count or memcmp(chunks[index].data, chunks[start].data, GROUP_SIZE) != 0):
             code = changed_add(reduction, chunks + start, index - start)
@@ -220,15 +221,14 @@ cdef int reduction_end(Reduction* reduction) noexcept nogil:
         group = &reduction.groups[index]
         reduction.by_key[index] = SortItem(0, group.key, <uint32_t>group.key_size, <uint32_t>index)
         if group.record.rows == 0:
-            code = (partials_drop(reduction.state, group.id)
+            code = ((partials_drop(reduction.state, group.id) if levels_of(group) else OK)
                     or group_drop(reduction.state, group.id, group.key, group.key_size))
         elif group.record.broken != group.failed:
             group.record.broken = group.failed
             code = group_write(reduction.state, group.id, &group.record, group.key, group.key_size)
         if code != OK:
             return code
-    sort_bytes(reduction.by_key, reduction.count, 0)
-    return OK
+    return OK if sort_bytes(reduction.by_key, reduction.count, 0) == OK else reduce_no_memory(reduction.state)
 
 
 cdef int partials_drop(ReduceState* state, const uint8_t* group) noexcept nogil:

@@ -136,7 +136,8 @@ cdef int row_of(GroupFeed* feed, const Item* item, const uint8_t* data, size_t s
         if code != OK:
             return refuse(feed.program, item, b"Reduce", &error)
     key_size = out.size - start
-    if key_size > REDUCE_KEY_SIZE_MAX or size > REDUCE_ROW_SIZE_MAX or feed.state.mapped_count >= REDUCE_ROWS_MAX:
+    if (key_size > REDUCE_KEY_SIZE_MAX or size > REDUCE_ROW_SIZE_MAX
+            or feed.state.mapped_count - feed.state.first_row >= REDUCE_ROWS_MAX):
         error_set(&error, E_EXPRESSION, b"a key has up to %d bytes, a row up to %d, a document up to %d rows",
                   <int>REDUCE_KEY_SIZE_MAX, <int>REDUCE_ROW_SIZE_MAX, <int>REDUCE_ROWS_MAX)
         return refuse(feed.program, item, b"Reduce", &error)

@@ -1,7 +1,7 @@
 """The state of a map-reduce index: rows by group, and partial results over chunks of rows.
 
-Its trees lie beside those of the index, in the same environment and transaction. Groups and their rows are numbered as
-they come, so new ones are appended, and only the tree of keys is written at random. An index of an earlier format has
+Its trees lie beside those of the index, in the same environment and transaction. Groups and their rows are numbered
+upwards, so new ones are appended, and only the tree of keys is written at random. An index of an earlier format has
 no such tree: there a group is the hash of its key. FORMAT.md of pynori/indexes describes keys and values.
 """
 
@@ -37,13 +37,19 @@ cdef struct DirtyChunk:
     uint8_t group[16]
     uint8_t chunk[8]                   # big endian, so that all of it sorts as bytes
 
-cdef struct MappedRow:                 # of the document that is being put; pointers, or offsets until it is
+cdef struct MappedRow:                 # that comes, stays or leaves
     uint8_t group[16]
-    const uint8_t* key
-    const uint8_t* row
-    uint32_t key_size
+    uint8_t number[8]                  # big endian, so both are its key in the tree; all ones until a new row has one
+    size_t offset                      # of its key in ReduceState.bytes; the row follows
+    uint32_t key_size                  # 0: it leaves
     uint32_t row_size
-    uint32_t order
+
+cdef struct MappedDocument:
+    size_t offset                      # of its lower-cased id in ReduceState.bytes
+    uint32_t key_size
+    uint32_t first                     # of its rows in ReduceState.mapped
+    uint32_t count
+    bint moves                         # a row comes or leaves
 
 cdef struct ReduceTrees:
     Txn* txn
@@ -61,10 +67,16 @@ cdef struct ReduceState:
     DirtyChunk* dirty                  # malloc'd
     size_t dirty_count
     size_t dirty_capacity
+    # Documents that are gathered and not yet in the trees, each once.
+    MappedDocument* gathered           # malloc'd
+    size_t gathered_count
+    size_t gathered_capacity
     MappedRow* mapped                  # malloc'd
     size_t mapped_count
     size_t mapped_capacity
-    Output bytes                       # keys and rows that `mapped` leads into
+    Output bytes                       # their ids, keys and rows
+    size_t first_row                   # where the document that is being mapped begins in `mapped`
+    size_t first_byte                  # and in `bytes`
     Output spare
 
 # A row whose key and bytes were appended to state.bytes, in this order.

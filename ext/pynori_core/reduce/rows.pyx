@@ -1,15 +1,15 @@
-"""Find the groups of keys, and replace the rows that a document gives."""
+"""Open the trees of rows, and find, write and drop groups."""
 
-from libc.stdlib cimport qsort, realloc
+from libc.stdlib cimport realloc
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, hash128, load64_be, output_append, output_clear, output_init,
-    output_release, output_reserve, store64, store64_be,
+    E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, hash128, load64_be, output_append, output_init,
+    output_release, store64, store64_be,
 )
 from pynori_core.trees cimport (
-    INLINE_SIZE_MAX, Cursor, Value, cursor_init, cursor_last, finger_get, finger_init, finger_put, finger_reserve,
-    tree_create, tree_delete, tree_open,
+    INLINE_SIZE_MAX, Cursor, Value, cursor_init, cursor_last, finger_delete, finger_get, finger_init, finger_put,
+    finger_reserve, tree_create, tree_open,
 )
 
 cdef enum:
@@ -53,11 +53,6 @@ cdef int reduce_corrupt(ReduceState* state, const char* what) noexcept nogil:
 cdef int reduce_no_memory(ReduceState* state) noexcept nogil:
     error_set(&state.trees.txn.error, E_NO_MEMORY, b"no memory for the rows of a map-reduce index")
     return E_NO_MEMORY
-
-
-cdef inline void row_key(uint8_t* key, const uint8_t* group, uint64_t row) noexcept nogil:
-    memcpy(key, group, GROUP_SIZE)
-    store64_be(key + GROUP_SIZE, row)
 
 
 cdef bint grow(void** memory, size_t* capacity, size_t item_size) noexcept nogil:
@@ -169,164 +164,7 @@ cdef int group_update(ReduceState* state, const uint8_t* group, const GroupRecor
 
 cdef int group_drop(ReduceState* state, const uint8_t* group, const uint8_t* key, size_t key_size) noexcept nogil:
     cdef uint8_t listed[KEY_LISTED_ROOM]
-    cdef int code = tree_delete(&state.trees.groups, group, GROUP_SIZE)
+    cdef int code = finger_delete(&state.groups, group, GROUP_SIZE)
     if code == OK and state.next_group:
-        code = tree_delete(&state.trees.keys, listed, key_listed(key, key_size, listed))
+        code = finger_delete(&state.keys, listed, key_listed(key, key_size, listed))
     return reduce_corrupt(state, b"X12 violated: no key leads to a group") if code == E_NOT_FOUND else code
-
-
-# ---- the rows of a document
-
-cdef void mapped_begin(ReduceState* state) noexcept nogil:
-    state.mapped_count = 0
-    output_clear(&state.bytes)
-
-
-cdef int mapped_push(ReduceState* state, size_t key_size, size_t row_size) noexcept nogil:
-    """A row whose key and bytes were appended to state.bytes, in this order."""
-    cdef MappedRow* mapped
-    if state.bytes.failure != OK:
-        return reduce_no_memory(state)
-    if state.mapped_count == state.mapped_capacity:
-        if state.mapped_count >= REDUCE_ROWS_MAX or not grow(
-                <void**>&state.mapped, &state.mapped_capacity, sizeof(MappedRow)):
-            return reduce_no_memory(state)
-    mapped = &state.mapped[state.mapped_count]
-    mapped.key = <const uint8_t*>(state.bytes.size - row_size - key_size)
-    mapped.row = <const uint8_t*>(state.bytes.size - row_size)
-    mapped.key_size = <uint32_t>key_size
-    mapped.row_size = <uint32_t>row_size
-    mapped.order = <uint32_t>state.mapped_count
-    state.mapped_count += 1
-    return OK
-
-
-cdef int mapped_compare(const void* left, const void* right) noexcept nogil:
-    cdef int order = memcmp((<const MappedRow*>left).group, (<const MappedRow*>right).group, GROUP_SIZE)
-    if order:
-        return order
-    return <int>((<const MappedRow*>left).order > (<const MappedRow*>right).order) * 2 - 1
-
-
-cdef int mapped_sort(ReduceState* state) noexcept nogil:
-    cdef MappedRow* mapped
-    cdef size_t index
-    cdef int code
-    for index in range(state.mapped_count):
-        mapped = &state.mapped[index]
-        mapped.key = state.bytes.data + <size_t>mapped.key
-        mapped.row = state.bytes.data + <size_t>mapped.row
-        code = group_of(state, mapped.key, mapped.key_size, True, mapped.group)
-        if code != OK:
-            return code
-    if state.mapped_count > 1:
-        qsort(state.mapped, state.mapped_count, sizeof(MappedRow), mapped_compare)
-    return OK
-
-
-cdef int document_apply(ReduceState* state, const uint8_t* key, size_t key_size, bint* changed) noexcept nogil:
-    """Make the rows that a document gives those in state.mapped. Rows that stay in their group keep their numbers."""
-    cdef Value value
-    cdef RowReference* old
-    cdef size_t old_count = 0
-    cdef size_t i = 0
-    cdef size_t j = 0
-    cdef size_t old_end, new_end
-    cdef const uint8_t* group
-    cdef int code = finger_get(&state.documents, key, key_size, &value)
-    changed[0] = False
-    output_clear(&state.spare)
-    if code == OK:
-        if value.size % sizeof(RowReference):
-            return reduce_corrupt(state, b"X11 violated: the rows of a document are no list")
-        output_append(&state.spare, value.data, value.size)
-        old_count = <size_t>value.size // sizeof(RowReference)
-    elif code != E_NOT_FOUND:
-        return code
-    code = mapped_sort(state)
-    if code != OK:
-        return code
-    # The new references follow the old ones in `spare`: as many as there are rows.
-    if not output_reserve(&state.spare, state.mapped_count * sizeof(RowReference) + 1):
-        return reduce_no_memory(state)
-    old = <RowReference*>state.spare.data
-    while i < old_count or j < state.mapped_count:
-        if j == state.mapped_count or (
-                i < old_count and memcmp(old[i].group, state.mapped[j].group, GROUP_SIZE) <= 0):
-            group = old[i].group
-        else:
-            group = state.mapped[j].group
-        old_end = i
-        while old_end < old_count and memcmp(old[old_end].group, group, GROUP_SIZE) == 0:
-            old_end += 1
-        new_end = j
-        while new_end < state.mapped_count and memcmp(state.mapped[new_end].group, group, GROUP_SIZE) == 0:
-            new_end += 1
-        code = group_apply(state, group, old + i, old_end - i, state.mapped + j, new_end - j, changed)
-        if code != OK:
-            return code
-        i = old_end
-        j = new_end
-    if not changed[0]:
-        return OK
-    if state.mapped_count == 0:
-        return tree_delete(&state.trees.documents, key, key_size)
-    return finger_put(&state.documents, key, key_size, old + old_count, state.mapped_count * sizeof(RowReference))
-
-
-cdef int group_apply(ReduceState* state, const uint8_t* group, const RowReference* old, size_t old_count,
-                     const MappedRow* new, size_t new_count, bint* changed) noexcept nogil:
-    """The same for one group; appends the references to state.spare, which has the room."""
-    cdef uint8_t key[ROW_KEY_SIZE]
-    cdef GroupRecord record
-    cdef GroupRecord before
-    cdef Value value, group_key
-    cdef uint64_t row
-    cdef size_t index
-    cdef int code = group_read(state, group, &record, &group_key)
-    cdef bint known = code == OK
-    if not known:
-        if code != E_NOT_FOUND:
-            return code
-        if old_count:
-            return reduce_corrupt(state, b"X11 violated: a document has a row in a group that is not there")
-        memset(&record, 0, sizeof(GroupRecord))
-    before = record
-    for index in range(old_count if old_count > new_count else new_count):
-        if index < old_count:
-            row = old[index].row
-        else:
-            row = record.next_row
-            record.next_row += 1
-        row_key(key, group, row)
-        if index >= new_count:
-            code = tree_delete(&state.trees.rows, key, sizeof(key))
-            record.rows -= 1
-        else:
-            output_append(&state.spare, group, GROUP_SIZE)
-            output_append(&state.spare, &row, 8)
-            if index < old_count:
-                code = finger_get(&state.rows, key, sizeof(key), &value)
-                if code == OK and value.size == new[index].row_size and memcmp(
-                        value.data, new[index].row, new[index].row_size) == 0:
-                    continue
-            else:
-                record.rows += 1
-                code = OK
-            if code == OK:
-                code = finger_put(&state.rows, key, sizeof(key), new[index].row, new[index].row_size)
-        if code == E_NOT_FOUND:
-            return reduce_corrupt(state, b"X11 violated: a row of a document is not there")
-        changed[0] = True
-        if code == OK:
-            code = dirty_note(state, group, row)
-        # When a group outgrows a chunk, or a chunk of chunks, what was final until then becomes a partial result.
-        if code == OK and index >= old_count and (row == CHUNK or row == CHUNK_OF_CHUNKS):
-            code = dirty_note(state, group, 0)
-        if code != OK:
-            return code
-    if memcmp(&before, &record, sizeof(GroupRecord)) == 0:
-        return OK
-    if known:
-        return group_update(state, group, &record, &group_key)
-    return group_write(state, group, &record, new.key, new.key_size)

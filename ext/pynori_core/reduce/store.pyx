@@ -11,9 +11,8 @@ from pynori_core.base cimport (
     E_EXPRESSION, E_NOT_FOUND, E_NO_MEMORY, OK, ErrorDetail, output_append, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, identifier_key, item_decode, kind_traits,
-    snapshot_indexes,
-    snapshot_exception, snapshot_view,
+    ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, item_decode, kind_traits, snapshot_exception, snapshot_indexes,
+    snapshot_view,
 )
 from pynori_core.index cimport INDEX_FORMAT, fed_of, feed_set, raise_txn
 from pynori_core.storage cimport TreeHeader
@@ -40,6 +39,7 @@ cdef class ReduceStore:
 
     def __dealloc__(self):
         free(self.state.dirty)
+        free(self.state.gathered)
         free(self.state.mapped)
         output_release(&self.state.bytes)
         output_release(&self.state.spare)
@@ -48,7 +48,7 @@ cdef class ReduceStore:
         """Replace the (key, row) pairs that a document gives. Whether anything changed."""
         cdef bytes key, row
         self.writer.live()
-        mapped_begin(&self.state)
+        mapped_clear(&self.state)
         for key, row in rows:
             if not 1 <= PyBytes_GET_SIZE(key) <= REDUCE_KEY_SIZE_MAX or PyBytes_GET_SIZE(row) > REDUCE_ROW_SIZE_MAX:
                 raise ValueError(f"a key has 1 to {REDUCE_KEY_SIZE_MAX} bytes, a row up to {REDUCE_ROW_SIZE_MAX}")
@@ -61,20 +61,20 @@ cdef class ReduceStore:
         return self.apply(document_id)
 
     cdef bint apply(self, str document_id) except *:
-        cdef uint8_t key[ID_KEY_SIZE_MAX]
+        cdef uint64_t emptied = 0
         cdef Py_ssize_t size
         cdef const char* id = PyUnicode_AsUTF8AndSize(document_id, &size)
         cdef bint changed = False
         if not 1 <= size <= ID_SIZE_MAX:
             raise ValueError(f"a document id has 1 to {ID_SIZE_MAX} bytes")
-        self.writer.checked(document_apply(&self.state, key, identifier_key(<const uint8_t*>id, <size_t>size, key),
-                                           &changed))
+        self.writer.checked(mapped_document(&self.state, <const uint8_t*>id, <size_t>size)
+                            or mapped_apply(&self.state, &changed, &emptied))
         return changed
 
     def delete(self, str document_id not None):
         """Whether it had rows."""
         self.writer.live()
-        mapped_begin(&self.state)
+        mapped_clear(&self.state)
         return self.apply(document_id)
 
     def feed(self, DocumentSnapshot documents not None, str collection, uint64_t since_etag,
@@ -159,11 +159,12 @@ cdef object entries_of(ReduceStore store, Tree* tree):
 # ---- natively
 
 cdef int groups_walk(GroupFeed* feed) noexcept nogil:
-    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef uint64_t emptied = 0
     cdef RowScan scan
     cdef Item item
     cdef bint changed = False
     cdef int code = scan_start(&scan, &feed.snapshot.tables.items, feed.set_id, feed.since + 1, False)
+    mapped_clear(feed.state)
     while code == OK:
         code = scan_next(&scan)
         if code == OK:
@@ -175,18 +176,20 @@ cdef int groups_walk(GroupFeed* feed) noexcept nogil:
                 feed.more = True
                 break
             feed.documents += 1
-            mapped_begin(feed.state)
             if kind_traits(feed.kind).indexed and snapshot_indexes(feed.snapshot, &item):
                 code = feed.map(feed, &item)
                 if code == E_EXPRESSION:
-                    mapped_begin(feed.state)
+                    mapped_drop(feed.state)
                     feed.failed += 1
                     code = OK
-            if code == OK:
-                code = document_apply(feed.state, key, identifier_key(item.id, item.header.id_size, key), &changed)
-            feed.deleted += changed and not kind_traits(feed.kind).indexed
+            code = code or mapped_document(feed.state, item.id, item.header.id_size)
+            if code == OK and mapped_is_full(feed.state):
+                code = mapped_apply(feed.state, &changed, &emptied)
         feed.last_etag = item.etag
-    return OK if code == E_NOT_FOUND else code
+    if code == OK or code == E_NOT_FOUND:
+        code = mapped_apply(feed.state, &changed, &emptied)
+    feed.deleted = 0 if kind_traits(feed.kind).indexed else emptied
+    return code
 
 
 cdef class RowProgram:
