@@ -57,6 +57,11 @@ class MassPatch:
         self._plain = PlainCalls(database.scripts, self._program, script.arguments)
         self._pause = 0  # parts for which no batch is tried, since the last try was in vain
 
+    @property
+    def is_independent(self) -> bool:
+        """Whether a part may be prepared while the one before is still being written."""
+        return self._plain.is_simple and not self._script.paths
+
     def prepare(self, ids: Sequence[str]) -> PatchedPart:
         """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents, read or made. Blocks."""
         try:

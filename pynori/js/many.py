@@ -37,6 +37,11 @@ class PlainCalls:
         self._is_proven = False  # the last calls in children were all plain
         self._pause = 0  # batches for which the children are not asked, since calls were not plain
 
+    @property
+    def is_simple(self) -> bool:
+        """Whether the script compiles to native steps. Such a script neither loads nor writes, and has no loops."""
+        return self._steps is not None
+
     def run(self, documents: Sequence[bytes]) -> list[bytes]:
         """The JSON that each call gives; b"" where it was not made. Raises ScriptWouldBlock on the event loop.
 

@@ -2,7 +2,7 @@
 
 The query runs once. Its ids are worked off in batches, and each batch is a transaction of its own, so other writes pass
 in between. A document that is gone by then stands in the details; one that cannot be written ends the operation.
-Memory holds some ids, one batch, and the details if the client asked for them.
+Memory holds some ids, two batches, and the details if the client asked for them.
 """
 
 from __future__ import annotations
@@ -79,7 +79,12 @@ async def run(
             )
         operation.progress = {"Processed": 0, "Total": execution.facts.total}
         size = min(BY_QUERY_BATCH, options.operations_max or BY_QUERY_BATCH)
-        async for batch in batches_of(execution, size, threads, prepared.job):
+        batches = batches_of(execution, size, threads, prepared.job)
+        following: list[str] = await anext(batches, [])
+        while batch := following:
+            following = await anext(batches, [])
+            if isinstance(work, _Patching) and not options.operations_max:
+                work.following = following
             operation.check_killed()
             began_ms = clock.monotonic_ms()
             results = await prepared.job.step(partial(work, batch))
@@ -162,37 +167,63 @@ def patching(
         raise InvalidQuery("load before update takes paths that start at the alias behind from")
     names = (alias, *(load.alias for load in query.loads)) if alias else ()
     paths = tuple(path.without(alias).text for path in starts)
-    kind = DETAILS_CLASS.format("Patch")
     script = PatchScript(query.update.text, encode(parameters), functions, names, paths)
-    mass = MassPatch(database, script)
+    return _Patching(database, script, threads, details)
 
-    async def write(part: PatchedPart, job: jobs.Job | None) -> Sequence[object]:
-        if part.batch is not None:
-            with suppress(Conflict):  # another write came between
-                written = await database.submit(part.batch)
-                return part.results(written) if details else ()
-        try:
-            return await database.patches.submit([PatchCommand(id, script) for id in part.ids], job)
-        except LimitExceeded:
-            if not (half := len(part.ids) // 2):
-                raise
-        return [*await write(PatchedPart(part.ids[:half]), job), *await write(PatchedPart(part.ids[half:]), job)]
 
-    async def work(ids: list[str], job: jobs.Job | None) -> list[dict[str, Any]]:
+class _Patching:
+    """The work of a patch. following: the ids of the next call, which a simple script prepares beside the writer."""
+
+    def __init__(self, database: Database, script: PatchScript, threads: QueryThreads | None, details: bool) -> None:
+        self._database = database
+        self._script = script
+        self._threads = threads
+        self._details = details
+        self._mass = MassPatch(database, script)
+        self._ahead: PatchedPart | None = None
+        self.following: list[str] = []
+
+    def __call__(self, ids: list[str]) -> Awaitable[list[dict[str, Any]]]:
+        return self._work(ids, jobs.current())
+
+    async def _work(self, ids: list[str], job: jobs.Job | None) -> list[dict[str, Any]]:
         results: list[object] = []
         try:
             while ids:
-                # A step of its own lifts a query's time limit: each call of the script has one.
-                prepare = partial((job or jobs.Job()).step, partial(mass.prepare, ids))
-                part = await threads.run(prepare, job) if threads else PatchedPart(ids)
-                results += await write(part, job)
+                part, self._ahead = self._ahead or await self._prepare(ids, job), None
                 ids = ids[len(part.ids) :]
+                results += await self._write(part, ids or self.following, job)
         except JavaScriptParseError as error:
             raise InvalidQuery(f"the update clause contains an invalid script: {error}") from error
+        kind = DETAILS_CLASS.format("Patch")
         return [
             {"$type": kind, "Id": result.id, "ChangeVector": result.change_vector or None, "Status": result.status}
             for result in results
             if isinstance(result, PatchResult)
         ]
 
-    return lambda ids: work(ids, jobs.current())
+    async def _prepare(self, ids: list[str], job: jobs.Job | None) -> PatchedPart:
+        # A step of its own lifts a query's time limit: each call of the script has one.
+        prepare = partial((job or jobs.Job()).step, partial(self._mass.prepare, ids))
+        return await self._threads.run(prepare, job) if self._threads else PatchedPart(ids)
+
+    async def _write(self, part: PatchedPart, following: list[str], job: jobs.Job | None) -> Sequence[object]:
+        if part.batch is not None:
+            writing = self._database.submit(part.batch)
+            try:
+                if following and self._mass.is_independent:
+                    self._ahead = await self._prepare(following, job)
+            finally:
+                await asyncio.gather(writing, return_exceptions=True)  # an operation that has ended writes nothing more
+            with suppress(Conflict):  # another write came between
+                written = writing.result()
+                return part.results(written) if self._details else ()
+        return await self._one_by_one(part.ids, job)
+
+    async def _one_by_one(self, ids: Sequence[str], job: jobs.Job | None) -> Sequence[object]:
+        try:
+            return await self._database.patches.submit([PatchCommand(id, self._script) for id in ids], job)
+        except LimitExceeded:
+            if not (half := len(ids) // 2):
+                raise
+        return [*await self._one_by_one(ids[:half], job), *await self._one_by_one(ids[half:], job)]

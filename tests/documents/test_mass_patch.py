@@ -100,3 +100,18 @@ def test_documents_may_grow_beyond_one_batch(options: Any, monkeypatch: pytest.M
         await database.close()
 
     uvloop.run(main())
+
+
+def test_a_write_to_a_part_that_was_prepared_ahead_is_not_lost(options: Any) -> None:
+    async def main() -> None:
+        database = await filled(options)
+        work: Any = patching(database, parse("from A update { this.n += 1 }"), {}, QueryThreads())
+        work.following = IDS[5:9]
+        await work(IDS[:5])
+        await database.put(IDS[6], json.dumps(json.loads(database.get(IDS[6]).json) | {"n": 1_000}).encode())
+        work.following = []
+        assert [each["Id"] for each in await work(IDS[5:9])] == IDS[5:9]
+        assert [database.get(id).body["n"] for id in IDS[4:10]] == [6, 7, 1_001, 9, 10, 10]
+        await database.close()
+
+    uvloop.run(main())

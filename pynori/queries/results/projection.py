@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from itertools import compress
 from typing import Final, Protocol
 
 import msgspec
@@ -82,10 +83,11 @@ class Sources:
         raw = None if self.distinct or row.is_group else row.metadata_json()
         if raw is None:
             return b'{"@projection":true}'
-        more = b',"@projection":true'
-        if row.score is not None:
-            more += b',"@index-score":' + encode(row.score)
-        return raw[:-1] + more + b"}"
+        return raw[:-1] + _metadata_end(row.score)
+
+
+def _metadata_end(score: float | None) -> bytes:
+    return b',"@projection":true}' if score is None else b',"@projection":true,"@index-score":%b}' % encode(score)
 
 
 def projector_of(query: Query, sources: Sources) -> Projector:
@@ -367,9 +369,26 @@ class ScriptResults:
         self._sources = sources
 
     def render(self, rows: Sequence[Row]) -> list[bytes | list[bytes] | None]:
-        present = [row for row in rows if row.json is not None]
-        made = iter(self._runner.run(present))
-        return [None if row.json is None else self._finish_all(row, next(made)) for row in rows]
+        texts = [row.json for row in rows]
+        made = iter(self._runner.run(list(compress(rows, texts))))
+        finished: list[bytes | list[bytes] | None] = []
+        shows_metadata = not self._sources.distinct
+        score: float | None = None
+        end = _metadata_end(score)
+        for row, text in zip(rows, texts, strict=True):
+            if not text:
+                finished.append(None)
+                continue
+            result = next(made)
+            own, name, metadata = text.rpartition(b'"@metadata":')
+            # What `_finish` makes of most rows, without its calls: an object, and a document with one `@metadata`.
+            if shows_metadata and name and row.id and result[:2] == b'{"' and (own + result).rfind(name) < 0:
+                if row.score is not score:
+                    score, end = row.score, _metadata_end(row.score)
+                finished.append(b"%b,%b%b%b}" % (result[:-1], name, metadata[:-2], end))
+            else:
+                finished.append(self._finish_all(row, result))
+        return finished
 
     def _finish_all(self, row: Row, result: bytes) -> bytes | list[bytes] | None:
         if result[0] != OPEN_BRACKET:
