@@ -7,6 +7,9 @@ When a batch finds nothing new, only memory notes how far it looked: there is no
 
 While there is more to read, a batch is sealed and nobody waits for its sync: it becomes durable while the next one is
 made. Until then it does not count as done.
+
+Each commit writes the old pages again that it changes, and scattered changes touch most of them. So a batch with enough
+documents goes on while it rewrites many pages, or while it would only wait for the sync of the one before.
 """
 
 from __future__ import annotations
@@ -21,7 +24,7 @@ from pynori.indexes.definition import ARCHIVED_RULES
 from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read
 from pynori.indexes.progress import ERRORS_KEY, IndexingError, IndexProgress, decode_errors, with_errors, write_errors
-from pynori.indexes.refeeding import feed_references, feed_values
+from pynori.indexes.refeeding import Refeeding
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
 from pynori.runtime.clock import Clock, wire_time
@@ -86,16 +89,17 @@ def run_batch(
         if settings.batch_time_ms is not None:
             end_ms = started_ms + settings.batch_time_ms
             batch.is_late = lambda: clock.monotonic_ms() >= end_ms
+        batch.is_long = lambda: clock.monotonic_ms() >= started_ms + limits.INDEX_BATCH_LONG_MS
+        batch.before = before
+        batch.values_seen = value_changes
         if feeder.reads_values and value_changes != values_seen:
-            batch.value_of = database.value_of
+            batch.values_seen, batch.values = values_seen, (database.value_of, value_changes)
         sealed = batch.run()
     finally:
         documents.close()
     if before is not None:
         before.wait()
-    # Documents that remain are found at the next look.
-    values_seen = values_seen if batch.more else value_changes
-    outcome = BatchOutcome(batch.progress, errors, values_seen, batch.documents, batch.more)
+    outcome = BatchOutcome(batch.progress, errors, batch.values_seen, batch.documents, batch.more)
     outcome.committed = batch.committed
     outcome.sealed = sealed
     if batch.errors:
@@ -123,7 +127,11 @@ class _Batch:
         self._references = references
         self._now = now
         self._settings = settings
-        self.value_of: Callable[[str], bytes | None] | None = None  # given when compare-exchange values have changed
+        # When compare-exchange values have changed: what reads them, and the number of their last change.
+        self.values: tuple[Callable[[str], bytes | None], int] | None = None
+        self.values_seen = 0
+        self.before: PendingCommit | None = None
+        self.is_long: Callable[[], bool] = lambda: True
         self.is_late: Callable[[], bool] | None = None  # whether the batch has used up its time; None: it has no limit
         self.progress = progress
         self.documents = 0
@@ -156,21 +164,44 @@ class _Batch:
 
     def _step(self, writer: IndexWriter) -> int:
         """How many documents the batch takes before it looks at its limits again."""
-        step = max(1, self._settings.documents_max - self.documents)
-        if self._settings.changed_bytes_max is not None:
+        step: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH
+        bytes_max = self._settings.changed_bytes_max
+        if self._is_scattered(writer) and (bytes_max is None or 2 * writer.size_before_bytes <= bytes_max):
+            step = limits.INDEX_BATCH_DOCUMENTS_MANY  # each step walks all pages, and they fit even if each is split
+        elif bytes_max is not None:
             # The id and the entry of a document cost as much as two fields.
             document_bytes = (len(writer.fields()) + 2) * limits.INDEX_FIELD_CHANGE_BYTES
-            fitting = (self._settings.changed_bytes_max - writer.changed_bytes) // document_bytes
-            step = min(step, max(fitting, limits.INDEX_STEP_DOCUMENTS_MIN))
+            step = min(step, max((bytes_max - writer.changed_bytes) // document_bytes, limits.INDEX_STEP_DOCUMENTS_MIN))
         return step if self.is_late is None else min(step, limits.INDEX_TIMED_STEP)
 
+    def _documents_left(self) -> int:
+        """Up to the next number at which the batch may end."""
+        enough, most = self._settings.documents_enough, self._settings.documents_max
+        return max(1, (enough if self.documents < enough < most else most) - self.documents)
+
     def _is_full(self, writer: IndexWriter) -> bool:
-        bytes_max = self._settings.changed_bytes_max
         return self.documents > 0 and (
             self.documents >= self._settings.documents_max
-            or (bytes_max is not None and writer.changed_bytes >= bytes_max)
-            or (self.is_late is not None and self.is_late())
+            or self._is_spent(writer)
+            or (self.documents >= self._settings.documents_enough and not self._more_pays(writer))
         )
+
+    def _is_spent(self, writer: IndexWriter) -> bool:
+        """Whether the batch has used up its memory or its time."""
+        writer.merge()
+        bytes_max = self._settings.changed_bytes_max
+        if bytes_max is not None and writer.changed_bytes >= bytes_max:
+            return True
+        return self.is_late is not None and self.is_late()
+
+    def _more_pays(self, writer: IndexWriter) -> bool:
+        would_wait = self.before is not None and not self.before.done
+        pays = self._is_scattered(writer) or (would_wait and self.documents < limits.INDEX_BATCH_DOCUMENTS_MANY)
+        return pays and not self.is_long()
+
+    def _is_scattered(self, writer: IndexWriter) -> bool:
+        documents = max(self.documents, limits.INDEX_BATCH_DOCUMENTS_ENOUGH)
+        return writer.rewritten_bytes >= documents * limits.INDEX_DOCUMENT_REWRITTEN_BYTES
 
     def _collection(self, writer: IndexWriter, collection: str) -> None:
         at = self.progress.of(collection)
@@ -191,7 +222,7 @@ class _Batch:
         """Call `take` with a number of documents until none is left or the batch is full; at least once."""
         more_before, interpreted = self.more, 0
         while True:
-            step = self._step(writer)
+            step = min(self._step(writer), self._documents_left())
             taken = take(step)
             interpreted += taken.interpreted
             feeder_is_full = taken.documents < step or interpreted >= limits.INDEX_SCRIPT_DOCUMENTS_MAX
@@ -233,13 +264,17 @@ class _Batch:
 
     def _referring(self, writer: IndexWriter, references: References) -> None:
         """Put documents again when what they load has changed."""
-        result = feed_references(
-            self._feeder, writer, self._snapshot, references, self.progress, self._changed, self._last_etag
-        )
-        self.progress.reference_attempts += result.documents
-        self._count(result, True)
-        if self.value_of is not None and not self.more:
-            self._count(feed_values(self._feeder, writer, self._snapshot, references, self.value_of), True)
+
+        def room(done: int) -> int:
+            left = min(self._settings.documents_max, limits.INDEX_REFED_DOCUMENTS_MAX) - done
+            return 0 if done and self._is_spent(writer) else min(left, self._step(writer))
+
+        refeeding = Refeeding(self._feeder, writer, self._snapshot, references, room)
+        refeeding.by_documents(self.progress, self._changed, self._last_etag)
+        self.progress.reference_attempts += refeeding.result.documents
+        if self.values is not None and not self.more and not refeeding.result.more:
+            self.values_seen = refeeding.by_values(*self.values, self.values_seen)
+        self._count(refeeding.result, True)
 
     def _count(self, result: FeedResult, is_map: bool) -> None:
         self.documents += result.documents

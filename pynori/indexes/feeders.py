@@ -6,6 +6,7 @@ from typing import TYPE_CHECKING, Any
 
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_feeder import AutoMapFeeder
+from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.indexes.extension_feeder import for_source
@@ -23,16 +24,14 @@ IN_PLACE = ("LockMode", "Priority", "State", "DeploymentMode")
 def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Database) -> Feeder:
     """Raises: CompilationError when the definition cannot be used."""
     embedder = database.options.embedder
-    if isinstance(definition, AutoIndexDefinition) and not definition.is_map_reduce:
-        return AutoMapFeeder(definition, embedder)
+    if isinstance(definition, AutoIndexDefinition):
+        return AutoReduceFeeder(definition) if definition.is_map_reduce else AutoMapFeeder(definition, embedder)
     # The other kinds load the compilers, which the first query of a program does not wait for.
     from pynori.indexes.maps import make_maps
-    from pynori.indexes.reduce_feeder import AutoReduceFeeder, StaticReduceFeeder
+    from pynori.indexes.reduce_feeder import StaticReduceFeeder
     from pynori.indexes.reducers import make_reducer
     from pynori.indexes.static_feeder import StaticMapFeeder
 
-    if isinstance(definition, AutoIndexDefinition):
-        return AutoReduceFeeder(definition)
     for name in definition.fields:
         # An analyzer that is not there is told when the definition comes, not when the first document does.
         analyzer_of(name, definition.options_of(name))

@@ -8,47 +8,37 @@ results itself; only the other groups pass through here.
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
-import msgspec
 from pynori_core.encoding import Document
-from pynori_core.reduce import GroupPaths, ReducedGroup, ReduceStore
+from pynori_core.reduce import ReducedGroup, ReduceStore
 
-from pynori.errors import CompilationError, PynoriError
-from pynori.indexes.auto import ALL_DOCUMENTS, AutoIndexDefinition, count_field, sum_field
-from pynori.indexes.auto_feeder import kept_fields
+from pynori.errors import PynoriError
+from pynori.indexes.auto_feeder import PLAIN as PLAIN
+from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder as AutoReduceFeeder
+from pynori.indexes.auto_reduce_feeder import plain_fields, result_of
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import EntryWriter
 from pynori.indexes.feeding import FeedResult, documents_of, each_document
-from pynori.indexes.fields import FieldOptions
 from pynori.indexes.maps import MapInput, Maps
 from pynori.indexes.output import OutputWriter
 from pynori.indexes.progress import PROGRESS_KEY
 from pynori.indexes.reducers import Reducer
 from pynori.indexes.static_feeder import in_parts
-from pynori.limits import INDEX_ERROR_SIZE_MAX, INDEX_SCRIPT_DOCUMENTS_MAX
+from pynori.limits import INDEX_SCRIPT_DOCUMENTS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
-    from pynori_core.index import Fed, IndexWriter
-    from pynori_core.reduce import ProgramRows, RowProgram
+    from pynori_core.index import IndexWriter
+    from pynori_core.reduce import ProgramRows
 
     from pynori.indexes.references import References
-
-PLAIN = FieldOptions()
 
 
 def key_of(group: ReducedGroup) -> bytes:
     return group.key
-
-
-def result_of(fed: Fed, program: RowProgram) -> FeedResult:
-    """What a native feed has done, with the documents that its program has refused."""
-    made = FeedResult.of(fed)
-    made.errors = [(id, action, text[:INDEX_ERROR_SIZE_MAX]) for id, action, text in program.take_errors()]
-    return made
 
 
 def result_id(group_id: str, number: int) -> str:
@@ -126,7 +116,7 @@ class StaticReduceFeeder:
     def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
         assert self._groups is not None and self._entries is not None, "start comes first"
         result = FeedResult(0)
-        self._plain = _plain_fields(self._entries, self._reducer.row_fields)
+        self._plain = plain_fields(self._entries, self._reducer.row_fields)
         function = self._reducer.native or self._reducer.reduce
         for group in self._groups.reduce(function, self._plain if self._output is None else ()):
             self._group(writer, group, result)
@@ -196,20 +186,6 @@ class StaticReduceFeeder:
         return result
 
 
-def _plain_fields(entries: EntryWriter, names: Iterable[str]) -> list[tuple[bytes, int]]:
-    """The name and number of each field of a result; empty when one of them is kept in another way."""
-    fields: list[tuple[bytes, int]] = []
-    for name in names:
-        try:
-            number = entries.plain_number(name)
-        except (PynoriError, ValueError):  # such as a name that is too long; each group reports it
-            return []
-        if number is None:
-            return []
-        fields.append((name.encode(), number))
-    return fields
-
-
 def _put_rows(groups: ReduceStore, id: str, rows: Sequence[tuple[bytes | PynoriError, bytes]]) -> Exception | None:
     """Put the rows of a document under their keys; returns why that cannot be done."""
     for key, _ in rows:
@@ -220,93 +196,3 @@ def _put_rows(groups: ReduceStore, id: str, rows: Sequence[tuple[bytes | PynoriE
     except ValueError as error:  # too many, or too large
         return error
     return None
-
-
-class AutoReduceFeeder:
-    """Feeds an automatic index with a grouping, natively from the document to the sums."""
-
-    loaded_collections: frozenset[str | None] = frozenset()
-    reads_values = False
-    references: References | None = None
-
-    def __init__(self, definition: AutoIndexDefinition) -> None:
-        everything = definition.collection.lower() == ALL_DOCUMENTS
-        self.collections: tuple[str, ...] | None = None if everything else (definition.collection,)
-        self._keys = [each.path for each in definition.group_by]
-        self._sums = [sum_field(path, self._keys) for path in definition.summed_paths]
-        self._count = count_field(self._keys)
-        unknown = [each for each in definition.fields.values() if each.aggregation not in ("None", "Sum", "Count")]
-        if unknown:
-            raise CompilationError(
-                f"An automatic index can only sum and count. For '{unknown[0].aggregation}' of '{unknown[0].path}', "
-                "define an index",
-                "Fields",
-            )
-        wholes = [each.path for each in definition.group_by if each.as_whole]
-        try:
-            self._paths = GroupPaths(self._keys, definition.summed_paths, as_array=wholes)
-        except ValueError as error:
-            raise CompilationError(str(error), "Fields") from None
-        # A key that is also asked for in another way is kept in that way too.
-        self._kept = [kept for key in self._keys if key in definition.fields
-                      for kept in kept_fields(definition.fields[key])]  # fmt: skip
-        self._options = {name: options for name, _, options in self._kept}
-        self.declared_fields: frozenset[str] | None = frozenset((*self._keys, *self._options, *self._sums, self._count))
-        self._groups: ReduceStore | None = None
-        self._entries: EntryWriter | None = None
-
-    def start(self, writer: IndexWriter) -> None:
-        self._groups = ReduceStore(writer)
-        self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
-
-    def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
-        assert self._groups is not None, "start comes first"
-        fed = self._groups.feed(documents, collection, since_etag, self._paths, documents_max=documents_max)
-        return result_of(fed, self._paths)
-
-    def feed_ids(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
-    ) -> FeedResult:
-        return FeedResult(0)  # it loads nothing
-
-    def forget(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
-        assert self._groups is not None, "start comes first"
-        fed = self._groups.feed_tombstones(documents, collection, since_etag, documents_max=documents_max)
-        return FeedResult.of(fed)
-
-    def remove(self, writer: IndexWriter, id: str) -> None:
-        assert self._groups is not None, "start comes first"
-        self._groups.delete(id)
-
-    def finish(self, writer: IndexWriter, documents: DocumentSnapshot) -> FeedResult:
-        assert self._groups is not None and self._entries is not None, "start comes first"
-        result = FeedResult(0)
-        names = [*self._keys, *self._sums, self._count]
-        is_plain = sorted(names) == sorted({*names, *self._options})  # each is kept once, under a name of its own
-        for group in self._groups.reduce(self._paths.reduce, _plain_fields(self._entries, names) if is_plain else ()):
-            if group.result is None:
-                writer.put(group.entry_id, [])
-                continue
-            try:
-                document = self._document(group.key, group.result)
-            except ValueError as error:  # a number in it is beyond a double
-                writer.put(group.entry_id, [])
-                result.refuse("", "Reduce", f"{group.key.decode(errors='replace')[:100]}: {error}")
-                continue
-            entry = dict(document)
-            entry.update((name, document[path]) for name, path, _ in self._kept)
-            self._entries.put_reduced(group.entry_id, entry, msgspec.json.encode(document))
-        result.documents = self._groups.reduced_count
-        return result
-
-    def _document(self, key: bytes, row: bytes) -> dict[str, Any]:
-        count, sums = self._paths.reduce.unpack(row)
-        document: dict[str, Any] = dict(zip(self._keys, msgspec.json.decode(key), strict=True))
-        for name, total in zip(self._sums, sums, strict=True):
-            document[name] = 0 if total is None else total
-        document[self._count] = count
-        return document

@@ -1,8 +1,14 @@
-"""Puts documents into the index again when something that they load has changed."""
+"""Puts documents into the index again when something that they load has changed.
+
+One change may concern more documents than fit a batch. The rest stays due in memory, and the progress passes the change
+only when none is left. So after a restart all of them are put again.
+"""
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable
+from itertools import chain
 from typing import TYPE_CHECKING
 
 from pynori import limits
@@ -18,57 +24,70 @@ if TYPE_CHECKING:
 IDS_STEP = 64  # changed documents whose referring ones are looked up together
 
 
-def feed_references(
-    feeder: Feeder,
-    writer: IndexWriter,
-    documents: DocumentSnapshot,
-    references: References,
-    progress: IndexProgress,
-    changed: dict[str, int],
-    last_etag: int,
-) -> FeedResult:
-    """Put the documents again whose loaded documents have changed since the last time.
+class Refeeding:
+    """Of one batch. room: how many documents it may put next, given how many it has put; 0: the batch is full."""
 
-    changed: etag of the last change of each collection, by lower-case name.
-    """
-    total = FeedResult(0)
-    loaded = feeder.loaded_collections
-    names = set(changed) if None in loaded else {each for each in loaded if each is not None}
-    for name in sorted(names):
-        since = progress.references.get(name, 0)
-        if changed.get(name, 0) <= since:
-            progress.references[name] = last_etag
-            continue
-        if total.documents >= limits.INDEX_BATCH_DOCUMENTS_MAX:
-            total.more = True
-            break
-        items, until = _changed_items(documents, name, since)
+    def __init__(
+        self, feeder: Feeder, writer: IndexWriter, documents: DocumentSnapshot, references: References,
+        room: Callable[[int], int],
+    ) -> None:  # fmt: skip
+        self._feeder = feeder
+        self._writer = writer
+        self._documents = documents
+        self._references = references
+        self._room = room
+        self.result = FeedResult(0)
+
+    def by_documents(self, progress: IndexProgress, changed: dict[str, int], last_etag: int) -> None:
+        """Put the documents again whose loaded documents have changed since the last time.
+
+        changed: etag of the last change of each collection, by lower-case name.
+        """
+        loaded, reached = self._feeder.loaded_collections, progress.references
+        names = set(changed) if None in loaded else {each for each in loaded if each is not None}
+        for name in sorted(names):
+            since = reached.get(name, 0)
+            if name in self._references.due:
+                since = self._put_due(name, since)
+            if name not in self._references.due and since < changed.get(name, 0):
+                since = self._follow(name, since, last_etag)
+            reached[name] = since if since < changed.get(name, 0) else last_etag
+        self.result.more = any(reached[name] < last_etag for name in names)
+
+    def by_values(self, value_of: Callable[[str], bytes | None], changes: int, seen: int) -> int:
+        """Put the documents again that have read another compare-exchange value than there is now.
+
+        changes: the number of the last change of values. seen: up to which the index has looked; returns the new one.
+        """
+        if None not in self._references.due:
+            self._references.due[None] = deque(chain(*self._references.with_other_values(value_of))), changes
+        seen = self._put_due(None, seen)
+        self.result.more = seen != changes
+        return seen
+
+    def _follow(self, name: str, since: int, last_etag: int) -> int:
+        """Follow the changes of a collection while the batch has room; returns the etag that is reached."""
+        items, until = _changed_items(self._documents, name, since)
         for start in range(0, len(items), IDS_STEP):
             step = items[start : start + IDS_STEP]
-            referring = references.referring([id for id, _ in step])
-            for collection in collections_to_read(feeder, documents) if referring else ():
-                _add(total, feeder.feed_ids(writer, documents, collection, referring))
-            if total.documents >= limits.INDEX_BATCH_DOCUMENTS_MAX and start + IDS_STEP < len(items):
-                until = step[-1][1]
-                break
-        progress.references[name] = last_etag if until is None else until
-        total.more = total.more or until is not None
-    return total
+            self._references.due[name] = deque(self._references.referring([id for id, _ in step])), step[-1][1]
+            since = self._put_due(name, since)
+            if name in self._references.due:
+                return since
+        return last_etag if until is None else until
 
-
-def feed_values(
-    feeder: Feeder, writer: IndexWriter, documents: DocumentSnapshot, references: References,
-    value_of: Callable[[str], bytes | None],
-) -> FeedResult:  # fmt: skip
-    """Put the documents again that have read another compare-exchange value than there is now."""
-    total = FeedResult(0)
-    for referring in references.with_other_values(value_of):
-        if total.documents >= limits.INDEX_BATCH_DOCUMENTS_MAX:
-            total.more = True
-            break
-        for collection in collections_to_read(feeder, documents):
-            _add(total, feeder.feed_ids(writer, documents, collection, referring))
-    return total
+    def _put_due(self, name: str | None, since: int) -> int:
+        """Returns what is reached when all were put, else `since`."""
+        ids, reached = self._references.due[name]
+        while ids:
+            count = min(len(ids), self._room(self.result.documents))
+            if count <= 0:
+                return since
+            step = [ids.popleft() for _ in range(count)]
+            for collection in collections_to_read(self._feeder, self._documents):
+                self.result.extend(self._feeder.feed_ids(self._writer, self._documents, collection, step))
+        del self._references.due[name]
+        return reached
 
 
 def _changed_items(
@@ -76,7 +95,7 @@ def _changed_items(
 ) -> tuple[list[tuple[str, int]], int | None]:
     """(id, etag) of what was written, deleted or left a collection behind an etag; and where to go on, None at the end.
     """
-    count = limits.INDEX_BATCH_DOCUMENTS_MAX
+    count = min(limits.INDEX_BATCH_DOCUMENTS_MAX, limits.INDEX_REFED_DOCUMENTS_MAX)
     departed = [(id, etag) for etag, id, _ in documents.departed_since(collection, since, count=count)]
     until = departed[-1][1] if len(departed) == count else None
     found: list[tuple[str, int]] = []
@@ -93,10 +112,3 @@ def _changed_items(
 
 def _etag_of(changed: tuple[str, int]) -> int:
     return changed[1]
-
-
-def _add(total: FeedResult, part: FeedResult) -> None:
-    total.documents += part.documents
-    total.failed += part.failed
-    total.outputs_max = max(total.outputs_max, part.outputs_max)
-    total.errors += part.errors[: limits.INDEX_ERRORS_KEPT_MAX - len(total.errors)]

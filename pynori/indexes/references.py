@@ -10,6 +10,7 @@ now finds all that has changed, also while nobody looked.
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
@@ -35,6 +36,9 @@ class References:
     def __init__(self, store: IndexStore) -> None:
         self._store = store
         self._noted: dict[str, tuple[list[str], list[str]]] = {}  # ids and terms of values, by document
+        # Documents that are yet to be put again, and the etag that is reached then, by the collection that they load
+        # from. Under None: the same for compare-exchange values, with the number of a change.
+        self.due: dict[str | None, tuple[deque[str], int]] = {}
 
     def note(self, document_id: str, loaded: Iterable[str], values: Mapping[str, bytes] = NO_VALUES) -> None:
         """Note what a document loads now. Without anything it refers to nothing any more.
@@ -59,7 +63,8 @@ class References:
         self._noted = {}
 
     def drop(self) -> None:
-        """Forget what was noted since the last commit."""
+        """Forget what was noted since the last commit, and what is due: the index's progress leads to it again."""
+        self.due.clear()
         self._noted = {}
 
     def referring(self, loaded: Sequence[str]) -> list[str]:

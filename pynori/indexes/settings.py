@@ -50,6 +50,7 @@ class WorkSettings:
     always_scores: bool = False  # results have a score also where the query ranks nothing
     vector_defaults: tuple[float, int] = (0.0, limits.VECTOR_CANDIDATES_DEFAULT)  # least similarity, candidates
     changed_bytes_max: int | None = None  # of changed pages, after which a batch reads no more; None: no limit
+    documents_enough: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH  # a batch takes more only while that pays
 
 
 def work_settings(

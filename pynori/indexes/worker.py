@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from weakref import WeakValueDictionary
 
-from pynori_core.base import CorruptError, EngineError, InvariantError, Poisoned, UnknownOutcome
+from pynori_core.base import CorruptError, EngineError, InvariantError, Poisoned, TooLarge, UnknownOutcome
 from pynori_core.storage import page_budget
 
 from pynori import limits
@@ -120,6 +120,7 @@ class IndexWorker:
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
         self._last_commit_ms = -1e9
+        self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         self._sealed: BatchOutcome | None = None  # of the batch before, on its way to the disk; nobody knows of it yet
         index.wake = self.wake
         index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_broken)
@@ -195,7 +196,7 @@ class IndexWorker:
         before = None if self._sealed is None else self._sealed.sealed
         call = functools.partial(
             run_batch, self._database, store, feeder, index.references, at.progress, at.errors, self._clock,
-            _within_budget(index), at.values_seen, before, index.definition.archived,
+            _within_budget(index, self._changed_bytes_max), at.values_seen, before, index.definition.archived,
         )  # fmt: skip
         try:
             if index.definition.type.startswith("JavaScript") or index.definition.may_embed:
@@ -206,6 +207,9 @@ class IndexWorker:
         except (EngineError, PynoriError, OSError, MemoryError) as error:
             if index.references is not None:
                 index.references.drop()
+            if isinstance(error, TooLarge) and self._changed_bytes_max > limits.INDEX_BATCH_CHANGED_BYTES_MIN:
+                self._changed_bytes_max //= 2
+                return True
             return not isinstance(error, OperationCanceled) and await self._failed(error)
         except Exception as error:
             # A defect of ours in one index must not end the others.
@@ -282,16 +286,17 @@ class IndexWorker:
         self._moved_on(self._index)
 
 
-def _within_budget(index: Index) -> WorkSettings:
+def _within_budget(index: Index, changed_bytes_max: int) -> WorkSettings:
     """Smaller batches where memory is short, for a transaction holds all its pages until it is written."""
-    settings, budget = index.settings, page_budget()
-    if budget < limits.INDEX_DOCUMENT_BUDGET_BYTES:
-        return settings
-    documents_max = min(settings.documents_max, budget // limits.INDEX_DOCUMENT_BUDGET_BYTES)
-    changed_bytes_max = budget // limits.INDEX_BATCH_BUDGET_PARTS
+    settings, budget, parts = index.settings, page_budget(), limits.INDEX_BATCH_BUDGET_PARTS
     if index.definition.is_map_reduce:
-        changed_bytes_max //= limits.INDEX_REDUCE_BATCH_PARTS
-    return replace(settings, documents_max=documents_max, changed_bytes_max=changed_bytes_max)
+        settings = replace(settings, documents_enough=limits.INDEX_BATCH_DOCUMENTS_MANY)
+        parts *= limits.INDEX_REDUCE_BATCH_PARTS
+        changed_bytes_max //= 2  # the pages of its entries come when the batch has ended
+    if budget < limits.INDEX_DOCUMENT_BUDGET_BYTES:
+        return replace(settings, changed_bytes_max=changed_bytes_max)
+    documents_max = min(settings.documents_max, budget // limits.INDEX_DOCUMENT_BUDGET_BYTES)
+    return replace(settings, documents_max=documents_max, changed_bytes_max=min(changed_bytes_max, budget // parts))
 
 
 def _too_many(outcome: BatchOutcome) -> str:

@@ -2,11 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 import random
 from collections.abc import Callable
 from contextlib import closing
+from typing import Any
 
 import pytest
+from pynori_core.base import TooLarge
 from pynori_core.documents import DocumentSnapshot
 from pynori_core.index import IndexStore
 
@@ -15,6 +18,7 @@ from pynori.indexes import static_feeder, worker
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.maps import LinqMaps
 from tests.indexes.shop import Shop
+from tests.indexes.test_compare_exchange import set_value
 from tests.indexes.test_reduce_program import Documents
 
 MAP = "from o in docs.Orders select new { o.Name, Count = 1 }"
@@ -56,6 +60,83 @@ def test_scattered_changes(
         assert max(each.documents for each in index.batches) < count // 2
 
     run(steps)
+
+
+def test_scattered_changes_share_a_commit(run: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
+    """With ample memory appended documents are committed early, and scattered ones write their pages once."""
+    monkeypatch.setattr(limits, "INDEX_BATCH_DOCUMENTS_MANY", 2_000)
+    monkeypatch.setattr(limits, "INDEX_BATCH_DOCUMENTS_ENOUGH", 2_000)
+    monkeypatch.setattr(limits, "INDEX_BATCH_LONG_MS", 3_600_000)
+    orders = {f"orders/{number:05}": {"Name": f"{number:0100}"} for number in range(8_000)}
+
+    async def steps(shop: Shop) -> None:
+        await shop.put_all("Orders", orders)
+        index = await shop.define("Names", MAP, Reduce=REDUCE)
+        await shop.settle(index)
+        await shop.put_all("Orders", {id: {"Name": id} for id in random.Random(2).sample(list(orders), 5_000)})
+        await shop.settle(index)
+        assert [each.documents for each in index.batches if each.documents] == [2_000] * 4 + [5_000]
+
+    run(steps)
+
+
+def test_a_batch_that_is_too_large_is_made_smaller(run: Callable[..., None], monkeypatch: pytest.MonkeyPatch) -> None:
+    """The engine's refusal is imitated, since a real one takes a gigabyte."""
+    run_batch = worker.run_batch
+
+    def refusing(*given: Any) -> Any:
+        if given[7].changed_bytes_max > 20 * limits.MIB:
+            raise TooLarge("a transaction changes too many pages")
+        return run_batch(*given)
+
+    async def steps(shop: Shop) -> None:
+        await shop.put("orders/1", "Orders", Name="a")
+        index = await shop.define("Names", MAP)
+        assert await shop.ids(index, "Name", "a") == ["orders/1"] and not index.errors
+
+    monkeypatch.setattr(worker, "run_batch", refusing)
+    run(steps)
+
+
+@pytest.mark.parametrize("load", ['LoadDocument(o.Maker, "Makers")', "LoadCompareExchangeValue(o.Maker)"])
+@pytest.mark.parametrize("restarts", [False, True])
+def test_one_change_that_many_documents_load(
+    run: Callable[..., None], monkeypatch: pytest.MonkeyPatch, load: str, restarts: bool
+) -> None:
+    """They take several batches. Neither a further change nor a restart between those leaves one behind."""
+    orders = {f"orders/{n}": {"Maker": f"makers/{n % 5}", "Text": "x" * 2_000} for n in range(2_500)}
+
+    async def rank(shop: Shop, value: int) -> None:
+        await shop.put("makers/0", "Makers", Rank=value)
+        await set_value(shop, "makers/0", {"Rank": value})
+
+    async def steps(shop: Shop) -> None:
+        await shop.put_all("Orders", orders)
+        text = f"from o in docs.Orders select new {{ o.Text, Rank = {load}.Rank }}"
+        index = await shop.define("Ranks", text, Fields=STORED)
+        await shop.settle(index)
+        monkeypatch.setattr(worker, "page_budget", lambda: 500 * limits.INDEX_DOCUMENT_BUDGET_BYTES)
+        take, taken = type(index).take, asyncio.Queue[int]()
+
+        def take_and_pause(self: Any, outcome: Any) -> None:
+            take(self, outcome)
+            if outcome.documents:
+                shop.indexes.pause(index)
+                taken.put_nowait(outcome.documents)
+
+        with monkeypatch.context() as patch:
+            patch.setattr(type(index), "take", take_and_pause)
+            await rank(shop, 1)
+            assert await taken.get() < 400
+        if not restarts:
+            await rank(shop, 2)
+            shop.indexes.resume(index)
+            await ranked(shop)
+
+    async def ranked(shop: Shop) -> None:
+        assert len(await shop.ids(shop.indexes.find("Ranks"), "Rank", 1 if restarts else 2)) == 500
+
+    run(steps, ranked)
 
 
 def test_declined_documents_count(monkeypatch: pytest.MonkeyPatch) -> None:
