@@ -1,5 +1,6 @@
 """Settings of all tests: servers do not care how full this machine's disk is. A dead address, and an S3 server."""
 
+import contextlib
 import os
 import socket
 from collections.abc import Iterator
@@ -35,3 +36,13 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Any:
     from tests.secured import Certificates
 
     return Certificates(tmp_path_factory.mktemp("certificates"))
+
+
+@pytest.fixture(scope="session", autouse=True)
+def early_s3_server(request: pytest.FixtureRequest) -> None:
+    """SeaweedFS holds writes back in its first 15 seconds. Other tests run meanwhile; its own report a failed start."""
+    if any("s3_settings" in item.fixturenames for item in request.session.items):
+        from tests.backup.s3 import new_folder
+
+        with pytest.MonkeyPatch.context() as patch, contextlib.suppress(pytest.skip.Exception, AssertionError):
+            new_folder(patch)

@@ -57,7 +57,7 @@ def duration(text: str) -> str:
 @click.option("--full", default="0 2 * * *", show_default=True, metavar="CRON", help="When to make full backups.")
 @click.option("--incremental", metavar="CRON", help="When to make incremental backups.")
 @click.option("--time-zone", default="UTC", show_default=True, help="The zone of both, such as Europe/Berlin.")
-@click.option("--keep-for", type=duration, help="Keep what restores every backup of this last time, such as 14d.")
+@click.option("--keep-for", type=duration, help="How long each backup can be restored, such as 14d.")
 @click.option("--keep-last", type=click.IntRange(1), help="Keep this many full backups with their incremental ones.")
 @click.option("--snapshot", is_flag=True, help="Full backups include the files of the indexes.")
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backups with this key.")
@@ -77,6 +77,8 @@ def schedule(
     url, database = _located(url, database)
     with ending_on_errors():
         key, place = key_in(backup_key_file), place_of(backups)
+    if isinstance(place, dict) and place["AwsSessionToken"]:
+        say("AWS_SESSION_TOKEN is set: the task fails once these temporary keys expire")
     task = {
         "Name": name, "BackupType": "Snapshot" if snapshot else "Backup", "MentorNode": node, "PinToMentorNode": pin,
         "FullBackupFrequency": full, "IncrementalBackupFrequency": incremental, "TimeZone": time_zone,

@@ -55,12 +55,10 @@ def _started(program: str) -> dict[str, Any]:
         "-volume.minFreeSpace=0", "-s3", "-s3.config=s3.json", "-s3.port.iceberg=0", "-s3.localSocket=s3.sock",
         f"-filer.localSocket={folder}/filer.sock", *(f"-{flag}={port}" for flag, port in ports.items()),
     ]  # fmt: skip
-    # For more than one volume, a young master waits 15 seconds.
-    environment = {"HOME": str(folder), "WEED_MASTER_VOLUME_GROWTH_COPY_1": "1"}
     for flag, port in ports.items():  # no flag moves these sockets
         atexit.register(Path(f"/tmp/seaweedfs-{flag.partition('.')[0]}-grpc-{port}.sock").unlink, missing_ok=True)
     with (folder / "log").open("wb") as log:
-        process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log, env=environment)
+        process = subprocess.Popen(command, cwd=folder, stdout=log, stderr=log, env={"HOME": str(folder)})
     atexit.register(process.wait)
     atexit.register(process.kill)
     url = f"http://127.0.0.1:{ports['s3.port']}"

@@ -41,6 +41,7 @@ def test_a_change_arrives_after_the_delay(tmp_path: Path, behind: timedelta) -> 
             return copy.get("a") is not None
 
         await until(later_has_it if behind else lambda: copy.get("a") is not None)
+        await until(lambda: link.accepted == 1)
         await source.delete("a")
         await asyncio.sleep(4 * DELAY_MS / 1_000)
         assert copy.get("a") is not None and link.accepted == 1

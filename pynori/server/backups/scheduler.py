@@ -197,19 +197,24 @@ class Backups:
             for name, plan in sorted(self._plans_of(database), key=lambda each: self._next_time(*each)):
                 if len(self._scheduled) >= self._settings.backups_running_max:
                     return
-                self._start_if_due(self._key(name, plan.id), plan, now)
+                self._start_if_due(self._key(name, plan.id), plan)
 
     def _next_time(self, database: str, plan: Plan) -> datetime:
         return self.next_backup(plan, self.status(database, plan.id)).at
 
-    def _start_if_due(self, key: TaskKey, plan: Plan, now: datetime) -> None:
+    def _start_if_due(self, key: TaskKey, plan: Plan) -> None:
         # A database makes one backup at a time: a second one would only take the place of another database's.
-        is_busy = key in self._runs or any(key.database == each.database for each in self._scheduled)
-        if not is_busy and self._is_mine(key.database, plan):
-            due = self._statuses.get(key).due(plan, now)
-            if wanted := {kind: each.is_full for kind, each in due.items() if each.at <= now}:
-                self._scheduled.add(key)
-                self._tasks.start(f"backup of {key.database}", self._run_scheduled(key, plan, wanted))
+        if not any(key.database == each.database for each in self._scheduled) and self._wanted(key, plan):
+            self._scheduled.add(key)
+            self._tasks.start(f"backup of {key.database}", self._run_scheduled(key, plan))
+
+    def _wanted(self, key: TaskKey, plan: Plan) -> dict[str, bool]:
+        """The destinations to which this node has to write now, each with whether its backup is a full one."""
+        is_current = self._plans.get(key.database.lower(), {}).get(plan.id) == plan
+        if not is_current or key in self._runs or not self._is_mine(key.database, plan):
+            return {}
+        now = self._clock.now()
+        return {kind: each.is_full for kind, each in self._statuses.get(key).due(plan, now).items() if each.at <= now}
 
     def _is_mine(self, database: str, plan: Plan) -> bool:
         record, node = self._state.records.shared(database), self._state.node_tag
@@ -223,16 +228,18 @@ class Backups:
         candidates = [responsible_node(record, plan.id), *(() if plan.is_pinned else members)]
         return next((tag for tag in candidates if tag not in lost), "") == node
 
-    async def _run_scheduled(self, key: TaskKey, plan: Plan, wanted: Mapping[str, bool]) -> None:
+    async def _run_scheduled(self, key: TaskKey, plan: Plan) -> None:
         try:
+            # A node that was frozen may have lost the task. Its old data must not become the newest backup.
+            await self._databases.catch_up("")
             async with self._databases.loading.borrowed(key.database) as opened:
-                if key not in self._runs and opened.group_id == key.group_id:
+                if opened.group_id == key.group_id and (wanted := self._wanted(key, plan)):
                     run = self.start_task(opened, plan, wanted)
                     run.is_scheduled = True
                     await run.ended.wait()
+                    self._changed.set()
         except Exception as error:
-            for kind in wanted:
+            for kind in self._wanted(key, plan):
                 note_failure(self._node, key, plan.name, kind, error)
         finally:
             self._scheduled.remove(key)
-            self._changed.set()
