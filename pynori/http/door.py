@@ -11,6 +11,7 @@ import asyncio
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from datetime import datetime
 from typing import cast
 
 from pynori import limits
@@ -21,6 +22,7 @@ from pynori.http.access import Caller
 from pynori.http.audit import about_caller, address_of
 from pynori.http.callers import identify
 from pynori.http.protocol import Connection
+from pynori.security.clients import client_certificate
 from pynori.server.server import Server
 
 
@@ -29,7 +31,11 @@ class Holder:
     """The open connections of one certificate."""
 
     caller: Caller
+    expires_at: datetime
     connections: dict[Connection, asyncio.Transport] = field(default_factory=dict)
+
+    def forget_closed(self) -> None:
+        self.connections = {each: its for each, its in self.connections.items() if not its.is_closing()}
 
 
 class Door:
@@ -55,7 +61,7 @@ class Door:
         connection = self._connect()
         connection.caller = replace(caller, address=address_of(transport))
         if caller.certificate not in self._holders:
-            self._holders[caller.certificate] = Holder(caller)
+            self._holders[caller.certificate] = Holder(caller, client_certificate(caller.certificate).not_after)
             known = self.server.state.certificates.get(caller.id)
             if known is not None and not known.is_named_by(caller.thumbprint):
                 self.server.tasks.start("note of a renewal", self._note_renewal(caller))
@@ -66,23 +72,8 @@ class Door:
 
     def review(self) -> None:
         """Give each open connection the present rights of its certificate, or cut it."""
-        for der, holder in list(self._holders.items()):
-            connections = holder.connections
-            for each in [each for each, transport in connections.items() if transport.is_closing()]:
-                del connections[each]
-            try:
-                caller = identify(self.server, der)
-            except Forbidden as refusal:
-                for connection in connections:
-                    self._cut(connection, connections[connection], refusal.message)
-                connections.clear()
-            else:
-                for connection in connections if caller != holder.caller else ():
-                    if not connection.change_caller(replace(caller, address=connection.caller.address)):
-                        self._cut(connection, connections[connection], "it was using a permission that it has lost")
-                holder.caller = caller
-            if not connections:
-                del self._holders[der]
+        for holder in self._holders.values():
+            self._review(holder)
 
     def record(self, budget: str, /, **fields: str) -> None:
         if self.server.audit is not None:
@@ -99,6 +90,20 @@ class Door:
         with suppress(PynoriError):
             await self.server.state.certificates.note_renewal(caller.id, caller.thumbprint)
 
+    def _review(self, holder: Holder) -> None:
+        holder.forget_closed()
+        try:
+            caller = identify(self.server, holder.caller.certificate)
+        except Forbidden as refusal:
+            for connection, transport in holder.connections.items():
+                self._cut(connection, transport, refusal.message)
+            return
+        if caller != holder.caller:
+            holder.caller = caller
+            for connection, transport in holder.connections.items():
+                if not connection.change_caller(replace(caller, address=connection.caller.address)):
+                    self._cut(connection, transport, "it was using a permission that it has lost")
+
     def _cut(self, connection: Connection, transport: asyncio.Transport, reason: str) -> None:
         self.record(connection.caller.name, **about_caller(connection.caller), outcome="cut", reason=reason)
         connection.closing = True  # it starts no request that waits
@@ -106,7 +111,13 @@ class Door:
 
     def _tick(self) -> None:
         self._ticker = asyncio.get_running_loop().call_later(limits.CALLERS_REVIEW_MS / 1_000, self._tick)
-        self.review()
+        now = self.server.clock.now()
+        for der, holder in list(self._holders.items()):
+            holder.forget_closed()
+            if not holder.connections:
+                del self._holders[der]
+            elif now > holder.expires_at:
+                self._review(holder)
 
     def _state_changed(self, changed: Changed) -> None:
         if any(table == "cluster" and key.startswith(PREFIX) for table, key in changed):

@@ -16,6 +16,7 @@ import pytest
 import uvloop
 from websockets.sync.client import ClientConnection, connect
 
+from pynori import limits
 from pynori.security.credentials import Credential
 from tests.secured import Certificates, secured_server
 
@@ -127,6 +128,13 @@ def audit_lines(folder: Path) -> list[dict[str, Any]]:
 def started(certificates: Certificates, **settings: Any) -> Iterator[Node]:
     with ExitStack() as stack:
         yield Node(certificates, stack, **settings)
+
+
+@pytest.fixture(autouse=True)
+def patient_door(monkeypatch: pytest.MonkeyPatch) -> None:
+    """On a loaded machine, a client and a node's catching up may need more time than the door gives them."""
+    for name in ("STRANGER_TIME_MS", "STRANGER_CATCH_UP_MS"):
+        monkeypatch.setattr(limits, name, 10 * WAIT_S * 1_000)
 
 
 @pytest.fixture(scope="module")

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import http.client
 import json
 import ssl
@@ -41,15 +42,16 @@ def test_a_stranger_is_not_parsed(node: Node) -> None:
     client.connection.send(b"\x00 no request")
     assert message.encode() in client.connection.sock.recv(4_096)
     assert node.listener.requests == before
+    client.connection.close()
 
 
 def test_strangers_take_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest silent stranger makes room, and the last one has its time."""
-    for name, value in (("STRANGERS_MAX", 1), ("STRANGER_TIME_MS", 10 * WAIT_S * 1_000)):
-        monkeypatch.setattr(limits, name, value)
-    first, second, before = Client(node, None), Client(node, None), set(node.listener.door.strangers)
+    monkeypatch.setattr(limits, "STRANGERS_MAX", 1)
+    eventually(lambda: not node.listener.door.strangers)
+    first, second = Client(node, None), Client(node, None)
     first.connection.connect()
-    eventually(lambda: set(node.listener.door.strangers) - before)
+    eventually(lambda: node.listener.door.strangers)
     monkeypatch.setattr(limits, "STRANGER_TIME_MS", 1)
     second.connection.connect()
     assert is_cut(first) and is_cut(second)
@@ -158,6 +160,21 @@ def test_all_nodes_follow(cluster: tuple[Node, Node, Node]) -> None:
     assert user.thumbprint in Client(third, user.credential).refusal()
 
 
+def test_a_node_that_is_behind(cluster: tuple[Node, Node, Node], monkeypatch: pytest.MonkeyPatch) -> None:
+    """A new certificate waits until the node has caught up, and its request is not lost meanwhile."""
+    node = cluster[2]
+    credential, driver = node.certificates.client("early"), node.server.state.driver
+    catch_up = driver.read_barrier
+
+    async def registered_meanwhile() -> None:
+        await asyncio.to_thread(cluster[0].user, credential=credential)
+        await catch_up()
+
+    eventually(lambda: driver.leader_id and not driver.is_cut_off)
+    monkeypatch.setattr(driver, "read_barrier", registered_meanwhile)
+    assert Client(node, credential).call("GET", "/certificates/whoami")["Name"] == "early"
+
+
 def test_an_operator_forces_an_election(node: Node, cluster: tuple[Node, Node, Node]) -> None:
     """The leader steps down, unless it is alone. An operator may ask for that, and may not remove a node."""
     assert "no other member" in node.root.call("POST", "/admin/cluster/reelect", status=400)["Message"]
@@ -165,8 +182,12 @@ def test_an_operator_forces_an_election(node: Node, cluster: tuple[Node, Node, N
     operator.refusal("DELETE", "/admin/cluster/node?nodeTag=B")
     clients, driver = [Client(each, operator.credential) for each in cluster], cluster[0].server.state.driver
     term = driver.term
-    eventually(lambda: any(not each.send("POST", "/admin/cluster/reelect").read() for each in clients))
-    eventually(lambda: driver.term > term)
+
+    def has_elected() -> bool:
+        answers = [each.send("POST", "/admin/cluster/reelect").read() for each in clients]
+        return b"" in answers and any(b"only the leader" in each for each in answers) and driver.term > term
+
+    eventually(has_elected)
 
 
 def test_channels(node: Node) -> None:

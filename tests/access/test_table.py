@@ -21,6 +21,33 @@ WRITER = READER | {"write"}
 ADMIN = WRITER | {"database admin"}
 OPERATOR = ADMIN | {"operator"}
 EVERYTHING = OPERATOR | {"cluster admin"}
+# The routes whose permission does not follow from their path and method. ~ is the path of a database.
+UNUSUAL = {
+    "none": "GET /, GET /build/version, GET /health/quick, GET /livez, GET /readyz, GET /studio, GET /studio/{file}",
+    "read": (
+        "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
+        "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
+        "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
+    ),
+    "write": "GET ~/hilo/next",
+    "database admin": "POST ~/debug/queries/kill, GET ~/debug/queries/running, POST ~/studio/sample-data",
+    "operator": "PUT ~/admin/connection-strings, GET /metrics",
+    "cluster admin": (
+        "POST /admin/certificates/replace-cluster-cert, POST /admin/cluster/demote, POST /admin/cluster/promote, "
+        "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console"
+    ),
+}
+
+
+def test_an_unusual_permission_is_stated_twice() -> None:
+    """Administration needs an admin, and a change needs a writer, unless this file says otherwise too."""
+    unusual = {line: permission for permission, lines in UNUSUAL.items() for line in lines.split(", ")}
+    for route in TABLE:
+        admin, writer = ("database admin", "write") if "{db}" in route.path else ("operator", "operator")
+        usual = admin if "/admin/" in route.path else "read" if route.method in ("GET", "HEAD") else writer
+        line = f"{route.method} {route.path.replace('/databases/{db}', '~')}"
+        assert route.permission.text == unusual.pop(line, usual), line
+    assert not unusual
 
 
 @pytest.fixture(scope="module")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
+from http.client import IncompleteRead
 from pathlib import Path
 
 import pytest
@@ -24,6 +26,7 @@ def test_no_answer_names_another_database(node: Node, tenant: Client, monkeypatc
     node.create("own-neighbour")
     problems = ["database own-neighbour: broken", "database Own: broken", "disk of /own-neighbour: full"]
     monkeypatch.setattr(node.server.scrubber, "problems", lambda: list(problems))
+    monkeypatch.setattr(node.server.pressure, "hints", lambda: list(problems))
     assert tenant.call("GET", "/databases?namesOnly=true&pageSize=1") == {"Databases": ["own"]}
     health = tenant.call("GET", "/health")
     assert (health["databases"], health["problems"]) == (1, ["database Own: broken"])
@@ -66,6 +69,30 @@ def test_detours(tenant: Client) -> None:
     results = tenant.call("POST", f"{OWN}/multi_get", {"Requests": inner})["Results"]
     assert [each["StatusCode"] for each in results] == [400, 400, 400, 400, 403]
     assert tenant.call("GET", f"{OWN}/docs?id=a&database=other")["Results"][0]["Place"] == "own"
+
+
+def test_a_reader_changes_nothing(node: Node) -> None:
+    """Not by an update clause, and not by the functions of a patch within a projection."""
+    reader = node.user(own="Read")
+    before = reader.call("GET", f"{OWN}/export")
+    calls = ("put('new', {})", "del('a')", "incrementCounter(n, 'c', 1)", "timeseries(n, 't').append(new Date(), 1)")
+    queries = [f"declare function f(n) {{ {call}; return {{}} }} from Notes as n select f(n)" for call in calls]
+    for query in ("from Notes update { this.Place = 1 }", *queries):
+        for path in ("queries", "streams/queries"):
+            with suppress(IncompleteRead):  # a stream fails behind its status
+                Client(node, reader.credential).send("POST", f"{OWN}/{path}", {"Query": query}).read()
+    assert reader.call("GET", f"{OWN}/export") == before
+
+
+def test_limits_are_the_operators(node: Node) -> None:
+    """A tenant neither raises a limit nor drops it."""
+    limit = {"Limits.MaxSizeInMb": "100"}
+    node.create("limited", Settings=limit)
+    tenant, base = node.user(limited="Admin"), "/databases/limited/admin"
+    tenant.refusal("PUT", f"{base}/configuration/settings", {" limits.maxsizeinmb": 0})
+    for settings in ({}, dict.fromkeys(limit)):
+        tenant.call("PUT", f"{base}/configuration/settings", settings, 204)
+    assert tenant.call("GET", f"{base}/record")["Settings"] == limit
 
 
 def test_a_repeated_request_id(node: Node, tenant: Client) -> None:

@@ -42,7 +42,8 @@ async def start(request: Request) -> Response:
         return answer
     plan = plan_of(task)
     wanted = dict.fromkeys(plan.configuration.destinations, is_full)
-    run = server.backups.start_task(request.open_database(), plan, wanted, request.caller.id)
+    # Like a scheduled run it belongs to the database's admins. The caller may be a node that has passed it on.
+    run = server.backups.start_task(request.open_database(), plan, wanted)
     return _started(server.node_tag, run.operation.id)
 
 

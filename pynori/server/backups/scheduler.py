@@ -78,12 +78,12 @@ class Backups:
         run.start()
         return run
 
-    def start_task(self, opened: OpenDatabase, plan: Plan, wanted: Mapping[str, bool], owner: str = "") -> Run:
+    def start_task(self, opened: OpenDatabase, plan: Plan, wanted: Mapping[str, bool]) -> Run:
         """Raises: OperationFailed when the task is running."""
         key = TaskKey(opened.name, opened.group_id, plan.id)
         if key in self._runs:
             raise OperationFailed(f"The backup '{plan.name}' is running, as operation {self._runs[key].operation.id}")
-        self._runs[key] = run = Run(self._node, opened, plan.configuration, wanted, plan, owner=owner)
+        self._runs[key] = run = Run(self._node, opened, plan.configuration, wanted, plan)
         run.start(lambda: self._runs.pop(key))
         return run
 

@@ -1,0 +1,82 @@
+"""Backups and replication take a tenant to no other place, and show it no secret."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from pynori.security.keys import Key
+from tests.access.conftest import Client, Node, audit_lines, eventually, started
+from tests.secured import HOSTS
+
+OWN = "/databases/own"
+LEAP_DAY = "0 0 29 2 *"
+
+
+@pytest.fixture(scope="module")
+def pair(certificates, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[Node, Node]]:
+    """A cluster of two with the database `own`, and a folder for backups."""
+    root, audit = tmp_path_factory.mktemp("backups"), tmp_path_factory.mktemp("audit")
+    with (
+        started(certificates, backup_root=root, audit_directory=audit) as first,
+        started(certificates, backup_root=root) as second,
+    ):
+        first.root.call("PUT", f"/admin/cluster/node?url={second.url}", status=204)
+        first.create("own")
+        yield first, second
+
+
+def test_places_of_backups(pair: tuple[Node, Node], tmp_path: Path, dead_url: str) -> None:
+    """A tenant names no bucket and no folder but its own, also not in a task that is switched off."""
+    tenant, root = pair[0].user(own="Admin"), pair[0].server.settings.backup_root
+    bucket = {"BucketName": "bucket", "CustomServerUrl": dead_url, "AwsAccessKey": "a", "AwsSecretKey": "b"}
+    places = [({"LocalSettings": {"FolderPath": path}}, 403) for path in (".", "other", "own2", "own/../other")]
+    places += [({"LocalSettings": {"FolderPath": str(tmp_path)}}, 400), ({"S3Settings": bucket}, 403)]
+    for place, status in places:
+        tenant.call("POST", f"{OWN}/admin/backup", place, status)
+        task = place | {"Disabled": True, "FullBackupFrequency": LEAP_DAY}
+        tenant.call("POST", f"{OWN}/admin/periodic-backup", task, status)
+    assert {path.name for path in (*root.iterdir(), *tmp_path.iterdir())} <= {"own"}
+
+
+def test_a_backup_on_another_node(pair: tuple[Node, Node]) -> None:
+    """A tenant starts an operator's task through any node, and follows it. Its key is in no answer and no log."""
+    first, second = pair
+    key, tenant = Key.generate().text(), first.user(own="Admin")
+    task = {
+        "LocalSettings": {"FolderPath": "own"}, "FullBackupFrequency": LEAP_DAY, "MentorNode": "B",
+        "PinToMentorNode": True, "BackupEncryptionSettings": {"Key": key},
+    }  # fmt: skip
+    id = first.root.call("POST", f"{OWN}/admin/periodic-backup", task)["TaskId"]
+    begun = tenant.call("POST", f"{OWN}/admin/backup/database?taskId={id}")
+    assert begun["OperationNodeTag"] == "B"
+    there, state = Client(second, tenant.credential), f"{OWN}/operations/state?id={begun['OperationId']}"
+    eventually(lambda: there.call("GET", state)["Status"] == "Completed")
+    second.user(own="ReadWrite").refusal("GET", state)
+    paths = (state, f"{OWN}/admin/record", f"{OWN}/tasks", f"/periodic-backup/status?name=own&taskId={id}")
+    assert key not in json.dumps([there.call("GET", path) for path in paths])
+    assert key not in json.dumps(audit_lines(first.server.settings.audit_directory))
+    outsider = first.user(other="Admin")
+    outsider.refusal("GET", paths[-1])
+    outsider.refusal("POST", f"/admin/backup-task/delay?database=own&taskId={id}&duration=01:00:00")
+
+
+def test_replication_from_another_cluster(node: Node, certificates) -> None:
+    """The sender's certificate needs to be admin of the receiving database, and nothing more."""
+    credential = certificates.client("sender", hosts=HOSTS)
+    node.create("received")
+    node.user(credential=credential, received="Admin")
+    with started(certificates, certificate_path=certificates.path(credential)) as sender:
+        names = ("received", "other")
+        sender.create(
+            "sent",
+            RavenConnectionStrings={name: {"Database": name, "TopologyDiscoveryUrls": [node.url]} for name in names},
+            ExternalReplications=[{"ConnectionStringName": name} for name in names],
+        )
+        sender.root.call("PUT", "/databases/sent/docs?id=travels", {}, 201)
+        eventually(lambda: b"travels" in node.root.send("GET", "/databases/received/docs?id=travels").read())
+        eventually(lambda: b"lacks the permission" in sender.root.send("GET", "/databases/sent/tasks").read())
+    node.root.call("GET", "/databases/other/docs?id=travels", status=404)
