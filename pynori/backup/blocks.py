@@ -22,8 +22,6 @@ from pynori.security.keys import Key
 
 DIGEST_SIZE_BYTES: Final = 12
 NUMBER: Final = struct.Struct("<Q")  # begins a bitmap, and each row
-# What a record says about the cluster that has the database now.
-_OF_CLUSTER: Final = frozenset(("Topology", "Etag", "DeletionInProgress", "RollingIndexes", "RestoredAtIndex"))
 
 Entries = list[tuple[bytes, bytes]]
 read_entries = msgspec.msgpack.Decoder(Entries).decode
@@ -45,8 +43,7 @@ def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
     for piece in (Piece.COLLECTIONS, Piece.DATABASE):
         yield from _cut(piece, _records(moment.snapshot, piece == Piece.COLLECTIONS))
     moment.snapshot.close()
-    record = {field: value for field, value in moment.record.items() if field not in _OF_CLUSTER}
-    yield Piece.RECORD, msgspec.json.encode(Definition(record, moment.cluster_commands))
+    yield Piece.RECORD, msgspec.json.encode(Definition(moment.record, moment.cluster_commands))
     yield from _cut(Piece.IDENTITIES, sorted((name.encode(), b"%d" % last) for name, last in moment.identities.items()))
     yield from _cut(Piece.VALUES, moment.values)
 

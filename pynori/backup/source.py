@@ -21,7 +21,7 @@ class Moment:
 
     snapshot: DocumentSnapshot
     time: datetime
-    record: Mapping[str, Any]
+    record: dict[str, Any]
     identities: Mapping[str, int] = field(default_factory=dict)
     values: Iterable[tuple[bytes, bytes]] = ()  # compare-exchange values as they are stored, in the order of their keys
     raft_index: int = 0

@@ -17,6 +17,7 @@ from pynori.backup.files import Summary
 from pynori.backup.order import BackupOrder
 from pynori.backup.source import Moment, Source
 from pynori.backup.writing import Backup
+from pynori.cluster.backed_up_records import backed_up
 from pynori.cluster.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
 from pynori.cluster.records import RESTORING_ON, complete, group_id
 from pynori.cluster.store import SMALL_TABLES, Store
@@ -102,6 +103,6 @@ class _StoppedSource(_FolderSource):
                 raise OperationFailed(f"The server has work on {self.name} to finish; start it first")
             identities = {name.decode(): int(last) for name, last in agreed.scan("identities", f"{self.name.lower()}/")}
             yield Moment(
-                snapshot, SystemClock().now(), complete(self._record), identities, agreed.scan(VALUES, f"{group}/"),
-                agreed.index, self._tables["cluster_transactions"].get(group, 0),
+                snapshot, SystemClock().now(), backed_up(complete(self._record)), identities,
+                agreed.scan(VALUES, f"{group}/"), agreed.index, self._tables["cluster_transactions"].get(group, 0),
             )  # fmt: skip

@@ -8,6 +8,7 @@ from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
 from pynori.backup.source import Moment, Source
+from pynori.cluster.backed_up_records import backed_up
 from pynori.cluster.compare_exchange import VALUES
 from pynori.cluster.state import ClusterState
 from pynori.runtime.clock import Clock, SystemClock
@@ -42,7 +43,7 @@ class _ServedSource(Source):
             agreed = stack.enter_context(closing(state.store.dump()))
             await apply_until(agreed.index)
             return Moment(
-                stack.enter_context(closing(self.snapshot())), self._clock.now(), opened.record,
+                stack.enter_context(closing(self.snapshot())), self._clock.now(), backed_up(opened.record),
                 state.identities.last(self.name), agreed.scan(VALUES, f"{opened.group_id}/"), agreed.index,
                 state.transactions.command_count(self.name),
             )  # fmt: skip

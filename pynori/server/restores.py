@@ -19,13 +19,14 @@ from pynori.backup.files import Piece
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.backup.working import in_own_thread
+from pynori.cluster.backed_up_records import fill_reservation, reservation
 from pynori.cluster.compare_exchange import read_stored
-from pynori.cluster.records import RESTORED_AT, RESTORING_ON, Record, check_name, group_id
+from pynori.cluster.records import Record, check_name, group_id
 from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
 from pynori.runtime import log
 from pynori.security.keys import Key
+from pynori.server.ongoing import check_versions
 from pynori.server.operations import Operation
-from pynori.server.responsible import all_tasks
 
 if TYPE_CHECKING:
     from pynori.server.server import Server
@@ -93,11 +94,8 @@ class Restore:
 
     async def _reserve(self, key: Key | None) -> None:
         self._check_name()
-        tag = self._state.node_tag
-        record = {
-            "DatabaseName": self._name, "Topology": {"Members": [tag]}, "Encrypted": key is not None, "Disabled": True,
-            "DatabaseState": "RestoreInProgress", RESTORING_ON: tag,
-        }  # fmt: skip
+        await self._state.found()  # a new server gets its tag
+        record = reservation(self._name, self._state.node_tag, key is not None)
         self._group = group_id((await self._state.records.create(record, 1))[1])
         await self._databases.files.remove_indexes(self._name)
 
@@ -105,6 +103,7 @@ class Restore:
         """Identities and compare-exchange values."""
         state, name = self._state, self._name
         if count := restoration.cluster_commands:
+            state.require_upgraded("the restore of a database with cluster-wide transactions")
             await state.transactions.count_from(name, count)
         for block in restoration.entries(Piece.IDENTITIES):
             for start in range(0, len(block), limits.RESTORE_IDENTITIES_STEP):
@@ -133,11 +132,7 @@ class Restore:
     async def _finish(self, restored: Record) -> None:
         def change(record: Record) -> None:
             self._check()
-            record.update(restored, Encrypted=record["Encrypted"], Disabled=False, DatabaseState="Normal")
-            record[RESTORED_AT] = self._state.raft_index
-            del record[RESTORING_ON]
-            for task in all_tasks(record):
-                if self._order.disable_tasks and isinstance(task, dict):
-                    task["Disabled"] = True
+            fill_reservation(record, restored, self._state.raft_index, self._order.disable_tasks)
+            check_versions(self._state, record)
 
         await self._state.records.update(self._name, change)

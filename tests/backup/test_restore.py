@@ -77,7 +77,7 @@ def test_a_restored_database_goes_on_where_its_source_was(tmp_path: Path) -> Non
             seen = database.head("agreed").change_vector
             await transact(api, "again", "agreed", status=409)  # the id is still taken
             await transact(api, "again", "agreed", seen)
-            assert database.head("agreed").change_vector.startswith("RAFT:2-")
+            assert f"RAFT:2-{api.server.state.records.group_id('again')}" in database.head("agreed").change_vector
             await transact(api, "again", "agreed", seen, status=409)
 
     uvloop.run(main())
@@ -171,6 +171,22 @@ def test_tasks_and_indexes_stay_out_on_request(tmp_path: Path, dead_url: str) ->
                 record = api.server.state.records.get(name)
                 assert [each["Disabled"] for each in record["ExternalReplications"]] == [is_off]
                 assert bool(record["Indexes"]) != is_off
+
+    uvloop.run(main())
+
+
+def test_server_wide_tasks_stay_with_their_cluster(tmp_path: Path) -> None:
+    async def main() -> None:
+        async with opened_api() as api:
+            place = {"FolderPath": str(tmp_path)}
+            task = {"Disabled": True, "FullBackupFrequency": "0 0 * * *", "LocalSettings": place}
+            await api.call("PUT", "/admin/configuration/server-wide/backup", task)
+            await api.call("POST", "/databases/db/admin/periodic-backup", task)
+            await back_up(api, tmp_path)
+            await restore(api, tmp_path, "again")
+            tasks = api.server.state.records.get("again")["PeriodicBackups"]
+            assert [Path(each["LocalSettings"]["FolderPath"]) for each in tasks] == [tmp_path, tmp_path / "again"]
+            assert tasks[0]["TaskId"] != tasks[1]["TaskId"]
 
     uvloop.run(main())
 

@@ -309,6 +309,13 @@ const scenarios = {
             assert.deepEqual([task.isEncrypted, task.retentionPolicy.minimumBackupAgeToKeep], [true, "2.03:00:00"]);
             const { status } = await send(new raven.GetPeriodicBackupStatusOperation(taskId));
             assert.ok(status.isEncrypted && status.localBackup.lastFullBackup.getTime() > 0);
+            const restore = await store.maintenance.server.send(new raven.RestoreBackupOperation({
+                type: "Local", databaseName: `${database}-again`, backupLocation: status.localBackup.backupDirectory,
+                disableOngoingTasks: true, backupEncryptionSettings: { key: Buffer.alloc(32, 7).toString("base64") },
+            }));
+            await restore.waitForCompletion();
+            const restored = await store.maintenance.server.send(new raven.GetDatabaseRecordOperation(`${database}-again`));
+            assert.deepEqual(restored.periodicBackups.map((each) => [each.name, each.disabled]), [["leap", true]]);
             assert.deepEqual(fs.readdirSync(folderPath), [status.folderName]);
         } finally {
             fs.rmSync(folderPath, { recursive: true });

@@ -22,6 +22,7 @@ CSHARP = peer("csharp")
 FOLDER = Path(__file__).parent / "dotnet"
 SUBJECTS = [
     "Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series", "Backups",
+    "Restores",
 ]  # fmt: skip
 PROGRAM_SECONDS_MAX = 900  # the first run fetches the client
 

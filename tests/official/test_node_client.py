@@ -36,7 +36,7 @@ SCENARIOS = {
     "queries": "Documents are found by a range and by a name whatever its case, in the order that was asked for.",
     "notifications": "A watched collection reports a put and a deletion.",
     "carried": "Attachments and counters go in with a save and a bulk insert, and come back.",
-    "backups": "An encrypted backup task is defined, started by hand, and tells its status.",
+    "backups": "An encrypted backup task is defined, started by hand, and tells its status; its file is restored.",
     "unsupported": "A subscription, which this version does not have, fails with an error that names the request.",
 }
 

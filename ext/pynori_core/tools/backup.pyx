@@ -14,6 +14,7 @@ from pynori_core.documents cimport (
     ItemHeader, Snapshot, VectorEntry, cover_flags, identifier_spelling, item_body_valid, item_vector, known_write,
     rows_counted_all, snapshot_exception, snapshot_view, state_write, tables_vector, vector_format, vector_parse,
 )
+from pynori_core.storage cimport env_flush, env_seal
 from pynori_core.trees cimport cursor_seek
 
 cdef enum:
@@ -150,7 +151,6 @@ cdef int restore_begin(DocumentStore store, Copier* copier) except -1:
     store_enter_or_raise(store)
     copier.target = store.env
     copier.known = &store.tables
-    copier.user_txn = max64(1, env_user_txn(store.env))
     with nogil:
         code = copier_begin(copier)
     if code != OK:
@@ -159,15 +159,15 @@ cdef int restore_begin(DocumentStore store, Copier* copier) except -1:
     return 0
 
 
-cdef int restore_end(DocumentStore store, Copier* copier, int code) except -1:
+cdef int restore_end(DocumentStore store, Copier* copier, int code, bint waits) except -1:
+    """Without waiting, the next transaction is built while this one is written. If that fails, all later ones do."""
     with nogil:
-        if code == OK:
-            code = env_commit(&copier.txn, &copier.error)
-        else:
-            code = contradiction(copier, code)
-            copier.error = copier.txn.error
+        code = env_seal(&copier.txn, NULL, NULL) if code == OK else contradiction(copier, code)
         if code != OK:
+            copier.error = copier.txn.error
             env_abort(&copier.txn)
+        elif waits:
+            code = env_flush(copier.target, &copier.error)
     store_leave(store)
     if code != OK:
         error_set(&copier.error, code, b"the rows and records of the backup make no database")
@@ -194,7 +194,7 @@ cdef int restore_row(Copier* copier, const Item* item) noexcept nogil:
     memcpy(place, &header, sizeof(ItemHeader))
     memcpy(place + sizeof(ItemHeader), vector, head_size - sizeof(ItemHeader))
     memcpy(place + head_size, item.id, rest_size)
-    copier.txn.user_txn_last = max64(copier.txn.user_txn_last, header.user_txn)
+    copier.txn.user_txn_last = header.user_txn  # these numbers grow with the etags
     copier.rows += 1
     memset(&entry, 0, sizeof(IndexEntry))
     entry.row_id = item.etag
@@ -254,7 +254,7 @@ def restore_rows(DocumentStore store not None, bytes source_id not None, list pi
                 with nogil:
                     code = restore_piece(&copier, data, size, bits)
     finally:
-        restore_end(store, &copier, code)
+        restore_end(store, &copier, code, False)
     return copier.rows
 
 
@@ -270,7 +270,7 @@ def restore_records(DocumentStore store not None, bint of_collections, list reco
                 code = tree_put(&copier.tables.collections if of_collections else &copier.tables.database,
                                 <const char*>key, <size_t>len(key), <const char*>value, <size_t>len(value), PUT_UPSERT)
     finally:
-        restore_end(store, &copier, code)
+        restore_end(store, &copier, code, True)
 
 
 def restore_state(DocumentStore store not None, bytes change_vector not None, uint64_t rows):
@@ -294,4 +294,4 @@ def restore_state(DocumentStore store not None, bytes change_vector not None, ui
         code = state_write(&copier.tables, &state)
     if code == OK and count:
         code = known_write(&copier.tables, vector, count)
-    restore_end(store, &copier, code)
+    restore_end(store, &copier, code, True)

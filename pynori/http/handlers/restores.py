@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -62,9 +63,9 @@ def _backups(
         return Bucket(bucket)
     if kind.lower() != "local":
         raise InvalidArgument(f"Backups are restored from the types Local and S3, not from '{kind[:40]}'")
-    if not body.get(path_field):
+    if not (path := (body.get(path_field) or "").strip()) or "\0" in path or "://" in path:
         raise InvalidArgument(f"'{path_field}' must name the folder of the backups")
-    return Folder(body[path_field])
+    return Folder(Path(request.server.settings.backup_root or "", path))
 
 
 def _key(given: Mapping[str, Any], field: str) -> Key | None:
