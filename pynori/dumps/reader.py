@@ -69,15 +69,16 @@ def _decrypted(file: IO[bytes], key: Key | None) -> IO[bytes]:
     return plain
 
 
-def check_dump(file: IO[bytes], key: Key | None = None) -> Counter[str]:
+def check_dump(file: IO[bytes], key: Key | None = None, check: Callable[[], object] = lambda: None) -> Counter[str]:
     """Verify a dump's compression, its JSON and the hashes of its attachments. Raises: as `open_dump`.
 
-    Returns the number of elements in each section.
+    Returns the number of elements in each section. check: is called for each element, and may raise.
     """
     counts = Counter[str]()
     with open_dump(file, key) as reader:
         for section in reader.sections():
             for text in reader.elements():
+                check()
                 counts[section if reader.content is None else "Attachments"] += 1
                 with suppress(InvalidArgument):  # an import leaves that element out
                     metadata_of(text)

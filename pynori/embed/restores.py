@@ -10,6 +10,7 @@ from typing import Any
 
 from pynori.backup.chains import files_to_restore
 from pynori.backup.files import Piece
+from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.cluster.records import DEFAULTS
@@ -20,7 +21,7 @@ from pynori.runtime.folders import sync_directory
 from pynori.runtime.local import FileLock
 
 # Fields of a record that a folder keeps in its own way, or does not miss.
-_KEPT = ("DatabaseName", "Disabled", "Encrypted", "Indexes", "AutoIndexes", "IndexesHistory", "Revisions")
+_KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", "Revisions")
 
 
 @with_our_errors
@@ -34,6 +35,8 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
     if data_directory_of(directory) is not None:
         raise InvalidArgument(f"{directory} lies among the databases of a server; start it, and restore to its address")
     files = files_to_restore(order.backups, order.last_file)
+    if files[0].is_ravendb:
+        return _import(order, files, directory)
     restoration = Restoration(order, files)
     record = restoration.record
     with _building(directory) as hidden:
@@ -41,6 +44,19 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
             restoration.fill(store, hidden / INDEXES)
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}))
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
+
+
+def _import(order: RestoreOrder, files: list[BackupFile], directory: Path) -> dict[str, Any]:
+    from pynori.dumps.backup_chain import verified_imports
+    from pynori.dumps.result import DumpResult
+    from pynori.embed.dumps import import_into_folder
+
+    imports, result = verified_imports(order, files), DumpResult()
+    with _building(directory) as hidden:
+        for path, options in imports.items():
+            with order.backups.read(path) as file:
+                import_into_folder(hidden, file, options, result, order.key)
+    return result.to_json()
 
 
 @contextmanager

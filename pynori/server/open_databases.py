@@ -131,6 +131,10 @@ class OpenDatabases:
 
     async def serve(self, name: str, database: Database) -> None:
         """Open the parts of a database whose files are open, and let requests find it."""
+        await self.admit(await self.assemble(name, database))
+
+    async def assemble(self, name: str, database: Database) -> OpenDatabase:
+        """Open its parts. Nobody finds it yet, and its tasks and rules stand still."""
         record = self._state.records.get(name)
         try:
             if record is None:
@@ -144,6 +148,11 @@ class OpenDatabases:
             raise
         await opened.open()
         self.on_open(database)
+        return opened
+
+    async def admit(self, opened: OpenDatabase) -> None:
+        """Let requests find it."""
+        name = opened.name
         unloaded = self.unloaded.pop(name.lower(), None)
         if unloaded is not None:
             opened.recall(unloaded)

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from functools import partial
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
@@ -16,6 +16,7 @@ from pynori_core.documents import DocumentStore
 from pynori import limits
 from pynori.backup.chains import files_to_restore
 from pynori.backup.files import Piece
+from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.backup.working import in_own_thread
@@ -27,9 +28,7 @@ from pynori.runtime import log
 from pynori.security.keys import Key
 from pynori.server.ongoing import check_versions
 from pynori.server.operations import Operation
-
-if TYPE_CHECKING:
-    from pynori.server.server import Server
+from pynori.server.server import Server
 
 
 class Restore:
@@ -78,7 +77,10 @@ class Restore:
 
     async def _restore(self) -> dict[str, Any]:
         files = await asyncio.to_thread(files_to_restore, self._order.backups, self._order.last_file)
-        self._operation.progress = {"Message": f"Verifying {len(files)} files"}
+        self._operation.progress = {"Message": "Verifying the files"}
+        return await (self._import(files) if files[0].is_ravendb else self._rebuild(files))
+
+    async def _rebuild(self, files: list[BackupFile]) -> dict[str, Any]:
         restoration = await in_own_thread(partial(Restoration, self._order, files), self._check)
         async with self._databases.restoring(self._name, self._operation):
             await self._reserve(restoration.key)
@@ -91,6 +93,28 @@ class Restore:
                 raise
             await self._databases.serve(self._name, database)
         return restoration.result()
+
+    async def _import(self, files: list[BackupFile]) -> dict[str, Any]:
+        from pynori.dumps.backup_chain import verified_imports
+        from pynori.dumps.result import DumpResult
+        from pynori.server.dumps import import_dump
+
+        databases, result = self._databases, DumpResult(self._server.clock)
+        imports = await in_own_thread(partial(verified_imports, self._order, files), self._check)
+        async with databases.restoring(self._name, self._operation):
+            await self._reserve(self._order.key)
+            opened = await databases.assemble(self._name, await databases.files.open(self._name, may_make=True))
+            try:
+                for path, options in imports.items():
+                    self._check()
+                    with await asyncio.to_thread(self._order.backups.read, path) as file:
+                        await import_dump(self._server, opened, self._operation, file, options, result)
+                await self._finish({})
+            except BaseException:
+                await opened.close()
+                raise
+            await databases.admit(opened)
+        return result.to_json()
 
     async def _reserve(self, key: Key | None) -> None:
         self._check_name()
