@@ -15,7 +15,7 @@ from pynori.cli.backup_tasks import WithTaskVerbs
 from pynori.cli.place import database_at, ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import show
-from pynori.client.http import database_path
+from pynori.client.http import database_path, with_query
 
 
 @click.command(cls=WithTaskVerbs)
@@ -61,8 +61,16 @@ def _of_server(url: str, name: str, order: BackupOrder) -> str:
     if order.key or order.in_the_clear:
         mode = "UseProvidedKey" if order.key else "None"
         body["BackupEncryptionSettings"] = {"EncryptionMode": mode, "Key": order.key or None}
-    with server_at(url) as client:
+    with server_at(_node_with(url, name)) as client:
         started = client.call("POST", database_path(name, "/admin/backup"), body)
         paths = database_path(name, "/operations/state"), database_path(name, "/operations/kill")
         written = result_of(client, started, *paths)["LocalBackup"]
     return f"{Path(written['BackupDirectory']).name}/{written['FileName']}"
+
+
+def _node_with(url: str, name: str) -> str:
+    """The given node if it has the database, else its first member."""
+    with server_at(url) as client:
+        nodes = client.get_json(with_query("/topology", name=name))["Nodes"]
+        tag = client.get_json("/cluster/topology")["NodeTag"]
+    return url if not nodes or any(each["ClusterTag"] == tag for each in nodes) else str(nodes[0]["Url"])

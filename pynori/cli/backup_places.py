@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, with_query
 from pynori.runtime import threads
-from pynori.runtime.address import parse_database_address
+from pynori.runtime.address import parse_database_address, with_scheme
 from pynori.security.keys import Key
 
 KEY_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
@@ -27,6 +28,8 @@ def key_in(path: Path | None) -> Key | None:
 
 def served_at(place: str) -> tuple[str, str] | None:
     """The server and the name in the address of a database; None: the place is a folder."""
+    if re.match(r"[^/]+:[0-9]+/", place):
+        raise click.UsageError(f"Write an address with its scheme, {with_scheme(place)}, or a folder as ./{place}")
     if "://" not in place:
         return None
     try:

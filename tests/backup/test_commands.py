@@ -84,6 +84,7 @@ def test_a_snapshot_of_a_folder_that_a_program_uses(command_line, tmp_path: Path
         assert again.backend.new_ids("users/", 1) != ["users/1-A"]
     assert "exists already" in run("restore", tmp_path / "b", tmp_path / "again", code=6).stderr
     assert "No backup was made before" in run("restore", tmp_path / "b", "--before", "2020-01-01", code=5).stderr
+    assert "with its scheme" in run("restore", tmp_path / "b", "localhost:8080/Shop", code=2).stderr
     run("backup", tmp_path / "nothing", tmp_path / "b", code=5)
 
 
