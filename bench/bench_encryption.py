@@ -19,7 +19,7 @@ from pynori_core.storage import set_page_budget
 from pynori.documents.database import Batch, Database, DatabaseOptions
 from pynori.security.keys import Key
 
-ROUNDS = 7
+ROUNDS = 5
 DOCUMENTS = 51_200
 WRITERS = 64
 DICE = random.Random(1)
@@ -30,13 +30,14 @@ BODIES = [
 ]  # fmt: skip
 
 
-async def write(database: Database) -> None:
+async def write(database: Database, each: int = 1) -> None:
     """Each writer waits for its commit. The checkpoint counts, for it encrypts the pages."""
 
     async def writer(first: int) -> None:
-        for number in range(first, DOCUMENTS, WRITERS):
+        for start in range(first * each, DOCUMENTS, WRITERS * each):
             batch = Batch()
-            batch.put(IDS[number], BODIES[number % len(BODIES)])
+            for number in range(start, start + each):
+                batch.put(IDS[number], BODIES[number % len(BODIES)])
             await database.submit(batch)
 
     await asyncio.gather(*map(writer, range(WRITERS)))
@@ -63,6 +64,7 @@ async def main(folder: Path) -> None:
     options = {"plain": DatabaseOptions(), "encrypted": DatabaseOptions(key=Key.generate())}
     both = [await Database.create(folder / name, name, each) for name, each in options.items()]
     await compare(f"merged write, {WRITERS} writers", write, both, ROUNDS)
+    await compare("the same in batches of 100", lambda database: write(database, 100), both, ROUNDS)
     await compare("warm read", read, both, ROUNDS)
     for database in both:
         await database.close()

@@ -9,6 +9,7 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import InvalidArgument
+from pynori.security.keys import Key
 
 if TYPE_CHECKING:
     from pynori.vectors.embedder import Embed
@@ -32,6 +33,7 @@ class Keywords(TypedDict, total=False):
     certificate_key: str | os.PathLike[str] | None
     certificate_password: str | None
     authority: str | os.PathLike[str] | None
+    key: Key | bytes | str | None
 
 
 class Options(msgspec.Struct, frozen=True, kw_only=True):
@@ -49,8 +51,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
     certificate_key: str | os.PathLike[str] | None = None  # when that file does not hold the key
     certificate_password: str | None = None
     authority: str | os.PathLike[str] | None = None  # the server's issuer; None: those that the system trusts
+    key: Key | bytes | str | None = None  # encrypts the database: 32 bytes, or their base64
 
     def __post_init__(self) -> None:
+        msgspec.structs.force_setattr(self, "key", self.database_key)  # checked, and in no repr
         seconds_max = limits.QUERY_WAIT_MS_MAX / 1_000
         if not isinstance(self.timeout, int | float) or not 0 < self.timeout <= seconds_max:
             raise InvalidArgument(f"timeout is a number of seconds up to {seconds_max:g}, but was {self.timeout!r}")
@@ -59,6 +63,10 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         for name, allowed in (("read_balance", get_args(ReadBalance)), ("cache", get_args(CacheMode))):
             if getattr(self, name) not in allowed:
                 raise InvalidArgument(f"{name} is one of {', '.join(allowed)}, but was {getattr(self, name)!r}")
+
+    @property
+    def database_key(self) -> Key | None:
+        return self.key if self.key is None or isinstance(self.key, Key) else Key(self.key, "key")
 
     @property
     def timeout_ms(self) -> int:

@@ -23,6 +23,7 @@ from pynori.errors import Corrupt
 from pynori.indexes.folders import BESIDE, IndexFolders
 from pynori.runtime import log
 from pynori.runtime.folders import sync_directory
+from pynori.security.keys import Key
 
 _PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # begins a piece
 
@@ -44,7 +45,7 @@ def _copied(source: Source, index: Path, target: Path) -> bool:
     try:
         if not source.while_still(index, partial(_copy, index, target)):
             return False
-        store, owner = IndexFolders(target, source.database_id).open(target / index.name)
+        store, owner = IndexFolders(target, source.database_id, source.key).open(target / index.name)
         store.close()
     except (EngineError, OSError) as error:
         log.warn("backup", f"the snapshot leaves out the files of index {index.name}: {error}", db=source.name)
@@ -70,13 +71,13 @@ def write_piece(directory: Path, piece: bytes) -> None:
         file.write(piece[found.end() :])
 
 
-def adopt_images(directory: Path, database_id: str) -> None:
+def adopt_images(directory: Path, database_id: str, key: Key | None) -> None:
     """Make the written files durable, and give the indexes to the new database."""
     for path in directory.glob("*/*"):
         with path.open("rb") as file:
             os.fsync(file.fileno())
         sync_directory(path.parent)
-    folders = IndexFolders(directory, database_id)
+    folders = IndexFolders(directory, database_id, key)
     for path in folders.entries():
         store, owner = folders.open(path)
         with closing(store):

@@ -19,6 +19,7 @@ class BackupOrder:
     snapshot: bool = False
     key: str = ""  # in base64; "": that of the database, if it has one
     in_the_clear: bool = False
+    state_key: str = ""  # in base64, of the cluster's state of a stopped server with a master key
 
 
 @dataclass(frozen=True, slots=True)

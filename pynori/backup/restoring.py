@@ -109,7 +109,7 @@ class Restoration:
             restore_records(store, False, [each for each in records if not each[0].startswith(_LEFT_BEHIND)])
         restore_state(store, self.summary.change_vector.encode(), self._rows)
         if indexes is not None:
-            adopt_images(indexes, format_database_id(store.database_id))
+            adopt_images(indexes, format_database_id(store.database_id), self.key)
 
     def _steps(self, indexes: Path | None, check: Check) -> Iterator[list[tuple[bytes, bytes]]]:
         """The rows of each transaction with their bitmaps. Images of indexes are written on the way."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -10,12 +11,14 @@ import msgspec
 
 from pynori.backup.destinations import destination_at
 from pynori.backup.order import BackupOrder
-from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
+from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.backup_tasks import WithTaskVerbs
+from pynori.cli.keys import key_of, with_keys
 from pynori.cli.place import database_at, ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import show
 from pynori.client.http import database_path, with_query
+from pynori.security.keys import key_in
 
 
 @click.command(cls=WithTaskVerbs)
@@ -26,6 +29,7 @@ from pynori.client.http import database_path, with_query
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backup with this key.")
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the backup of an encrypted database.")
 @with_tls
+@with_keys
 def command(
     database: str, backups: str, incremental: bool, snapshot: bool, backup_key_file: Path | None, in_the_clear: bool
 ) -> None:
@@ -46,9 +50,12 @@ def command(
 
 
 def _of_folder(folder: str, order: BackupOrder) -> str:
+    from pynori.embed.definitions import data_directory_of
     from pynori.embed.held import Held
     from pynori.embed.joined import Joined
 
+    if (data := data_directory_of(Path(folder).resolve())) and (key := key_of(data / "System")):
+        order = replace(order, state_key=key.text())
     with database_at(folder) as database:
         assert isinstance(database.backend, Held | Joined)
         return database.backend.back_up(msgspec.json.encode(order))

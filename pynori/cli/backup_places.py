@@ -17,13 +17,8 @@ from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, with_query
 from pynori.runtime import threads
 from pynori.runtime.address import parse_database_address, with_scheme
-from pynori.security.keys import Key
 
 KEY_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
-
-
-def key_in(path: Path | None) -> Key | None:
-    return None if path is None else Key(path.read_bytes(), f"The content of {path}")
 
 
 def served_at(place: str) -> tuple[str, str] | None:

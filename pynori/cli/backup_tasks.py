@@ -10,13 +10,14 @@ from typing import Any
 import click
 
 from pynori.cli import exit_codes
-from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of
+from pynori.cli.backup_places import KEY_FILE, place_of, result_of
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, database_path, with_query
 from pynori.queries.timespan import timespan_text
 from pynori.runtime.address import parse_database_address
+from pynori.security.keys import key_in
 
 SERVER_WIDE = "/admin/configuration/server-wide"
 ALL = "*"  # in the place of a database

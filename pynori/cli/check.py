@@ -10,6 +10,7 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.files import DIRECTORY, environments, environments_within, using
+from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say, show
 
 FINDINGS_MAX = 100  # about the extensions of one database
@@ -18,6 +19,7 @@ FORMAT_EXTENDED = 5  # of tables that may hold some
 
 @click.command
 @DIRECTORY
+@with_keys
 def command(directory: Path) -> None:
     """Verify the files of a closed database, without writing to them.
 
@@ -33,7 +35,8 @@ def command(directory: Path) -> None:
     problems = 0
     for environment in dict.fromkeys([*environments(directory), *environments_within(directory / "Indexes")]):
         with using(environment):
-            findings = check(str(environment)) or check_of_index(environment) or check_of_database(environment)
+            findings = check(str(environment), key_of(environment))
+            findings = findings or check_of_index(environment) or check_of_database(environment)
         problems += len(findings)
         for finding in findings:
             show(f"{environment}: {finding}")
@@ -46,7 +49,7 @@ def check_of_index(environment: Path) -> list[str]:
     from pynori_core.storage import Env
     from pynori_core.tools import check_index, is_index
 
-    with Env.open(str(environment), read_only=True) as env, env.read() as txn:
+    with Env.open(str(environment), read_only=True, key=key_of(environment)) as env, env.read() as txn:
         return check_index(txn) if is_index(txn) else []
 
 
@@ -56,11 +59,11 @@ def check_of_database(environment: Path) -> list[str]:
     from pynori_core.storage import Env
     from pynori_core.tools import check_documents, tables_format
 
-    with Env.open(str(environment), read_only=True) as env, env.read() as txn:
+    with Env.open(str(environment), read_only=True, key=key_of(environment)) as env, env.read() as txn:
         findings = check_documents(txn)
         if findings or tables_format(txn) < FORMAT_EXTENDED:
             return findings
     from pynori.documents.extension_check import check_extensions
 
-    with closing(DocumentStore.open(str(environment), "A", read_only=True)) as store:
+    with closing(DocumentStore.open(str(environment), "A", read_only=True, key=key_of(environment))) as store:
         return list(check_extensions(store))[:FINDINGS_MAX]

@@ -9,11 +9,13 @@ from pathlib import Path
 import click
 
 from pynori.cli.files import DIRECTORY, environments, using, whole_file
+from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say
 
 
 @click.command
 @DIRECTORY
+@with_keys
 def command(directory: Path) -> None:
     """Rewrite the files of a closed database without free space.
 
@@ -49,7 +51,7 @@ def compact_closed(directory: Path) -> tuple[int, int]:
         shutil.rmtree(target)
     before = size_bytes(directory)
     with (
-        closing(DocumentStore.open(str(directory), "A")) as store,
+        closing(DocumentStore.open(str(directory), "A", key=key_of(directory))) as store,
         closing(Compaction(store, str(target), "A")) as compaction,
     ):
         compaction.copy()

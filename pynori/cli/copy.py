@@ -2,23 +2,30 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import click
 
 from pynori.api.backend import Backend
 from pynori.cli import exit_codes
+from pynori.cli.keys import given_key, key_of, key_option, with_keys
 from pynori.cli.place import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import end, say
 from pynori.documents.transfer import Parcel, chunk_names, read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
 from pynori.indexes.definition import REPLACEMENT_PREFIX
+from pynori.security.keys import Key
 
 
 @click.command
 @click.argument("source")
 @click.argument("target")
 @with_tls
-def command(source: str, target: str) -> None:
+@with_keys
+@key_option("--target-key-file", "Encrypt TARGET with this key.  [default: the key that opens SOURCE]")
+@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the copy of an encrypted folder.")
+def command(source: str, target: str, in_the_clear: bool) -> None:
     """Copy the database SOURCE to TARGET, which is new or empty. Each is a folder or an address.
 
     \b
@@ -27,7 +34,13 @@ def command(source: str, target: str) -> None:
 
     Programs may go on using SOURCE. The copy is SOURCE as it is at the end of the copying.
     """
-    with database_at(source) as origin, database_at(target, create=True) as copy:
+    if in_the_clear and given_key("--target-key-file"):
+        raise click.UsageError("--in-the-clear and --target-key-file contradict each other")
+
+    def target_key(_: Path) -> Key | None:
+        return None if in_the_clear else given_key("--target-key-file") or key_of(Path(source))
+
+    with database_at(source) as origin, database_at(target, create=True, find_key=target_key) as copy:
         if read_parcel(copy.backend.parcel_after(0)).last_etag:
             raise AlreadyExists(f"{target} has been written to already; copy to a new database")
         try:

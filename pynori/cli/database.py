@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import click
 
+from pynori.cli.keys import given_key, key_option
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import with_query
@@ -47,12 +48,17 @@ def list_all(url: str) -> None:
 @click.option("--replication-factor", default=1, show_default=True, help="The number of nodes that hold the database.")
 @click.option("--node", "nodes", multiple=True, help="A node that holds it; repeatable. Clients prefer the first.")
 @click.option("--dynamic", is_flag=True, help="Another node replaces one that stays silent.")
+@key_option("--key-file", "Encrypt the database with this key.")
 def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool) -> None:
     """Create database NAME."""
     record = {"DatabaseName": name, "Topology": {"Members": list(nodes), "DynamicNodesDistribution": dynamic}}
     with server_at(url) as client:
+        if (key := given_key("--key-file")) is not None:
+            if not client.is_secure:
+                raise click.UsageError("--key-file needs an https address")
+            client.request("POST", with_query("/admin/secrets", name=name), key.text().encode())
         path = with_query("/admin/databases", name=name, replicationFactor=replication_factor)
-        made = client.call("PUT", path, record)
+        made = client.call("PUT", path, {**record, "Encrypted": key is not None})
     say(f"{name} is on {', '.join(made['Topology']['Members'])}")
 
 

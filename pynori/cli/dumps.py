@@ -14,7 +14,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cli import exit_codes
-from pynori.cli.backup_places import KEY_FILE, key_in, result_of
+from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.import_report import shown_progress
 from pynori.cli.place import ending_on_errors
 from pynori.cli.terminal import say, show
@@ -26,6 +26,7 @@ from pynori.importer.source import PulledStream
 from pynori.runtime.encodings import evident_encoding
 from pynori.runtime.log import one_line
 from pynori.runtime.rand import SystemRand
+from pynori.security.keys import key_in
 
 if TYPE_CHECKING:
     from pynori.embed.dumps import OpenFolder

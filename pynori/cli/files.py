@@ -15,6 +15,7 @@ import click
 
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
+from pynori.errors import PynoriError
 
 DIRECTORY = click.argument("directory", type=click.Path(exists=True, file_okay=False, path_type=Path))
 
@@ -48,7 +49,7 @@ def using(path: Path) -> Iterator[None]:
         yield
     except BrokenPipeError:
         raise  # the reader of the output has enough; click ends the program without a word
-    except (EngineError, OSError) as error:
+    except (EngineError, PynoriError, OSError) as error:
         end(exit_codes.FAILED, f"{path}: {error}")
 
 

@@ -12,6 +12,7 @@ from pathlib import Path
 import click
 
 from pynori.cli.files import DIRECTORY, using
+from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import show
 
 VIEWS_WITHOUT_ARGUMENT = ("header", "journal", "space")
@@ -27,6 +28,7 @@ VIEWS_WITH_ARGUMENT = {
 @DIRECTORY
 @click.argument("view", type=click.Choice([*VIEWS_WITHOUT_ARGUMENT, *VIEWS_WITH_ARGUMENT]))
 @click.argument("argument", required=False)
+@with_keys
 def command(directory: Path, view: str, argument: str | None) -> None:
     """Print what the files of a closed database hold.
 
@@ -58,10 +60,10 @@ def _view(view: str, argument: str) -> Callable[[str], Iterable[str]]:
         "header": tools.dump_header,
         "journal": tools.dump_journal,
         "space": space,
-        "page": lambda directory: tools.dump_page(directory, int(argument)),
-        "tree": lambda directory: tools.dump_tree(directory, argument),
-        "doc": lambda directory: tools.dump_document(directory, argument),
-        "terms": lambda directory: tools.dump_terms(directory, argument),
+        "page": lambda directory: tools.dump_page(directory, int(argument), key_of(Path(directory))),
+        "tree": lambda directory: tools.dump_tree(directory, argument, key_of(Path(directory))),
+        "doc": lambda directory: tools.dump_document(directory, argument, key_of(Path(directory))),
+        "terms": lambda directory: tools.dump_terms(directory, argument, key_of(Path(directory))),
     }
     return printers[view]
 
@@ -72,5 +74,5 @@ def space(directory: str) -> Iterable[str]:
 
     from pynori.documents.space import SpaceReport
 
-    with closing(DocumentStore.open(directory, "A")) as store:
+    with closing(DocumentStore.open(directory, "A", key=key_of(Path(directory)))) as store:
         return SpaceReport.of(store, Path(directory), collections=True).lines()

@@ -26,6 +26,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "cluster": ("cluster", "Show and change the nodes of a cluster."),
     "database": ("database", "Show and change databases, and the nodes that hold them."),
     "certificate": ("certificate", "Make certificates for a cluster, and manage those of its clients."),
+    "key": ("key", "Make keys for encryption, and change a master key."),
     "check": ("check", "Verify the files of a closed database."),
     "compact": ("compact", "Rewrite the files of a closed database without free space."),
     "salvage": ("salvage", "Save the documents of a database that does not open."),

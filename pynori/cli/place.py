@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from pathlib import Path
 
 import pynori
 from pynori import errors
 from pynori.cli import exit_codes
+from pynori.cli.keys import key_of
 from pynori.cli.server import tls_keywords
 from pynori.cli.terminal import end
+from pynori.security.keys import Key
 
 CODES = {
     errors.NodesNotReachable: exit_codes.NOT_REACHABLE,
@@ -22,12 +25,13 @@ CODES = {
 
 
 @contextmanager
-def database_at(place: str, *, create: bool = False) -> Iterator[pynori.Database]:
-    with (
-        ending_on_errors(),
-        pynori.open(place, create=create, cache="none", topology_cache=False, **tls_keywords()) as database,
-    ):
-        yield database
+def database_at(
+    place: str, *, create: bool = False, find_key: Callable[[Path], Key | None] = key_of
+) -> Iterator[pynori.Database]:
+    with ending_on_errors():
+        key = find_key(Path(place))
+        with pynori.open(place, create=create, cache="none", topology_cache=False, key=key, **tls_keywords()) as opened:
+            yield opened
 
 
 @contextmanager

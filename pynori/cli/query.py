@@ -16,6 +16,7 @@ from pynori.api.results import Results
 from pynori.cli import exit_codes
 from pynori.cli.explain import parameters_of
 from pynori.cli.files import using, whole_file
+from pynori.cli.keys import with_keys
 from pynori.cli.place import database_at
 from pynori.cli.server import URL
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show, show_csv
@@ -33,6 +34,7 @@ FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 @AS_JSON
 @click.option("--csv", "as_csv", is_flag=True, help="Print CSV. Text that a spreadsheet would compute gets a ' first.")
 @click.option("--parquet", type=click.Path(dir_okay=False, path_type=Path), help="Write this file; needs pyarrow.")
+@with_keys
 def command(
     words: tuple[str, ...], database: str | None, url: str, given: tuple[str, ...], as_json: bool, as_csv: bool,
     parquet: Path | None,

@@ -15,13 +15,14 @@ from pynori.backup.destinations import destination_at
 from pynori.backup.names import UNKNOWN_TIME, backup_file
 from pynori.backup.order import RestoreOrder
 from pynori.cli import exit_codes
-from pynori.cli.backup_places import KEY_FILE, key_in, place_of, result_of, served_at
+from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.files import using
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.errors import BackupDoesNotExist, InvalidArgument
 from pynori.runtime.clock import SystemClock
+from pynori.security.keys import key_in
 
 TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?) ?(Z|UTC|[+-]\d\d:?\d\d)?)?")
 

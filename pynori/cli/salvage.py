@@ -13,6 +13,7 @@ import msgspec
 
 from pynori.cli import exit_codes
 from pynori.cli.files import DIRECTORY, environments, using, whole_file, write_lines
+from pynori.cli.keys import key_of, with_keys
 from pynori.cli.terminal import say, show
 
 LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
@@ -21,6 +22,7 @@ LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 @click.command
 @DIRECTORY
 @click.option("--out", required=True, type=click.Path(path_type=Path), help="The file to write, or a folder.")
+@with_keys
 def command(directory: Path, out: Path) -> None:
     """Save each document whose pages are intact, without writing to DIRECTORY.
 
@@ -36,6 +38,7 @@ def command(directory: Path, out: Path) -> None:
     FILE.state.jsonl         has values of the cluster's state
 
     \b
+    The files are written in the clear, also those of an encrypted database.
     Exit codes: 0 nothing is lost, 8 documents are lost, 1 the files cannot be read.
     """
     found = environments(directory)
@@ -56,7 +59,7 @@ def salvage(environment: Path, target: Path) -> bool:
     from pynori.documents.export.writing import salvage_doubts, salvaged_lines
 
     possible = count = 0
-    with Salvage(environment) as wreck:
+    with Salvage(environment, key_of(environment)) as wreck:
         wreck.survey()
         losses = list(wreck.losses())
         lines = []

@@ -16,7 +16,7 @@ from pynori.api.options import Options
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.tls import client_tls
-from pynori.errors import Conflict, DatabaseDoesNotExist, Forbidden, InvalidArgument, NodesNotReachable
+from pynori.errors import Conflict, DatabaseDoesNotExist, Forbidden, InvalidArgument, NodesNotReachable, WrongKey
 from pynori.runtime.address import SERVER, Address, parse_database_address
 
 
@@ -58,6 +58,8 @@ class Discovery:
         self._options = options
         self._cache = _cache_file(given, name, options)
         self.tls = client_tls(options) if given[0].is_secure else None
+        if options.key is not None and self.tls is None:
+            raise InvalidArgument("a key needs an https address: only a secured server has encrypted databases")
 
     def first(self) -> Topology:
         """Raises: DatabaseDoesNotExist; Forbidden; NodesNotReachable, which names each address with its reason."""
@@ -68,7 +70,7 @@ class Discovery:
                 break
             node = Node(address, self.tls)
             try:
-                return self.ask(node)
+                return self._ask_first(node)
             except NoAnswer as error:
                 reasons.append(str(error))
             except DatabaseDoesNotExist:
@@ -79,10 +81,21 @@ class Discovery:
                 raise DatabaseDoesNotExist(self._name)
             try:
                 self._create(lacking)
-                return self.ask(lacking)
+                return self._ask_first(lacking)
             except NoAnswer as error:
                 reasons.append(str(error))
         raise not_reachable(self._name, reasons)
+
+    def _ask_first(self, node: Node) -> Topology:
+        """A server has the key itself. Who gives one must not write into a database in the clear."""
+        topology = self.ask(node)
+        if self._options.key is not None:
+            reply = node.send(Call("GET", with_query("/databases", name=self._name)), self._options.timeout_ms)
+            if reply.status != 200:
+                raise reply.error()
+            if not reply.json()["IsEncrypted"]:
+                raise WrongKey(f"The database '{self._name}' is not encrypted, yet a key was given")
+        return topology
 
     def again(self, silent: set[str]) -> Topology | None:
         """What the other given addresses say now, since no known node answers."""
@@ -114,11 +127,16 @@ class Discovery:
 
     def _create(self, node: Node) -> None:
         timeout_ms = self._options.timeout_ms
+        if (key := self._options.database_key) is not None:
+            path = with_query("/admin/secrets", name=self._name)
+            if (reply := node.send(Call("POST", path, key.text().encode()), timeout_ms)).status >= 400:
+                raise reply.error()
         reply = node.send(Call("GET", "/cluster/topology"), timeout_ms)
         if reply.status == 200:
             copies = max(1, min(len(reply.json()["Topology"]["Members"]), limits.NEW_DATABASE_COPIES))
             path = with_query("/admin/databases", name=self._name, replicationFactor=copies)
-            reply = node.send(Call("PUT", path, msgspec.json.encode({"DatabaseName": self._name})), timeout_ms)
+            record = {"DatabaseName": self._name, "Encrypted": key is not None}
+            reply = node.send(Call("PUT", path, msgspec.json.encode(record)), timeout_ms)
         if reply.status >= 400 and reply.status != Conflict.status:  # at a conflict, another program was faster
             raise reply.error()
 

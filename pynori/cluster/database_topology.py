@@ -228,6 +228,20 @@ def ordered(members: list[str], order: Sequence[str]) -> list[str]:
 # ---------------------------------------------------------------- where a new instance goes
 
 
+def named_members(asked: Mapping[str, Any]) -> list[str]:
+    """The nodes that a client names for a new group. Raises: InvalidArgument."""
+    named = asked.get("Members") or []
+    if not isinstance(named, list) or not all(isinstance(tag, str) for tag in named):
+        raise InvalidArgument("'Members' of 'Topology' must be a list of node tags")
+    return named
+
+
+def check_stays(topology: Mapping[str, Any]) -> None:
+    """For an encrypted database, whose key goes only where an operator sends it. Raises: InvalidArgument."""
+    if topology.get("DynamicNodesDistribution"):
+        raise InvalidArgument("An encrypted database cannot have 'DynamicNodesDistribution': other nodes lack its key")
+
+
 def place(
     factor: int, named: Sequence[str], candidates: Sequence[str], away: Collection[str],
     others: Iterable[Mapping[str, Any]],

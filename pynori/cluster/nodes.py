@@ -8,7 +8,7 @@ the leader makes it a voter, unless it is to be a watcher.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from typing import Any, Protocol
 
 import msgspec
@@ -21,6 +21,7 @@ from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNot
 from pynori.runtime import log
 from pynori.runtime.address import is_secure
 from pynori.runtime.channel import Channel, connect
+from pynori.runtime.sockets import ClientTls
 from pynori.runtime.tasks import Tasks
 
 OPERATION = "join"
@@ -45,6 +46,7 @@ class Nodes:
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
+        self.admit: Callable[[str], Awaitable[None]] | None = None  # gets a new node's address, and raises to refuse it
         self.introductions: Introductions | None = None  # of a secured node
         self._tasks = Tasks()
         self._changed = asyncio.Event()
@@ -82,6 +84,8 @@ class Nodes:
             raise InvalidArgument(f"There is a node '{tag}' in the cluster already")
         if not self._node(state.node_tag)["url"]:
             await self._tell_address()
+        if self.admit is not None:
+            await self.admit(url)
         node_id = await self._invite(url, tag)
         role = topology.WATCHER if is_watcher else topology.PROMOTABLE
         await self._change(
@@ -140,28 +144,10 @@ class Nodes:
 
     async def _invite(self, url: str, tag: str) -> int:
         """Ask a node to join; returns its raft id."""
-        loop = asyncio.get_running_loop()
-        answered: asyncio.Future[dict[str, Any]] = loop.create_future()
-
-        def receive(kind: int, payload: bytes) -> None:
-            if not answered.done():
-                answered.set_result(msgspec.json.decode(payload, type=dict))
-
-        def lost(reason: str) -> None:
-            if not answered.done():
-                answered.set_exception(OperationFailed(f"The node at {url} did not answer: {reason}"))
-
         hello: dict[str, Any] = {"topology": self._state.topology_id, "tag": tag, "from": self._state.node_tag}
         if self.introductions is not None:
             hello["certificates"] = self.introductions.fingerprints()
-        channel = await connect(url, OPERATION, hello, receive, lost, self._state.tls)
-        try:
-            async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
-                answer = await answered
-        except TimeoutError:
-            raise RequestTimeout(f"The node at {url} did not answer the invitation") from None
-        finally:
-            channel.close()
+        answer = await ask_node(url, OPERATION, hello, self._state.tls)
         if "id" not in answer:
             raise OperationFailed(f"The node at {url} cannot join: {answer.get('error')}")
         if self.introductions is not None:
@@ -234,4 +220,32 @@ class Nodes:
             log.info("cluster", f"this node joins the cluster of node {hello.get('from')} as node {tag}")
         except PynoriError as error:
             answer = {"error": error.message}
-        channel.send(_ANSWER, msgspec.json.encode(answer))
+        answer_with(channel, answer)
+
+
+async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientTls | None) -> dict[str, Any]:
+    """Open a channel for one answer. Raises: ChannelClosed, OperationFailed, RequestTimeout."""
+    loop = asyncio.get_running_loop()
+    answered: asyncio.Future[dict[str, Any]] = loop.create_future()
+
+    def receive(kind: int, payload: bytes) -> None:
+        if not answered.done():
+            answered.set_result(msgspec.json.decode(payload, type=dict))
+
+    def lost(reason: str) -> None:
+        if not answered.done():
+            answered.set_exception(OperationFailed(f"The node at {url} did not answer: {reason}"))
+
+    channel = await connect(url, operation, hello, receive, lost, tls)
+    try:
+        async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
+            return await answered
+    except TimeoutError:
+        raise RequestTimeout(f"The node at {url} did not answer in time") from None
+    finally:
+        channel.close()
+
+
+def answer_with(channel: Channel, answer: dict[str, Any]) -> None:
+    """The other end of `ask_node`."""
+    channel.send(_ANSWER, msgspec.json.encode(answer))

@@ -9,6 +9,7 @@ last of them, so that a restart can neither skip nor repeat one.
 from __future__ import annotations
 
 import itertools
+import shutil
 import threading
 from collections.abc import Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
@@ -16,12 +17,16 @@ from pathlib import Path
 from typing import Any
 
 import msgspec
+from pynori_core.base import NotFound
 from pynori_core.storage import Env
+from pynori_core.tools import exchange
 
 from pynori import limits
 from pynori.cluster import wire
 from pynori.cluster.entries import Mark, marks_of
 from pynori.cluster.raft.types import Entry, HardState, Membership
+from pynori.security.key_ring import is_encrypted
+from pynori.security.keys import Key
 
 # Changes of one transaction: (table, key) -> the new value, bytes in a table of LARGE_TABLES; None to remove.
 Changes = Mapping[tuple[str, str], Any]
@@ -98,13 +103,11 @@ class Store:
         self._tables: tuple[str, ...] = ()  # all of them, once loaded
 
     @classmethod
-    def open(cls, directory: Path | None) -> Store:
+    def open(cls, directory: Path | None, key: Key | None = None) -> Store:
         """Open the state in `directory`, creating it when there is none; None: in memory."""
         if directory is None:
             return cls(Env.create(None))
-        if directory.exists():
-            return cls(Env.open(str(directory), scratch_bytes_max=_SCRATCH_BYTES, checkpoint_bytes=_CHECKPOINT_BYTES))
-        return cls(Env.create(str(directory), scratch_bytes_max=_SCRATCH_BYTES, checkpoint_bytes=_CHECKPOINT_BYTES))
+        return cls(_environment(directory, key))
 
     def load(self, tables: tuple[str, ...]) -> Loaded:
         """Read what a node starts from; `tables`: the small ones."""
@@ -284,6 +287,44 @@ class Store:
 
     def close(self) -> None:
         self._env.close()
+
+
+def _environment(directory: Path, key: Key | None) -> Env:
+    opener = Env.open if directory.exists() else Env.create
+    return opener(str(directory), scratch_bytes_max=_SCRATCH_BYTES, checkpoint_bytes=_CHECKPOINT_BYTES, key=key)
+
+
+def encrypt_store(directory: Path, key: Key) -> None:
+    """Exchange a closed store for an encrypted copy. A call after a crash finishes the work."""
+    directory = directory.resolve()
+    copy = directory.with_name(f".encrypting-{directory.name}")
+    if copy.exists():
+        shutil.rmtree(copy)
+    if is_encrypted(directory):
+        return
+    tables = [_tree_name(table, generation) for table in (*SMALL_TABLES, *LARGE_TABLES) for generation in (0, 1)]
+    with _environment(directory, None) as source, _environment(copy, key) as target, source.read() as txn:
+        for name in (_STATE_TREE, _LOG_TREE, *tables):
+            try:
+                items = txn.tree(name).items()
+            except NotFound:
+                continue
+            while _copy_part(items, target, name):
+                pass
+    exchange(str(directory), str(copy))
+    shutil.rmtree(copy)
+
+
+def _copy_part(items: Iterator[tuple[Any, bytes]], target: Env, name: bytes) -> bool:
+    """One transaction. Returns whether more may follow."""
+    with target.write() as txn:
+        tree, size_bytes = txn.tree(name, create=True, integer=name == _LOG_TREE), 0
+        for count, (key, value) in enumerate(items):
+            tree.put(key, value)
+            size_bytes += len(value)
+            if size_bytes >= limits.STATE_PART_SIZE_BYTES or count >= limits.STATE_CLEAR_STEP:
+                return True
+    return False
 
 
 class Dump:

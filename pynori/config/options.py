@@ -69,6 +69,10 @@ class Settings:
     certificate_password: str | None = field(default=None, repr=False)
     certificate_authority_path: Path | None = None
     certificate_warning_days: int = 14
+    master_key_path: Path | None = None
+    master_key_program: str | None = None
+    master_key_arguments: str | None = field(default=None, repr=False)
+    master_key_timeout_seconds: int = 30
     health_url: str | None = None
     health_details: bool = False
 
@@ -610,6 +614,36 @@ OPTIONS: tuple[Option, ...] = (
         "The health check reports a problem when the server's certificate has less time left, and is in the last "
         "quarter of its life.",
         "days",
+    ),
+    Option(
+        "Security.MasterKey.Path",
+        "master_key_path",
+        FOLDER,
+        ("master-key-file",),
+        "The file with the master key: 32 bytes, or their base64. It protects the cluster's state and the keys of "
+        "encrypted databases.",
+    ),
+    Option(
+        "Security.MasterKey.Exec",
+        "master_key_program",
+        Kind("a program", str),
+        ("master-key-program",),
+        "A program that prints the master key when the server starts, in place of a file.",
+    ),
+    Option(
+        "Security.MasterKey.Exec.Arguments",
+        "master_key_arguments",
+        Kind("any text", str),
+        ("master-key-arguments",),
+        "The arguments of that program, with quotes as in a shell.",
+    ),
+    Option(
+        "Security.MasterKey.Exec.TimeoutInSec",
+        "master_key_timeout_seconds",
+        _integer(1, 3_600),
+        ("master-key-timeout",),
+        "How long the server waits for that program.",
+        "seconds",
     ),
     Option(
         "Health.Url",

@@ -47,7 +47,8 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
         if (data := data_directory_of(directory)) is None:
             source = _FolderSource(held, directory, key)
         else:
-            source = _StoppedSource(held, directory, key, stack.enter_context(closing(_state_of(data))))
+            state = stack.enter_context(closing(_state_of(data, Key(order.state_key) if order.state_key else None)))
+            source = _StoppedSource(held, directory, key, state)
         backup = Backup(
             source, SystemClock().now(), previous=newest_summary(destination, held.id) if order.incremental else None,
             snapshot=order.snapshot, key=Key(order.key) if order.key else None, in_the_clear=order.in_the_clear,
@@ -56,11 +57,11 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
             return backup.write_here(file.write)
 
 
-def _state_of(data: Path) -> Store:
+def _state_of(data: Path, key: Key | None) -> Store:
     if not (data / "System").is_dir():
         raise OperationFailed(f"{data} lacks the folder System, which has the record of the database")
     try:
-        return Store.open(data / "System")
+        return Store.open(data / "System", key)
     except Busy as error:
         raise DatabaseInUse(f"A server is running on {data}; give the address of the database") from error
 
@@ -73,7 +74,7 @@ class _FolderSource(Source):
 
     @contextmanager
     def moment(self) -> Iterator[Moment]:
-        static, automatic = FolderDefinitions(self._directory, self.database_id).index_tables(self.name)
+        static, automatic = FolderDefinitions(self._directory, self.database_id, self.key).index_tables(self.name)
         with closing(self.snapshot()) as snapshot:
             yield Moment(snapshot, SystemClock().now(), {"Indexes": static, "AutoIndexes": automatic})
 

@@ -7,7 +7,6 @@ uses that server's indexes, each of which knows its definition.
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any
@@ -19,7 +18,8 @@ from pynori.cluster.commands import indexes as commands
 from pynori.embed.store import DEFINITIONS, INDEXES, NODE_TAG
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.indexes.folders import IndexFolders
-from pynori.runtime.folders import sync_directory
+from pynori.security.keys import Key
+from pynori.security.sealed_files import read_file, replace_file
 
 FORMAT = 1
 COMMANDS: dict[str, Callable[[Any, Mapping[str, Any], int], bool]] = {
@@ -57,19 +57,20 @@ class _Change:
 class FolderDefinitions:
     """directory: of the database; None: in memory. Raises: Corrupt, StorageFailed."""
 
-    def __init__(self, directory: Path | None, database_id: str) -> None:
+    def __init__(self, directory: Path | None, database_id: str, key: Key | None = None) -> None:
+        self._key = key
         self.index_directory = None if directory is None else directory / INDEXES
         self._path = None if directory is None else directory / DEFINITIONS
         self._saved = Saved(FORMAT)
         self._analyzers: dict[str, str] = {}
         self._is_of_server = False
         if self._path is not None and self._path.exists():
-            self._saved = _read(self._path)
+            self._saved = _read(self._path, key)
         elif directory is not None:
             self._is_of_server = data_directory_of(directory) is not None
             if self._is_of_server:
                 self._path, self.index_directory = None, directory.parent.with_name(INDEXES) / directory.name
-                self._learn_from(IndexFolders(self.index_directory, database_id))
+                self._learn_from(IndexFolders(self.index_directory, database_id, key))
 
     def _learn_from(self, folders: IndexFolders) -> None:
         owners = []
@@ -100,7 +101,7 @@ class FolderDefinitions:
         if self._is_of_server and saved.indexes != self._saved.indexes:
             raise OperationFailed("this folder belongs to a server, which keeps its definitions; change them there")
         if self._path is not None and saved != self._saved:
-            _write(self._path, saved)
+            _write(self._path, saved, self._key)
         self._saved = saved
         return 0, result
 
@@ -111,14 +112,14 @@ def data_directory_of(directory: Path) -> Path | None:
     return directory.parent.parent if is_of_server else None
 
 
-def save_definitions(directory: Path, static: Table, automatic: Table) -> None:
+def save_definitions(directory: Path, static: Table, automatic: Table, key: Key | None) -> None:
     """Give a folder that nobody has open its definitions."""
-    _write(directory / DEFINITIONS, Saved(FORMAT, static, automatic))
+    _write(directory / DEFINITIONS, Saved(FORMAT, static, automatic), key)
 
 
-def _read(path: Path) -> Saved:
+def _read(path: Path, key: Key | None) -> Saved:
     try:
-        saved = msgspec.json.decode(path.read_bytes(), type=Saved)
+        saved = msgspec.json.decode(read_file(path, key), type=Saved)
     except OSError as error:
         raise StorageFailed(f"{path} cannot be read: {error.strerror}") from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
@@ -128,14 +129,8 @@ def _read(path: Path) -> Saved:
     return saved
 
 
-def _write(path: Path, saved: Saved) -> None:
-    temporary = path.with_suffix(".new")
+def _write(path: Path, saved: Saved, key: Key | None) -> None:
     try:
-        with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
-            file.write(msgspec.json.format(msgspec.json.encode(saved)))
-            file.flush()
-            os.fsync(file.fileno())
-        temporary.rename(path)
-        sync_directory(path.parent)
+        replace_file(path, msgspec.json.format(msgspec.json.encode(saved)), key)
     except OSError as error:
         raise StorageFailed(f"{path} cannot be written: {error.strerror}") from error

@@ -39,10 +39,10 @@ class OpenFolder:
         self._opened = opened
         self._directory = directory
         self.database = thread.run(self._open(directory, create, key))
-        self._definitions = FolderDefinitions(directory, self.database.id)
+        self._definitions = FolderDefinitions(directory, self.database.id, key)
 
     async def _open(self, directory: Path, create: bool, key: Key | None) -> Database:
-        store = open_store(directory, create)
+        store = open_store(directory, create, key)
         database = Database(store, directory, directory.name, DatabaseOptions(key=key), SystemClock())
         self._opened.push_async_callback(database.close)
         await database.tombstones.stop()  # a folder keeps them for `changes` and `watch`

@@ -54,6 +54,7 @@ class Held(Backend):
     def __init__(self, store: DocumentStore, directory: Path | None, options: Options) -> None:
         self.id = format_database_id(store.database_id)
         self.store = store
+        self.key = options.database_key
         self._directory = None if directory is None else directory.resolve()  # the program may change its folder
         self.name = "memory" if self._directory is None else self._directory.name
         self.location = str(self._directory or MEMORY)
@@ -266,7 +267,7 @@ class Held(Backend):
         from pynori.embed.backups import back_up
 
         assert self._directory is not None
-        return back_up(self, self._directory, None, order).path
+        return back_up(self, self._directory, self.key, order).path
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         """Make a call while the files of an index do not change. False: no sound index has them."""

@@ -24,6 +24,7 @@ from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
 from pynori.runtime import local, threads
+from pynori.security.keys import check_value
 
 # Calls that the backend answers as they come, and those that `Guest` has.
 OF_BACKEND = frozenset((
@@ -103,7 +104,7 @@ class Guest:
         try:
             # The end of the connection tells the other process to look for the next holder.
             with contextlib.suppress(OSError, DatabaseClosed):
-                self._channel.send(VERSION, self._held.id)
+                self._channel.send(VERSION, self._held.id, check_value(self._held.key))
                 while True:
                     self._answer(*self._channel.receive())
         finally:

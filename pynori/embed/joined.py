@@ -26,11 +26,20 @@ from pynori.embed.held import CLOSED, Held
 from pynori.embed.holder import Holder, write_once
 from pynori.embed.joined_snapshot import JoinedSnapshot
 from pynori.embed.store import open_store
-from pynori.errors import DatabaseClosed, DatabaseInUse, OutcomeNotKnown, PynoriError, RequestTimeout, StorageFailed
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseInUse,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestTimeout,
+    StorageFailed,
+    WrongKey,
+)
 from pynori.runtime import local, threads
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.folders import sync_directory
 from pynori.runtime.rand import SystemRand
+from pynori.security.keys import check_value
 
 T = TypeVar("T")
 SLOTS = "joined"
@@ -44,7 +53,7 @@ def open_folder(directory: Path, options: Options) -> Backend:
             directory.mkdir(0o700, exist_ok=True)  # for its lock decides who makes the database
             sync_directory(directory.resolve().parent)
         if not options.join or not directory.is_dir():
-            return Held(open_store(directory, options.create), directory, options)
+            return Held(open_store(directory, options.create, options.database_key), directory, options)
         found, id = _hold_or_connect(directory, options, options.create)
     return found if isinstance(found, Held) else Joined(directory.resolve(), options, found, id)
 
@@ -68,9 +77,13 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
             return holder, holder.id
         with contextlib.suppress(ConnectionError, FileNotFoundError, TimeoutError, BlockingIOError):
             channel = Channel(local.connect(directory / SOCKET, options.timeout_ms))
-            version, id, *_ = channel.receive()
+            version, id, *more = channel.receive()
             if version != VERSION:
                 raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
+            if (wanted := next(iter(more), "")) != check_value(options.database_key):
+                channel.close()
+                why = "encrypted, and their key was not given" if wanted else "not encrypted, yet a key was given"
+                raise WrongKey(f"{directory}: the files are {why}")
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
     raise DatabaseInUse(_silent(directory, options))
@@ -81,7 +94,7 @@ def _hold(directory: Path, options: Options, create: bool, lock: local.FileLock)
     try:
         while True:
             try:
-                return Holder(open_store(directory, create), directory, options, lock)
+                return Holder(open_store(directory, create, options.database_key), directory, options, lock)
             except DatabaseInUse:
                 # A killed holder loses its locks one after the other.
                 if _now_ms() > deadline_ms:

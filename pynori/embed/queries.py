@@ -66,12 +66,13 @@ class EmbeddedQueries:
     async def _open(
         self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options
     ) -> None:
-        chosen = DatabaseOptions(embedder=None if options.embed is None else Embedder(options.embed))
+        embedder = None if options.embed is None else Embedder(options.embed)
+        chosen = DatabaseOptions(embedder=embedder, key=options.database_key)
         async with contextlib.AsyncExitStack() as opened:
             self._database = database = Database(store, directory, name, chosen, self._clock, writer)
             opened.push_async_callback(database.close)
             await database.tombstones.stop()  # `changes` and `watch` may begin anywhere
-            definitions = FolderDefinitions(directory, database.id)
+            definitions = FolderDefinitions(directory, database.id, chosen.key)
             threads = IndexThreads(self._thread.pool)
             self._indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
             opened.push_async_callback(self._indexes.close)

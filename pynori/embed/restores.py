@@ -40,9 +40,9 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
     restoration = Restoration(order, files)
     record = restoration.record
     with _building(directory) as hidden:
-        with closing(make_store(hidden)) as store:
+        with closing(make_store(hidden, restoration.key)) as store:
             restoration.fill(store, hidden / INDEXES)
-        save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}))
+        save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
 
 

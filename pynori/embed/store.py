@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from pathlib import Path
 
+from pynori_core import base
 from pynori_core.base import Busy, EngineError
 from pynori_core.documents import DocumentStore
 from pynori_core.storage import is_vacant
 
-from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, from_engine
+from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, WrongKey, from_engine
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.rand import SystemRand
+from pynori.security.keys import Key
 
 NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it
 MEMORY = "mem://"
@@ -18,17 +20,17 @@ DEFINITIONS = "indexes.json"
 INDEXES = "Indexes"
 
 
-def make_store(directory: Path | None) -> DocumentStore:
+def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
     """Create a database in a folder; None: in memory."""
     database_id = SystemRand().random_bytes(16)
-    return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None)
+    return DocumentStore.create(str(directory or ""), database_id, NODE_TAG, in_memory=directory is None, key=key)
 
 
-def open_store(directory: Path, create: bool) -> DocumentStore:
+def open_store(directory: Path, create: bool, key: Key | None = None) -> DocumentStore:
     """Raises: DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, StorageFailed."""
     try:
         if (directory / "data.pynori").exists():
-            return DocumentStore.open(str(directory), NODE_TAG)
+            return DocumentStore.open(str(directory), NODE_TAG, key=key)
         if (directory / "PYNORI").exists():
             raise InvalidArgument(
                 f"'{directory}' is a server's data directory; open a folder below {directory}/Databases"
@@ -37,8 +39,10 @@ def open_store(directory: Path, create: bool) -> DocumentStore:
             raise InvalidArgument(f"'{directory}' is not empty, and holds no database")
         if not create:
             raise DatabaseDoesNotExist(str(directory))
-        return make_store(directory)
+        return make_store(directory, key)
     except Busy as error:
         raise DatabaseInUse(str(error)) from error
+    except base.WrongKey as error:
+        raise WrongKey(f"{directory}: {error}") from error
     except EngineError as error:
         raise from_engine(error) from error

@@ -15,7 +15,7 @@ from typing import Any, TypeVar
 
 from pynori import limits
 from pynori.documents.database import Database, Outgoing
-from pynori.errors import PynoriError
+from pynori.errors import InvalidArgument, PynoriError
 from pynori.replication import messages
 from pynori.replication.contents import send_contents
 from pynori.replication.delay import Delay
@@ -158,6 +158,8 @@ class OutgoingLink:
         return await find_instance(destination.urls, destination.database, self._tls)
 
     async def _link(self, url: str) -> None:
+        if self._database.options.key is not None and not is_secure(url):
+            raise InvalidArgument(f"an encrypted database is sent over https only, not to {url}")
         destination = self.destination
         kind = INTERNAL if destination.is_internal else EXTERNAL
         hello = {

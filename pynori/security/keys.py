@@ -8,12 +8,14 @@ from __future__ import annotations
 import base64
 import hashlib
 import hmac
+from pathlib import Path
 
 from pynori.errors import InvalidArgument
 from pynori.runtime.rand import SystemRand
 from pynori.security.sodium import install_cipher
 
 KEY_SIZE_BYTES = 32
+_FILE_SIZE_BYTES_MAX = 4_096  # what is read of a key's file
 KEY_FORM = f"{KEY_SIZE_BYTES} bytes, or these as 44 characters of base64"
 
 
@@ -56,6 +58,24 @@ class Key:
 
     def __repr__(self) -> str:
         return "Key(...)"
+
+
+def key_in(path: Path | None) -> Key | None:
+    """The key in a file or a pipe. Raises: InvalidArgument."""
+    if path is None:
+        return None
+    try:
+        with path.open("rb") as file:
+            return Key(file.read(_FILE_SIZE_BYTES_MAX), f"The content of {path}")
+    except OSError as error:
+        if str(path).endswith("="):
+            raise InvalidArgument("Give the name of a file that holds the key, not the key itself") from None
+        raise InvalidArgument(f"The key in {path} cannot be read: {error.strerror}") from None
+
+
+def check_value(key: Key | None) -> str:
+    """Tells keys apart without showing them; "" for none."""
+    return "" if key is None else key.derive("pynori check value").hex()
 
 
 def _decode(given: str | bytes, name: str) -> bytes:

@@ -17,26 +17,30 @@ from pynori_core.documents import DocumentStore
 from pynori.cluster import vectors
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.errors import DatabaseLoadFailure, PynoriError
+from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.folders import finish_removal, leftovers, remove_folder
 from pynori.runtime.rand import Rand
+from pynori.security.key_ring import KeyRing, is_encrypted
+from pynori.security.keys import Key
 
 
 class DatabaseFiles:
     """The files of one node. The caller holds the turn of the database's name, see `OpenDatabases.turn`."""
 
     def __init__(
-        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand
-    ) -> None:
+        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand,
+        ring: KeyRing | None = None,
+    ) -> None:  # fmt: skip
         """directory: `Databases` in the data directory; None: everything is in memory."""
         self._directory = directory
         self._state = state
         self._options = options
         self._clock = clock
         self._rand = rand
+        self.ring = ring  # None: this node cannot hold encrypted databases
 
     @property
     def in_memory(self) -> bool:
@@ -63,19 +67,40 @@ class DatabaseFiles:
         """
         path = self.path(name)
         if path is None or (may_make and not path.exists()):
-            return await Database.create(path, name, self._options_now(), clock=self._clock, rand=self._rand)
+            return await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         if not path.exists():
             raise DatabaseLoadFailure(f"The files of database '{name}' are missing: there is no folder {path}")
-        return await Database.open(path, name, self._options_now(), clock=self._clock)
+        return await Database.open(path, name, self._options_now(name), clock=self._clock)
 
     async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]]) -> Database:
         """Make the files of a database, with the content that `fill` gives them."""
-        options = self._options_now()
+        options = self._options_now(name)
         return await Database.create(self.path(name), name, options, clock=self._clock, rand=self._rand, fill=fill)
 
-    def _options_now(self) -> DatabaseOptions:
+    def _options_now(self, name: str) -> DatabaseOptions:
         """The options with the node's present tag, which changes when the node joins a cluster."""
-        return replace(self._options, node_tag=self._state.node_tag)
+        return replace(self._options, node_tag=self._state.node_tag, key=self._key(name))
+
+    def _key(self, name: str) -> Key | None:
+        """The record says whether there must be one; the files do so only when it is gone. Raises: WrongKey."""
+        records = self._state.records
+        if not (records.is_encrypted(name) if records.has(name) else any(map(is_encrypted, self.folders_named(name)))):
+            return None
+        if self.ring is None or (key := self.ring.get(name)) is None:
+            raise no_key(name, self._state.node_tag)
+        return key
+
+    def folders_named(self, name: str) -> list[Path]:
+        """The folders that share the key of a name: a deletion may have kept one in another letter case."""
+        if self._directory is None:
+            return []
+        return [each for each in self._directory.iterdir() if each.name.lower() == name.lower()]
+
+    async def forget_key(self, name: str) -> None:
+        """Remove the key of a deleted database, unless files or a new instance of that name need it."""
+        records = self._state.records
+        if self.ring is not None and not (records.has(name) and records.is_here(name)) and not self.folders_named(name):
+            await asyncio.to_thread(self.ring.put, name, None)
 
     async def has_more(self, name: str, covered: str) -> bool:
         """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
@@ -92,12 +117,15 @@ class DatabaseFiles:
 
     async def remove(self, name: str, database: Database | None) -> None:
         """Remove the files of a closed database and of its indexes. database: it, if it was open."""
+        existed = database is not None or self.exist(name)  # at a second call, a key is that of the next database
         await self.remove_indexes(name)
         loop = asyncio.get_running_loop()
         if database is not None:
             await loop.run_in_executor(None, database.delete_files)
         else:
             await loop.run_in_executor(None, self._remove_folder, name)
+        if existed:
+            await self.forget_key(name)
 
     async def remove_indexes(self, name: str) -> None:
         await asyncio.get_running_loop().run_in_executor(None, remove_indexes, self.index_path(name))
@@ -111,6 +139,10 @@ class DatabaseFiles:
         """Remove the folders that creations and deletions of an earlier run have left unfinished."""
         if self._directory is not None:
             await asyncio.get_running_loop().run_in_executor(None, _sweep, self._directory)
+
+
+def no_key(name: str, tag: str) -> WrongKey:
+    return WrongKey(f"Node {tag} has no key for the encrypted database '{name}'; POST it to /admin/secrets?name={name}")
 
 
 def _sweep(directory: Path) -> None:

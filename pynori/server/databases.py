@@ -27,8 +27,10 @@ from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
 from pynori.runtime.rand import Rand
 from pynori.runtime.tasks import Tasks
+from pynori.security.key_ring import KeyRing
 from pynori.server.compaction import check_compactable, compact
 from pynori.server.database_files import DatabaseFiles
+from pynori.server.database_keys import DatabaseKeys
 from pynori.server.instances import Instances
 from pynori.server.loading import Loading
 from pynori.server.ongoing import check_versions, checked_tasks
@@ -51,11 +53,13 @@ class Databases(OpenDatabases):
     """All databases of this node. Belongs to one event loop."""
 
     def __init__(
-        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand
-    ) -> None:
+        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand,
+        ring: KeyRing | None = None,
+    ) -> None:  # fmt: skip
         """directory: `Databases` in the data directory; None: everything is in memory."""
-        super().__init__(DatabaseFiles(directory, state, options, clock, rand), state, clock)
+        super().__init__(DatabaseFiles(directory, state, options, clock, rand, ring), state, clock)
         self._instances = Instances(self, state)
+        self.keys = DatabaseKeys(self, self._instances, state)
         self.loading = Loading(self, self._instances, clock)
         self._compactions = Tasks()
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
@@ -63,6 +67,9 @@ class Databases(OpenDatabases):
     def names(self) -> list[str]:
         """Names of all databases, open or not, in order."""
         return self._state.records.names()
+
+    def problems(self) -> list[str]:
+        return super().problems() + self.keys.problems()
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """The channel on which an instance elsewhere sends to a database of this node.
@@ -110,6 +117,8 @@ class Databases(OpenDatabases):
             raise Unavailable("The server is stopping")
         self._refuse_restoring(name)
         if not self._state.records.has(name):
+            if record.get("Encrypted"):
+                record = await self.keys.placed(record, replication_factor)
             await self.loading.make_room(name, 1 + len(record["Indexes"]))
         async with self.turn(name):
             raft_index, complete = await self._state.records.create(record, replication_factor)
@@ -185,6 +194,8 @@ class Databases(OpenDatabases):
             else:
                 # A new database may take over the files that are kept, and makes its indexes anew.
                 await self.files.remove_indexes(name)
+                if self.files.in_memory:
+                    await self.files.forget_key(name)
         return raft_index
 
     async def add_instance(self, name: str, node: str | None, asked_mentor: str | None) -> str:
@@ -205,6 +216,11 @@ class Databases(OpenDatabases):
             return database_topology.add(known, chosen, asked_mentor)
 
         before = state.records.instances(name)
+        if state.records.is_encrypted(name):
+            planned = database_topology.instances(added(state.records.shared(name)["Topology"]))
+            node = next(tag for tag in planned if tag not in before)
+            survey = await self.keys.survey(name)
+            await self.keys.supply(name, [node, *(tag for tag in before if tag in survey)], survey)
         await state.records.change_topology(name, added)
         chosen = next((tag for tag in state.records.instances(name) if tag not in before), node or "")
         await self._made_elsewhere(name)
@@ -325,6 +341,7 @@ class Databases(OpenDatabases):
     async def close_all(self) -> None:
         self.is_closing = True
         await self._instances.close()
+        await self.keys.close()
         await self.loading.close()
         await self._compactions.finish()
         await super().close_all()

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 from pynori_core.documents import release_quiet_texts, text_hits
-from pynori_core.storage import page_budget, page_memory, release_quiet_memory, set_page_budget
+from pynori_core.storage import decrypted_memory, page_budget, page_memory, release_quiet_memory, set_page_budget
 
 from pynori import limits
 from pynori.config import Settings
@@ -47,6 +47,7 @@ class MemoryBudget:
             ("budget", "Memory.BudgetInMb, or its default.", self._size_bytes),
             ("pages_budget", "The part of the budget that changed pages share.", page_budget()),
             ("pages", "Memory that all databases and indexes hold for changed pages.", page_memory()),
+            ("decrypted", "Memory that encrypted databases and indexes hold for read pages.", decrypted_memory()),
             ("private", "Resident memory of the process without mapped files.", resources.private_bytes()),
         ):
             yield GaugeMetricFamily(f"pynori_memory_{name}_bytes", sentence, value=value)

@@ -87,8 +87,6 @@ def _typed_record(given: Mapping[str, Any]) -> Record:
 
 
 def _refuse_missing_features(record: Record) -> None:
-    if record.get("Encrypted"):
-        raise not_supported("Encrypted", "encrypted files")
     if (record.get("Sharding") or {}).get("Shards"):
         raise not_supported("Sharding", "shards")
     for field, feature in MISSING_TASKS.items():

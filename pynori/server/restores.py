@@ -119,9 +119,13 @@ class Restore:
     async def _reserve(self, key: Key | None) -> None:
         self._check_name()
         await self._state.found()  # a new server gets its tag
+        if key is not None:
+            await self._databases.keys.survey(self._name)  # refuses unless every node has a master key
         record = reservation(self._name, self._state.node_tag, key is not None)
         self._group = group_id((await self._state.records.create(record, 1))[1])
         await self._databases.files.remove_indexes(self._name)
+        if key is not None:
+            await self._databases.keys.keep(self._name, key)
 
     async def _put_agreed(self, restoration: Restoration) -> None:
         """Identities and compare-exchange values."""

@@ -27,6 +27,8 @@ from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.tasks import Tasks
+from pynori.security.key_ring import KeyRing
+from pynori.server import database_keys
 from pynori.server.audit import AuditLog
 from pynori.server.backups.metrics import backup_families
 from pynori.server.backups.scheduler import Backups
@@ -36,6 +38,7 @@ from pynori.server.disk_watch import DiskWatch
 from pynori.server.imports import Imports
 from pynori.server.loading import UnloadRules
 from pynori.server.log_configuration import LogConfiguration
+from pynori.server.master_key import open_ring
 from pynori.server.operations import Operations
 from pynori.server.pressure import PressureWatch
 from pynori.server.scrubber import Scrubber
@@ -84,7 +87,7 @@ class Server:
 
     def __init__(
         self, settings: Settings, clock: Clock, rand: Rand, directory: DataDirectory | None, state: ClusterState,
-        tls: NodeTls | None = None,
+        tls: NodeTls | None = None, ring: KeyRing | None = None,
     ) -> None:  # fmt: skip
         self.settings = settings
         self.tls = tls
@@ -110,13 +113,15 @@ class Server:
             compare_exchange=state.compare_exchange.object_text,
             embedder=_embedder(settings),
         )
-        self.databases = Databases(None if directory is None else directory.databases, state, options, clock, rand)
+        self.databases = Databases(directory.databases if directory else None, state, options, clock, rand, ring)
+        self.nodes.admit = self.databases.keys.admit
         self.databases.tenants.defaults = default_limits(settings)
         self.channels = {
             "raft": state.accept,
             "state": state.accept_state,
             "join": self.nodes.accept,
             "replication": self.databases.accept,
+            database_keys.OPERATION: self.databases.keys.accept,
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases)
         self.metrics.add_source(lambda: server_families(self.databases, self.state, self.disk_watch))
@@ -160,12 +165,14 @@ class Server:
         state = None
         try:
             system = None if directory is None else directory.system
+            ring = open_ring(settings, directory)
             state = await ClusterState.open(
-                system, clock, rand, settings.election_timeout_ms, settings.probe_period_ms
+                system, clock, rand, settings.election_timeout_ms, settings.probe_period_ms,
+                None if ring is None else ring.system,
             )
             if settings.node_id is not None:
                 await state.found()  # settings that name the node ask for a cluster
-            server = cls(settings, clock, rand, directory, state, tls)
+            server = cls(settings, clock, rand, directory, state, tls, ring)
             if on_demand and directory is not None:
                 idle_ms = settings.database_idle_seconds * 1_000
                 server.databases.loading.rules = UnloadRules(idle_ms, settings.databases_loaded_max)

@@ -23,6 +23,7 @@ from tests.damage.sample import DATA, PAGE_SIZE, live_records, read_files
 from tests.encrypted import KEY, MARKER, files_with
 
 MIB = 2**20
+RUN = 5  # the type of page
 SEALS = "seals.pynori"
 SEAL_COPIES = (0, 65_536)  # of the first block
 
@@ -200,6 +201,19 @@ def test_spilled_pages_are_encrypted(folder: Path) -> None:
         spilled = b"".join(ctypes.string_at(start, end - start) for start, end in spans)
         assert len(spilled) - spilled.count(0) > 2 * MIB and MARKER.encode() not in spilled
     assert read_all(folder) == [value(number, 1) for number in range(2_000)]
+
+
+def test_a_file_outgrows_its_window(folder: Path) -> None:
+    """An old snapshot goes on through the addresses that it has."""
+    with Env.open(folder, key=KEY) as env, env.read() as old:
+        items = old.tree(b"values").items()
+        assert next(items) == (0, value(0))
+        with env.write() as txn:
+            assert max(txn.allocate(run_pages=33_000, type=RUN) for _ in range(3)) > 130_000
+            txn.abort()
+        with env.read() as new:
+            assert list(items) == list(new.tree(b"values").items(1)) == [(each, value(each)) for each in range(1, 50)]
+    shutil.rmtree(folder)  # more than 1 GB of blocks
 
 
 def test_faults_of_others_stay_theirs(folder: Path) -> None:

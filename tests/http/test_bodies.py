@@ -16,7 +16,7 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
     ("line", "body", "said"),
     [
         (CREATE, {"Disabled": "no"}, "'Disabled' must be true or false, but is \"no\""),
-        (CREATE, {"Encrypted": True}, "'Encrypted' asks for encrypted files"),
+        (CREATE, {"Encrypted": True}, "needs a secured server"),
         (CREATE, {"Expiration": {"DeleteFrequencyInSec": 0}}, "'DeleteFrequencyInSec' must be"),
         (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": "no"}}}}, "'Disabled' must be"),
         (CREATE, {"PeriodicBackups": [{"Name": "nightly"}]}, "needs a 'FullBackupFrequency'"),

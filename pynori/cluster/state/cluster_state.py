@@ -37,6 +37,7 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.rand import Rand, guid
 from pynori.runtime.sockets import ClientTls
 from pynori.runtime.tasks import Tasks
+from pynori.security.keys import Key
 
 LEVEL = 2  # of the commands and tasks that this version knows; a hello without one has level 1
 
@@ -79,10 +80,10 @@ class ClusterState(Replica):
     @classmethod
     async def open(
         cls, directory: Path | None, clock: Clock, rand: Rand, election_ms: int = limits.RAFT_ELECTION_MS,
-        probe_ms: int = limits.SWIM_PERIOD_MS,
+        probe_ms: int = limits.SWIM_PERIOD_MS, key: Key | None = None,
     ) -> ClusterState:  # fmt: skip
         """Open the state in `directory`, made when it is not there; None: in memory."""
-        store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory)
+        store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
         return await cls.over(store, clock, rand, election_ms, probe_ms)
 
     @classmethod

@@ -8,11 +8,11 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster import records, topology
+from pynori.cluster import database_topology, records, topology
 from pynori.cluster.database_topology import Topology
 from pynori.cluster.records import Record
 from pynori.cluster.state.replica import Replica
-from pynori.errors import InvalidArgument, RaftConcurrency
+from pynori.errors import RaftConcurrency
 from pynori.runtime.rand import Rand, base64_id
 
 
@@ -47,6 +47,9 @@ class DatabaseRecords:
     def shared(self, name: str) -> Record:
         """The record as it is stored, without the cost of a copy: not to be changed."""
         return self._replica.record(name)
+
+    def is_encrypted(self, name: str) -> bool:
+        return bool(self._replica.record(name).get("Encrypted"))
 
     def is_disabled(self, name: str) -> bool:
         return bool(self._replica.record(name)["Disabled"])
@@ -83,9 +86,7 @@ class DatabaseRecords:
         replica = self._replica
         await replica.found()
         ids = (base64_id(self._rand), base64_id(self._rand))
-        named = (given.get("Topology") or {}).get("Members") or []
-        if not isinstance(named, list) or not all(isinstance(tag, str) for tag in named):
-            raise InvalidArgument("'Members' of 'Topology' must be a list of node tags")
+        named = database_topology.named_members(given.get("Topology") or {})
         nodes, mine = topology.nodes(replica.topology), replica.node_tag
         # A node that is about to vote has enough to do; of equals this one comes first, whom the client knows.
         candidates = sorted(nodes, key=lambda tag: (nodes[tag]["role"] == topology.PROMOTABLE, tag != mine))
@@ -123,6 +124,8 @@ class DatabaseRecords:
             before = self._replica.record(name)["Topology"]
             expected_index = before["Stamp"]["Index"]
             fields = {"name": name, "topology": change(before), "expected_index": expected_index}
+            if self.is_encrypted(name):
+                database_topology.check_stays(fields["topology"])
             try:
                 index, _ = await self._replica.driver.propose("database.topology", fields)
             except RaftConcurrency:

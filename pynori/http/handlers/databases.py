@@ -154,7 +154,7 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
     info: dict[str, Any] = {
         "Name": name,
         "Disabled": bool(found["Disabled"]),
-        "IsEncrypted": False,
+        "IsEncrypted": bool(found["Encrypted"]),
         "LockMode": found["LockMode"],
         "NodesTopology": nodes_topology(request, found["Topology"]),
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),

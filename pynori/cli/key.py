@@ -1,0 +1,55 @@
+"""`pynori key`: make a key, or give a data directory another master key."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+import click
+
+from pynori.cli import exit_codes
+from pynori.cli.files import DIRECTORY, using
+from pynori.cli.keys import given_key, key_option
+from pynori.cli.terminal import end, say
+from pynori.runtime.folders import sync_directory
+from pynori.security.key_ring import KEYS, KeyRing
+from pynori.security.keys import Key
+from pynori.server.data_directory import DataDirectory
+
+
+@click.group
+def command() -> None:
+    """Make keys for encryption, and change a master key."""
+
+
+@command.command
+@click.argument("file", type=click.Path(dir_okay=False, path_type=Path))
+def new(file: Path) -> None:
+    """Write a random key to a new FILE, for a database or as a master key."""
+    if os.path.lexists(file):
+        end(exit_codes.CONFLICT, f"{file} exists already, and may be the only copy of a key")
+    with using(file), os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as out:
+        out.write(Key.generate().text() + "\n")
+        out.flush()
+        os.fsync(out.fileno())
+        sync_directory(file.parent)
+    say(f"{file}: keep a copy in a safe place. Nobody can read the data without the key.")
+
+
+@command.command("change-master")
+@DIRECTORY
+@key_option("--master-key-file", "The present master key.", required=True)
+@key_option("--new-key-file", "The new master key.", required=True)
+def change_master(directory: Path) -> None:
+    """Give the data directory of a stopped server another master key. The databases keep their keys."""
+    present, following = given_key("--master-key-file"), given_key("--new-key-file")
+    assert present is not None and following is not None
+    if not (directory / KEYS).exists():
+        end(exit_codes.FAILED, f"{directory} is not the data directory of a server with a master key")
+    with using(directory):
+        held = DataDirectory.acquire(directory)
+        try:
+            KeyRing.read(directory / KEYS, present).change_master(following)
+        finally:
+            held.release()
+    say(f"{directory}: the server needs the new master key from now on")

@@ -1,0 +1,57 @@
+"""The options by which a verb gets the keys of encrypted folders. Keys come in files, which `ps` does not show."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+import click
+
+from pynori.errors import InvalidArgument, WrongKey
+from pynori.security.key_ring import KEYS, KeyRing, is_encrypted
+from pynori.security.keys import Key, key_in
+
+Verb = TypeVar("Verb", bound=Callable[..., Any])
+
+
+def key_option(flag: str, sentence: str, *, required: bool = False) -> Callable[[Verb], Verb]:
+    """An option that the verb does not see; `given_key` does. The file is read once, for it may be a pipe."""
+
+    def keep(context: click.Context, option: click.Parameter, path: str | None) -> None:
+        try:
+            context.meta[flag] = None if path is None else key_in(Path(path))
+        except InvalidArgument as error:
+            raise click.BadParameter(error.message) from None
+
+    return click.option(flag, metavar="FILE", expose_value=False, callback=keep, required=required, help=sentence)
+
+
+def with_keys(verb: Verb) -> Verb:
+    """Give a verb the options that `key_of` reads."""
+    verb = key_option("--master-key-file", "The master key of a server, for the folders in its data directory.")(verb)
+    return key_option("--key-file", "The key of an encrypted database.")(verb)
+
+
+def given_key(flag: str) -> Key | None:
+    context = click.get_current_context(silent=True)
+    return None if context is None else context.meta.get(flag)
+
+
+def key_of(folder: Path) -> Key | None:
+    """The key of a database, an index or the cluster's state. Raises: WrongKey, StorageFailed."""
+    key, master, folder = given_key("--key-file"), given_key("--master-key-file"), folder.resolve()
+    data = next((each for each in folder.parents if (each / KEYS).exists()), None)
+    if not is_encrypted(folder):
+        if master is not None and key is None and not folder.exists():
+            raise WrongKey("--master-key-file is for the folders that a server has made, and there is no such folder")
+        return key
+    if master is not None and data is not None:
+        ring, (kind, *names) = KeyRing.read(data / KEYS, master), folder.relative_to(data).parts
+        key = ring.system if kind == "System" else (ring.get(names[0]) if names else None) or key
+    elif data is not None and folder == data / "System":
+        raise WrongKey("the cluster's state is encrypted; give --master-key-file")
+    if key is None:
+        other = " or --master-key-file" if data is not None and master is None else ""
+        raise WrongKey(f"the files are encrypted; give --key-file{other}")
+    return key

@@ -1,0 +1,31 @@
+"""Small files that are read and replaced whole, encrypted where there is a key."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+from pynori.runtime.folders import sync_directory
+from pynori.security.keys import Key
+from pynori.security.sealed import SealedWriter, read_sealed
+
+
+def read_file(path: Path, key: Key | None) -> bytes:
+    """Raises: OSError, WrongKey, Corrupt."""
+    with path.open("rb") as file:
+        return (file if key is None else read_sealed(file, key, str(path))).read()
+
+
+def replace_file(path: Path, content: bytes, key: Key | None) -> None:
+    """Durable when this returns; a crash leaves the old file or the new one. Raises: OSError."""
+    temporary = path.with_suffix(".new")
+    with os.fdopen(os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600), "wb") as file:
+        if key is None:
+            file.write(content)
+        else:
+            with SealedWriter(file, key) as writer:
+                writer.write(content)
+        file.flush()
+        os.fsync(file.fileno())
+    temporary.rename(path)
+    sync_directory(path.parent)

@@ -1,0 +1,213 @@
+"""A server keeps encrypted databases, their keys and its own state unreadable, alone and in a cluster."""
+
+import asyncio
+import json
+import logging
+import shutil
+from collections.abc import Callable
+from contextlib import AsyncExitStack
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+import pynori
+from pynori.cluster.store import Store
+from pynori.documents.uploads import Uploads
+from pynori.errors import CannotStart, WrongKey
+from pynori.security.key_ring import KEYS, KeyRing
+from pynori.security.keys import Key
+from tests.encrypted import KEY, MARKER, files_with, nameless_files
+from tests.secured import Certificates, SecuredServer, secured_server
+
+MASTER, OTHER = Key(b"m" * 32), Key(b"o" * 32)
+SECRETS = (KEY.secret, KEY.text().encode(), MASTER.secret, MASTER.text().encode())
+INDEX = {"Name": "ByText", "Maps": [f'from n in docs.Notes select new {{ n.Text, Other = "{MARKER}" }}']}
+NOTE = {"Text": MARKER, "@metadata": {"@collection": "Notes"}}
+
+
+@pytest.fixture
+def settings(tmp_path: Path) -> dict[str, Any]:
+    (tmp_path / "master.key").write_text(MASTER.text() + "\n")
+    return {"data_dir": tmp_path / "data", "master_key_path": tmp_path / "master.key"}
+
+
+async def ok(node: SecuredServer, method: str, target: str, body: Any = None) -> Any:
+    status, answer = await node.call(method, target, body)
+    assert status < 300, answer
+    return json.loads(answer or "null")
+
+
+async def refused(node: SecuredServer, words: str, method: str, target: str, body: Any = None) -> None:
+    status, answer = await node.call(method, target, body)
+    assert status >= 400 and words in answer.decode() and not any(each in answer for each in SECRETS), answer
+
+
+async def until(holds: Callable[[], object]) -> None:
+    async with asyncio.timeout(120):
+        while not holds():
+            await asyncio.sleep(0.02)
+
+
+async def operate(node: SecuredServer, target: str, body: Any) -> None:
+    place = "" if target.startswith("/admin") else "/databases/Vault"
+    id = (await ok(node, "POST", target, body))["OperationId"]
+    while (state := await ok(node, "GET", f"{place}/operations/state?id={id}"))["Status"] == "InProgress":
+        await asyncio.sleep(0.02)
+    assert state["Status"] == "Completed", state
+
+
+async def create(node: SecuredServer, factor: int = 1) -> None:
+    await ok(node, "POST", "/admin/secrets?name=Vault", KEY.text().encode())
+    await ok(node, "PUT", f"/admin/databases?name=Vault&replicationFactor={factor}", {"Encrypted": True})
+    await ok(node, "PUT", "/databases/Vault/docs?id=notes/1", NOTE)
+
+
+async def found_by_index(node: SecuredServer, name: str = "Vault") -> int:
+    query = {"Query": f"from index ByText where Text = '{MARKER}'", "WaitForNonStaleResults": True}
+    return len((await ok(node, "POST", f"/databases/{name}/queries", query))["Results"])
+
+
+def test_no_file_shows_anything(certificates: Certificates, settings: dict[str, Any], caplog: Any) -> None:
+    """The marker goes everywhere, also into the state before it has a master key. No file has it, or a key."""
+    data, backups = settings["data_dir"], settings["data_dir"].with_name("backups")
+
+    async def run() -> None:
+        async with secured_server(certificates, data_dir=data) as node:
+            await refused(node, "needs a master key", "PUT", "/admin/databases?name=Vault", {"Encrypted": True})
+            await ok(node, "PUT", "/admin/databases?name=Plain", {})
+            await ok(node, "PUT", "/databases/Plain/cmpxchg?key=early&index=0", {"Object": MARKER})
+        assert files_with(data)
+        async with secured_server(certificates, **settings) as node:
+            assert MARKER in str(await ok(node, "GET", "/databases/Plain/cmpxchg?key=early"))
+            await create(node)
+            await ok(node, "PUT", "/databases/Vault/admin/indexes", {"Indexes": [INDEX]})
+            await ok(node, "PUT", f"/databases/Vault/cmpxchg?key={MARKER}&index=0", {"Object": MARKER})
+            batch = {"Commands": [{"Type": "PUT", "Id": MARKER, "Document": NOTE}], "TransactionMode": "ClusterWide"}
+            await ok(node, "POST", "/databases/Vault/bulk_docs", batch)
+            await ok(node, "PUT", f"/databases/Vault/attachments?id=notes/1&name={MARKER}", MARKER.encode() * 200_000)
+            rows = f"Id,Text\n{MARKER}/1,{MARKER}\n{MARKER},too,many\n".encode()
+            await ok(node, "POST", "/databases/Vault/import?collection=Rows&name=rows.csv", rows)
+            upload = Uploads(node.server.databases.find("Vault").database.contents)
+            await upload.write(MARKER.encode() * 1_000_000)
+            assert await found_by_index(node) == 2 and nameless_files(data) and files_with(data, *SECRETS) == []
+            upload.close()
+            await operate(node, "/admin/compact", {"DatabaseName": "Vault", "Documents": True})
+            backup = {"BackupType": "Snapshot", "LocalSettings": {"FolderPath": str(backups)}}
+            await operate(node, "/databases/Vault/admin/backup", backup)
+            restore = {"BackupLocation": str(next(backups.iterdir())), "EncryptionKey": KEY.text()}
+            await operate(node, "/admin/restore/database", {"DatabaseName": "Again", **restore})
+        assert files_with(data, *SECRETS) == files_with(backups, *SECRETS) == []
+        program = {"master_key_program": "cat", "master_key_arguments": f"'{settings['master_key_path']}'"}
+        async with secured_server(certificates, data_dir=data, **program) as node:
+            for name in ("Vault", "Again"):
+                assert await found_by_index(node, name) == 2
+                assert (await ok(node, "GET", f"/databases?name={name}"))["IsEncrypted"]
+                content = (await node.call("GET", f"/databases/{name}/attachments?id=notes/1&name={MARKER}"))[1]
+                assert content == MARKER.encode() * 200_000
+
+    with caplog.at_level("DEBUG", "pynori"), pytest.MonkeyPatch.context() as patch:
+        patch.setattr(logging.getLogger("pynori"), "propagate", True)
+        asyncio.run(run())
+    logged = str([vars(each) for each in caplog.records]).encode()
+    assert b"Again" in logged and not any(each in logged for each in SECRETS)
+
+
+def test_life_of_a_key(certificates: Certificates, settings: dict[str, Any]) -> None:
+    """No request locks files out. A lost key can be given again, and goes with the last files."""
+    secret, other = "/admin/secrets?name=vault", OTHER.text().encode()
+
+    async def run() -> None:
+        async with secured_server(certificates, **settings) as node:
+            assert len({Key((await node.call("GET", f"{at}/secrets/generate"))[1]) for at in ("", "/admin")}) == 2
+            await refused(node, "has no key", "PUT", "/admin/databases?name=Vault", {"Encrypted": True})
+            await refused(node, "44 characters", "POST", secret, b"c2hvcnQ=")
+            await create(node)
+            await refused(node, "overwrite=true", "POST", secret, other)
+            await refused(node, "is open", "POST", f"{secret}&overwrite=true", other)
+            moving = "/admin/databases/dynamic-node-distribution?name=Vault&enabled=true"
+            await refused(node, "lack its key", "POST", moving)
+            await ok(node, "DELETE", "/admin/databases", {"DatabaseNames": ["Vault"]})
+            await refused(node, "another key", "POST", f"{secret}&overwrite=true", other)
+            await refused(node, "are encrypted", "PUT", "/admin/databases?name=Vault", {})
+            await ok(node, "PUT", "/admin/databases?name=Vault", {"Encrypted": True})
+        KeyRing.read(settings["data_dir"] / KEYS, MASTER).put("Vault", None)
+        async with secured_server(certificates, **settings) as node:
+            await refused(node, "has no key", "GET", "/databases/Vault/docs?id=notes/1")
+            await refused(node, "another key", "POST", secret, other)
+            await ok(node, "POST", secret, KEY.text().encode())
+            await ok(node, "GET", "/databases/Vault/docs?id=notes/1")
+            assert await ok(node, "GET", "/admin/secrets") == {"Keys": ["vault"]}
+            await ok(node, "DELETE", "/admin/databases", {"DatabaseNames": ["Vault"], "HardDelete": True})
+            assert await ok(node, "GET", "/admin/secrets") == {"Keys": []}
+            await ok(node, "PUT", "/admin/databases?name=Vault", {})
+            await refused(node, "is not encrypted", "POST", secret, other)
+            await asyncio.to_thread(open_with_key, f"{node.url}/New")
+            assert node.server.databases.find("New").database.options.key == KEY
+            with pytest.raises(WrongKey, match="not encrypted"):
+                await asyncio.to_thread(open_with_key, f"{node.url}/Vault")
+
+    def open_with_key(url: str) -> None:
+        pynori.open(url, key=KEY, certificate=certificates.server_path, authority=certificates.authority_path).close()
+
+    asyncio.run(run())
+
+
+def test_starts_that_are_refused(certificates: Certificates, settings: dict[str, Any]) -> None:
+    """Each names its cause. A state in the clear that takes the place of the encrypted one gets no keys."""
+    data = settings["data_dir"]
+
+    async def start(**given: Any) -> None:
+        async with secured_server(certificates, **{"data_dir": data, **given}):
+            pass
+
+    asyncio.run(start(**settings))
+    shutil.rmtree(data / "System")
+    Store.open(data / "System").close()
+    for words, given in {
+        "give its master key": {},
+        "another master key": {"master_key_program": "echo", "master_key_arguments": OTHER.text()},
+        "its output must be 32 bytes": {"master_key_program": "true"},
+        "exit code 1": {"master_key_program": "false"},
+        "cannot be run": {"master_key_program": str(data / "none")},
+        "cannot be read": {"master_key_path": data.with_name("none")},
+        "lies in the data directory": {"master_key_path": data / "key"},
+        "not both": {**settings, "master_key_program": "true"},
+        "needs Security.Certificate.Path": {**settings, "certificate_path": None},
+        "System is not encrypted": settings,
+    }.items():
+        with pytest.raises(CannotStart, match=words):
+            asyncio.run(start(**given))
+
+
+def test_keys_in_a_cluster(certificates: Certificates, settings: dict[str, Any]) -> None:
+    """A key reaches the nodes of the group and no others, and leaves with an instance."""
+    data = settings["data_dir"]
+
+    def has_note(node: SecuredServer) -> bool:
+        opened, _ = node.server.databases.look_up("vault")
+        return opened is not None and opened.database.get("notes/1") is not None
+
+    async def run() -> None:
+        async with AsyncExitStack() as stack:
+            a, b, c, bare = [
+                await stack.enter_async_context(secured_server(certificates, **{**given, "data_dir": data / tag}))
+                for tag, given in zip("ABCD", [settings, settings, settings, {}], strict=True)
+            ]
+            await a.server.nodes.add(b.url, "B", is_watcher=True)
+            await create(a, factor=2)
+            await refused(a, "needs a master key", "PUT", f"/admin/cluster/node?url={bare.url}")
+            await a.server.nodes.add(c.url, "C", is_watcher=True)
+            await until(lambda: has_note(b) and c.server.state.records.has("Vault"))
+            assert await ok(c, "GET", "/admin/secrets") == {"Keys": []}
+            await ok(a, "POST", "/admin/secrets/distribute?name=Vault&node=C", OTHER.text().encode())
+            await refused(a, "different keys", "PUT", "/admin/databases/node?name=Vault&node=C")
+            await ok(a, "POST", "/admin/secrets/distribute?name=Vault&node=A&node=C&overwrite=true", KEY.secret)
+            await ok(a, "PUT", "/admin/databases/node?name=Vault")
+            await until(lambda: has_note(c))
+            deletion = {"DatabaseNames": ["Vault"], "HardDelete": True, "FromNodes": ["B"]}
+            await ok(a, "DELETE", "/admin/databases", deletion)
+            await until(lambda: not b.server.databases.keys.ring().names())
+        assert files_with(data, *SECRETS) == []
+
+    asyncio.run(run())
