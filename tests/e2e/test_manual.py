@@ -62,7 +62,9 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
                 assert server.call("POST", "/databases/Sample/queries", asked)["Results"], query
 
 
-@pytest.mark.parametrize("name", ["backup", "cluster", "dumps", "import", "operating", "security", "tenants", "tls"])
+@pytest.mark.parametrize(
+    "name", ["backup", "cluster", "dumps", "encryption", "import", "operating", "security", "tenants", "tls"]
+)
 def test_the_examples_of_a_page_work(tmp_path: Path, name: str) -> None:
     """Its commands, which start their own servers, all end with 0."""
     with socket.create_server(("127.0.0.1", 0)) as free:
