@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from pynori.security.files import write_private
 from pynori.security.keys import Key
 from tests.access.conftest import Client, Node, audit_lines, eventually, started
 from tests.secured import HOSTS
@@ -80,3 +81,18 @@ def test_replication_from_another_cluster(node: Node, certificates) -> None:
         eventually(lambda: b"travels" in node.root.send("GET", "/databases/received/docs?id=travels").read())
         eventually(lambda: b"lacks the permission" in sender.root.send("GET", "/databases/sent/tasks").read())
     node.root.call("GET", "/databases/other/docs?id=travels", status=404)
+
+
+def test_an_encrypted_database(certificates, tmp_path: Path) -> None:
+    """Its tenant cannot put it on the server's disk in the clear. Its key is in no answer and no log."""
+    master, key = tmp_path / "master.key", Key.generate().text()
+    write_private(master, Key.generate().text().encode())
+    with started(certificates, data_dir=tmp_path / "data", master_key_path=master, backup_root=tmp_path) as node:
+        node.root.call("POST", "/admin/secrets?name=own", key.encode(), 201)
+        node.create("own", Encrypted=True)
+        tenant = node.user(own="Admin")
+        clear = {"LocalSettings": {"FolderPath": "own"}, "BackupEncryptionSettings": {"EncryptionMode": "None"}}
+        assert "in the clear" in tenant.refusal("POST", f"{OWN}/admin/backup", clear)
+        assert key not in json.dumps(tenant.call("GET", f"{OWN}/admin/record"))
+    logged = json.dumps(audit_lines(tmp_path / "data" / "Audit"))
+    assert "POST /admin/secrets" in logged and key not in logged
