@@ -126,6 +126,7 @@ def test_spellings_of_the_command_line(arguments: list[str], field: str, value: 
         (["--cert", "x.pem"], ["ServerUrl", "no TLS", "https://127.0.0.1:8080"]),
         (["--certificate-password=x"], ["Security.Certificate.Password", "needs Security.Certificate.Path"]),
         (["--Security.Certificate.Pasword=x"], ["did you mean Security.Certificate.Password"]),
+        (["--url=https://a", "--cert=x", "--Security.TlsCipherSuites=x"], ["TlsCipherSuites", "cannot be set"]),
         (["--Security.Certificate.Path=x"], ["Security.Certificate.Path", "TLS"]),
         (["--settings", "/nowhere/at.all"], ["/nowhere/at.all", "No such file"]),
     ],
@@ -137,6 +138,11 @@ def test_wrong_settings_are_one_line(arguments: list[str], words: list[str]) -> 
     message = str(refused.value)
     assert all(word in message for word in words), message
     assert "\n" not in message.replace("a\nb", "")
+
+
+def test_an_unsecured_server_passes_over_cipher_suites() -> None:
+    """Only a secured one refuses the setting."""
+    assert "passed over" in load(["--Security.TlsCipherSuites=x"], {}, search=False).notes[0]
 
 
 def test_ravendb_settings_without_meaning_are_noted() -> None:

@@ -34,7 +34,7 @@ from pynori.cluster.wire import decode_message, encode_message
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.runtime import log
 from pynori.runtime.channel import Channel, ChannelClosed, connect
-from pynori.runtime.sockets import ClientTls
+from pynori.runtime.sockets import ClientTls, only_nodes
 from pynori.runtime.tasks import Tasks
 
 OPERATION = "state"
@@ -97,8 +97,8 @@ class StateSender:
         dump = await loop.run_in_executor(None, self._store.dump)
         try:
             self._running[message.target] = dump.index
-            connection = _Sending()
-            channel = await connect(url, OPERATION, self._hello(), connection.take, connection.end, self._tls())
+            connection, tls = _Sending(), only_nodes(self._tls())
+            channel = await connect(url, OPERATION, self._hello(), connection.take, connection.end, tls)
             try:
                 await self._send_parts(message, dump, channel, connection)
             finally:

@@ -17,7 +17,7 @@ from pynori.cluster.wire import decode_message, encode_message
 from pynori.errors import Forbidden
 from pynori.runtime import log
 from pynori.runtime.channel import Channel, ChannelClosed, connect
-from pynori.runtime.sockets import ClientTls
+from pynori.runtime.sockets import ClientTls, only_nodes
 from pynori.runtime.tasks import Tasks
 
 OPERATION = "raft"
@@ -232,7 +232,7 @@ class Transport:
         try:
             peer.channel = await connect(
                 peer.url, OPERATION, self._hello(), self._answered, lambda reason: self._open_later(node_id, peer),
-                self.tls,
+                only_nodes(self.tls),
             )  # fmt: skip
             if earlier is not None and earlier.is_open:
                 earlier.close("another channel takes its place")

@@ -122,6 +122,8 @@ def load(arguments: Sequence[str], environment: Mapping[str, str] | None = None,
                 origins[option.field] = given.source
     settings = Settings(**values)
     _check(settings, origins)
+    if settings.secured:
+        _refuse_cipher_suites([given for source in sources for given in source])
     return Loaded(settings, origins, notes)
 
 
@@ -175,6 +177,16 @@ def _check(settings: Settings, origins: Mapping[str, str]) -> None:
                 f"{name}: '{url}' (from {origin}) would serve other machines without TLS; allowed is a loopback "
                 "address, Security.Certificate.Path, or Security.UnsecuredAccessAllowed=PrivateNetwork"
             )
+
+
+def _refuse_cipher_suites(all_given: Sequence[_Given]) -> None:
+    """To pass this setting over would offer ciphers that it rules out."""
+    named = [given for given in all_given if _canonical(given.key) == _canonical("Security.TlsCipherSuites")]
+    if named and named[-1].value.strip("[] "):
+        raise BadSetting(
+            f"{named[-1].key} (from {named[-1].source}) cannot be set: the server always offers TLS 1.3, and TLS 1.2 "
+            "with ECDHE and AES-GCM or ChaCha20"
+        )
 
 
 def _check_tls(settings: Settings, origins: Mapping[str, str]) -> None:

@@ -69,8 +69,7 @@ def fixed_rights(server: Server, certificate: Certificate) -> Rights | None:
     assert server.tls is not None
     if server.tls.is_node(certificate.der):
         return NODE
-    named = server.settings.admin_thumbprints or ()
-    return WELL_KNOWN if certificate.thumbprint in named or certificate.fingerprint in named else None
+    return WELL_KNOWN if server.tls.is_well_known(certificate) else None
 
 
 def own_issuers(server: Server) -> tuple[Certificate, ...]:

@@ -26,7 +26,7 @@ from pynori.runtime import log
 from pynori.runtime.address import is_secure
 from pynori.runtime.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.clock import Clock
-from pynori.runtime.sockets import ClientTls
+from pynori.runtime.sockets import ClientTls, only_nodes
 
 Message = TypeVar("Message")
 OPERATION = "replication"
@@ -168,7 +168,8 @@ class OutgoingLink:
         }  # fmt: skip
         # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
         self._connection = connection = _Connection(self._changed)
-        tls = self._tls if destination.is_internal or is_secure(url) else None
+        external_tls = self._tls if is_secure(url) else None
+        tls = only_nodes(self._tls) if destination.is_internal else external_tls
         channel = await connect(url, OPERATION, hello, connection.take, connection.end, tls)
         try:
             async with asyncio.timeout(limits.CHANNEL_OPEN_MS / 1_000):

@@ -8,14 +8,14 @@ from collections.abc import Mapping
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
 from pynori.errors import OperationFailed
-from pynori.runtime.sockets import ClientTls
+from pynori.runtime.sockets import ClientTls, only_nodes
 
 
 async def relay(url: str, tls: ClientTls | None, path: str, query: Mapping[str, object]) -> bytes | None:
     """The answer to a POST without a body; None: the node does not answer. Raises: OperationFailed when it refuses."""
 
     def post() -> bytes:
-        with HttpClient(url, limits.PROPOSAL_WAIT_MS, tls) as client:
+        with HttpClient(url, limits.PROPOSAL_WAIT_MS, only_nodes(tls)) as client:
             return client.request("POST", with_query(path, **query))
 
     try:

@@ -21,10 +21,11 @@ from typing import TypeVar, cast
 from pynori.limits import LISTEN_BACKLOG
 from pynori.runtime.address import Address, require_plain
 from pynori.runtime.port_owner import port_owner
-from pynori.runtime.tls import NODE_NAME, Handshakes, TlsTransport
+from pynori.runtime.tls import Handshakes, TlsTransport
 
 AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
 _ISSUER_UNKNOWN = (2, 18, 19, 20, 21)  # of OpenSSL's X509_V_ERR_ codes
+_NOT_A_NODE = "its certificate is not that of a node of this cluster"
 _NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
 
 
@@ -40,6 +41,11 @@ class ClientTls:
     # A node also takes a peer that no authority vouches for, if it knows that very certificate.
     unchecked: ssl.SSLContext | None = None
     is_node: Callable[[bytes], bool] | None = None
+
+
+def only_nodes(tls: ClientTls | None) -> ClientTls | None:
+    """The TLS of one call within the cluster. An authority also vouches for replaced certificates, so none counts."""
+    return None if tls is None else replace(tls, context=None)
 
 
 async def listen(
@@ -104,7 +110,7 @@ async def _dial_secure(
     address: Address, make: Callable[[], AnyProtocol], tls: ClientTls
 ) -> tuple[asyncio.Transport, AnyProtocol]:
     loop = asyncio.get_running_loop()
-    refusal = OSError("its certificate is not that of a node of this cluster")
+    refusal = OSError(_NOT_A_NODE)
     if tls.context is not None:
         try:
             return await loop.create_connection(make, address.host, address.port, ssl=tls.context)
@@ -112,9 +118,7 @@ async def _dial_secure(
             refusal = error
     if tls.unchecked is not None and tls.is_node is not None:
         check = _NodeCheck(make, tls.is_node)
-        transport, _ = await loop.create_connection(
-            lambda: check, address.host, address.port, ssl=tls.unchecked, server_hostname=NODE_NAME
-        )
+        transport, _ = await loop.create_connection(lambda: check, address.host, address.port, ssl=tls.unchecked)
         if check.protocol is not None:
             return transport, cast(AnyProtocol, check.protocol)
         transport.abort()
@@ -149,13 +153,20 @@ def dial_blocking(address: Address, timeout_ms: int, tls: ClientTls | None = Non
     try:
         connected = socket.create_connection((address.host, address.port), timeout_ms / 1_000)
         connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        if not address.is_secure:
-            return connected
-        context = (tls or _system_tls()).context
-        assert context is not None
-        return context.wrap_socket(connected, server_hostname=address.host)
+        return _wrapped(connected, address.host, tls or _system_tls()) if address.is_secure else connected
     except OSError as error:
         raise _not_reached(address, error, timeout_ms) from error
+
+
+def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSocket:
+    if tls.context is not None:
+        return tls.context.wrap_socket(connected, server_hostname=host)
+    assert tls.unchecked is not None and tls.is_node is not None
+    secured = tls.unchecked.wrap_socket(connected, server_hostname=host)
+    if not tls.is_node(secured.getpeercert(binary_form=True) or b""):
+        secured.close()
+        raise OSError(_NOT_A_NODE)
+    return secured
 
 
 def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int) -> tuple[int, bytes]:

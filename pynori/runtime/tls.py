@@ -6,6 +6,7 @@ change its certificate.
 
 Invariants:
 - The protocol is made when the handshake has ended. It gets nothing of a peer that fails before.
+- Steps of handshakes wait in one queue, and their sockets are paused meanwhile. A turn of the loop takes only a few.
 - All that has arrived is decrypted at once, so to pause reading is to pause the socket.
 - `_unsent` holds something only while the socket is full. A large answer is encrypted as fast as the peer takes it.
 """
@@ -25,7 +26,7 @@ from pynori.runtime import log
 
 Bytes = bytes | bytearray | memoryview
 
-NODE_NAME = "node.pynori.invalid"  # a caller asks for this name to see the certificate that all nodes know
+NODE_PROTOCOL = "pynori-node/1"  # a caller offers it by ALPN to see the certificate that all nodes know
 RECORD_SIZE_BYTES = 16 * 1024  # the most that a record of TLS holds
 PIECE_SIZE_BYTES = 64 * 1024  # the most that OpenSSL gets at once, since its buffers never shrink
 _HANDSHAKE = 22  # the first byte of TLS
@@ -53,6 +54,8 @@ class Handshakes:
         self.not_tls = not_tls  # the answer for a peer that speaks something else
         self.failed = 0
         self._waiting: dict[TlsTransport, asyncio.TimerHandle] = {}  # the oldest first
+        self._steps: dict[TlsTransport, bytes] = {}  # what has arrived and waits for its turn, the oldest first
+        self._turn: asyncio.Handle | None = None
 
     def add(self, connection: TlsTransport) -> None:
         # The oldest makes room, so that silent connections cannot keep clients out.
@@ -62,7 +65,21 @@ class Handshakes:
             limits.HANDSHAKE_TIMEOUT_MS / 1_000, self._cut, connection, "it took longer than HANDSHAKE_TIMEOUT_MS"
         )
 
+    def queue(self, connection: TlsTransport, data: bytes) -> None:
+        """Have `take_step` called in its turn. A step costs as much as a hundred small requests."""
+        self._steps[connection] = data
+        self._turn = self._turn or asyncio.get_running_loop().call_soon(self._take_turn)
+
+    def _take_turn(self) -> None:
+        try:
+            for _ in range(limits.HANDSHAKE_STEPS_PER_TURN):
+                if connection := next(iter(self._steps), None):
+                    connection.take_step(self._steps.pop(connection))
+        finally:
+            self._turn = asyncio.get_running_loop().call_soon(self._take_turn) if self._steps else None
+
     def remove(self, connection: TlsTransport) -> None:
+        self._steps.pop(connection, None)
         timer = self._waiting.pop(connection, None)
         if timer is not None:
             timer.cancel()
@@ -116,21 +133,31 @@ class TlsTransport(asyncio.Transport, asyncio.Protocol):
     def data_received(self, data: bytes) -> None:
         if not self._hears:
             return
-        if self._protocol is None:
+        if self._protocol is not None:
+            self._decrypt((data,) if len(data) <= PIECE_SIZE_BYTES else _pieces(data))
+        elif len(data) > limits.HANDSHAKE_SIZE_BYTES_MAX:  # too much to keep waiting
             self._shake_hands(data)
-        elif len(data) <= PIECE_SIZE_BYTES:
-            self._decrypt((data,))
         else:
-            self._decrypt(_pieces(data))
+            self._socket.pause_reading()
+            self._handshakes.queue(self, data)
+
+    def take_step(self, data: bytes) -> None:
+        if self.is_closing():
+            return
+        self._socket.resume_reading()
+        try:
+            self._shake_hands(data)
+        except BaseException:  # the event loop does the same when `data_received` raises
+            self.abort()
+            raise
 
     def _shake_hands(self, data: bytes) -> None:
         if not self._handshake_size_bytes:
             if data[0] != _HANDSHAKE:
                 self._turn_away(self._handshakes.not_tls, "it does not speak TLS")
                 return
-            # The name stands near the start of a hello. `ssl` has a callback for it, but prints a traceback there for
-            # each name that is not ASCII.
-            self._session = self._handshakes.begin(NODE_NAME.encode("ascii") in data)
+            # ALPN stands near the start of a hello, and `ssl` cannot choose a certificate by it.
+            self._session = self._handshakes.begin(NODE_PROTOCOL.encode("ascii") in data)
         session = self._session
         self._handshake_size_bytes += len(data)
         try:

@@ -12,7 +12,6 @@ from pathlib import Path
 
 from pynori.errors import InvalidArgument
 from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX
-from pynori.runtime.folders import sync_directory
 
 _BLOCK = re.compile(rb"-----BEGIN ([A-Z0-9 ]{1,40})-----((?:[^-]++|-(?!-))*+)-----END \1-----")
 
@@ -76,12 +75,3 @@ def write_private(path: Path, data: bytes) -> None:
         file.write(data)
         file.flush()
         os.fsync(file.fileno())
-
-
-def replace_private(path: Path, data: bytes) -> None:
-    """The same in the place of a file. Readers find the old content or the new one, also after a power cut."""
-    temporary = path.with_name(f"{path.name}.new")
-    temporary.unlink(missing_ok=True)
-    write_private(temporary, data)
-    temporary.replace(path)
-    sync_directory(path.parent)

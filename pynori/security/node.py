@@ -10,59 +10,45 @@ from __future__ import annotations
 import asyncio
 import ssl
 from collections.abc import Callable
-from dataclasses import dataclass, replace
-
-import msgspec
 
 from pynori.config import Settings
-from pynori.errors import CannotStart, InvalidArgument, OperationFailed
-from pynori.runtime import log
+from pynori.errors import CannotStart, InvalidArgument
+from pynori.runtime.clock import Clock
 from pynori.runtime.sockets import ClientTls
-from pynori.runtime.tls import Session
-from pynori.security.certificates import fingerprint
+from pynori.runtime.tls import NODE_PROTOCOL, Session
+from pynori.security.certificates import Certificate, fingerprint
 from pynori.security.contexts import new_context, read_authorities, trust
-from pynori.security.credentials import Credential, load_credential, read_credential
-from pynori.security.files import replace_private
+from pynori.security.credentials import Credential, load_credential
+from pynori.security.held import Held, HeldFile
+from pynori.security.keys import Key
 from pynori.security.sessions import session_maker
-
-FILE_NAME = "certificates.json"
-VERSION = 1
-
-
-@dataclass(frozen=True, slots=True)
-class Held:
-    """What a node must not forget."""
-
-    of_file: Credential  # what the file of the settings held last
-    serving: Credential  # shown to clients
-    known: Credential  # shown to nodes
-    introduced: frozenset[str] = frozenset()  # fingerprints of the cluster that it joins, until it has the state
-    has_peers: bool = False
-
-
-class _Stored(msgspec.Struct):
-    version: int
-    of_file: str  # a fingerprint
-    serving: str  # PEM, with the key under the password of the settings
-    known: str
-    introduced: frozenset[str]
-    has_peers: bool
 
 
 class NodeTls:
     """Raises: CannotStart, when the files of the settings cannot be used."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, clock: Clock) -> None:
         self._settings = settings
-        self._path = None if settings.run_in_memory else settings.data_dir / FILE_NAME
+        self._clock = clock
+        self._file: HeldFile | None = None  # None: the node runs in memory
         self._listeners: list[Callable[[], None]] = []
         self._peers = frozenset[str]()
         try:
-            self.held = self._restored(self.read_file())
+            of_file = self.read_file()
+            self.held = Held(of_file, of_file, of_file)
             self._begin, context, unchecked = self._prepare(self.held)
         except InvalidArgument as error:
             raise CannotStart(f"Security.Certificate: {error}") from None
-        self.client = ClientTls(context, unchecked, self.is_node)  # for the connections that this node makes
+        self.client = ClientTls(context, unchecked, self._may_answer)  # for the connections that this node makes
+
+    async def restore(self, key: Key | None) -> None:
+        """Hold what the data directory has kept, and keep changes there. key: the state's. Raises: CannotStart."""
+        file = HeldFile(self._settings.data_dir, self._settings.certificate_password, key)
+        try:
+            await self.hold(file.read(self.held.of_file))
+        except InvalidArgument as error:
+            raise CannotStart(f"the certificate in {self._settings.data_dir} cannot be used: {error}") from None
+        self._file = file
 
     @property
     def credential(self) -> Credential:
@@ -88,6 +74,21 @@ class NodeTls:
         found = fingerprint(der)
         return found in self._peers or found in self.own_fingerprints or found in self.held.introduced
 
+    def is_well_known(self, certificate: Certificate) -> bool:
+        """Whether the settings name a certificate as that of a cluster admin."""
+        named = self._settings.admin_thumbprints or ()
+        return certificate.thumbprint in named or certificate.fingerprint in named
+
+    def _may_answer(self, der: bytes) -> bool:
+        """Whether this node takes the server with this certificate for a node. The settings may name one too."""
+        if self.is_node(der):
+            return True
+        try:
+            certificate = Certificate(der)
+        except InvalidArgument:
+            return False
+        return self.is_well_known(certificate) and not certificate.fault_as_server(self._clock.now())
+
     def set_peers(self, fingerprints: frozenset[str]) -> None:
         if fingerprints != self._peers:
             self._peers = fingerprints
@@ -111,10 +112,8 @@ class NodeTls:
         prepared = None
         if (held.serving, held.known) != (self.held.serving, self.held.known):
             prepared = await asyncio.to_thread(self._prepare, held)
-        try:
-            await asyncio.to_thread(self._store, held)
-        except OSError as error:
-            raise OperationFailed(f"{self._path} cannot be written: {error.strerror}") from None
+        if self._file is not None:
+            await asyncio.to_thread(self._file.write, held)
         if prepared is not None:
             self._begin, self.client.context, self.client.unchecked = prepared
         self.held = held
@@ -125,40 +124,10 @@ class NodeTls:
         context, unchecked = new_context(held.known.pem()), new_context(held.known.pem())
         unchecked.check_hostname = False
         unchecked.verify_mode = ssl.CERT_NONE
+        unchecked.set_alpn_protocols([NODE_PROTOCOL])
         if self._settings.certificate_authority_path is None:
             context.load_default_certs()
         else:
             trust(context, read_authorities(self._settings.certificate_authority_path))
         trust(context, [each.der for each in (held.serving.certificate, *held.serving.chain)])
         return session_maker(held.serving, held.known), context, unchecked
-
-    def _store(self, held: Held) -> None:
-        if self._path is None:
-            return
-        if held == Held(held.of_file, held.of_file, held.of_file):
-            self._path.unlink(missing_ok=True)
-            return
-        serving, known = (each.pem(self._settings.certificate_password).decode() for each in (held.serving, held.known))
-        stored = _Stored(VERSION, held.of_file.certificate.fingerprint, serving, known, held.introduced, held.has_peers)
-        replace_private(self._path, msgspec.json.encode(stored))
-
-    def _restored(self, of_file: Credential) -> Held:
-        """What was stored. A file that has changed since then is the newest credential."""
-        held = Held(of_file, of_file, of_file)
-        if self._path is None:
-            return held
-        password = self._settings.certificate_password
-        try:
-            stored = msgspec.json.decode(self._path.read_bytes(), type=_Stored)
-            if stored.version != VERSION:
-                raise CannotStart(f"{self._path} has version {stored.version}, but this Pynori reads {VERSION}")
-            serving, known = (read_credential(text.encode(), password) for text in (stored.serving, stored.known))
-        except (FileNotFoundError, NotADirectoryError):
-            return held
-        except (OSError, ValueError, msgspec.DecodeError, InvalidArgument) as error:
-            log.warn("tls", f"{self._path} is passed over, and the certificate of the settings is used: {error}")
-            return held
-        if stored.of_file == of_file.certificate.fingerprint and serving.certificate != of_file.certificate:
-            held = replace(held, serving=serving)
-        known = known if stored.has_peers else held.serving
-        return replace(held, known=known, introduced=stored.introduced, has_peers=stored.has_peers)

@@ -23,7 +23,7 @@ _TAKE_ANY = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)(lam
 
 
 def session_maker(for_clients: Credential, for_nodes: Credential) -> Callable[[bool], Session]:
-    """What begins the session of each connection. It is told whether the caller has asked for NODE_NAME."""
+    """What begins the session of each connection. It is told whether the caller has asked for NODE_PROTOCOL."""
     makers = _maker(for_clients), _maker(for_nodes)
     return lambda is_for_node: makers[is_for_node]()
 

@@ -11,8 +11,9 @@ from pynori.runtime.address import SERVER
 from pynori.runtime.rand import SystemRand
 from pynori.security.certificates import Certificate
 from pynori.security.credentials import load_credential
-from pynori.security.files import replace_private, write_private
+from pynori.security.files import write_private
 from pynori.security.issuing import issue, make_authority, rsa_key
+from pynori.security.sealed_files import replace_file
 
 LOOPBACK = ("localhost", "127.0.0.1", "::1")
 
@@ -62,5 +63,5 @@ class StarterSet:
         authority = load_credential(self.authority, key_path=self.authority_key)
         old = load_credential(self.server).certificate
         new = issue(old.name, authority, hosts=list(dict.fromkeys([*old.hosts, *hosts])))
-        replace_private(self.server, new.pfx())
+        replace_file(self.server, new.pfx(), None)
         return new.certificate

@@ -10,7 +10,6 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori.config import Settings
 from pynori.errors import CannotStart
-from pynori.runtime import log
 from pynori.runtime.address import Address
 from pynori.runtime.clock import Clock
 from pynori.security.node import NodeTls
@@ -19,20 +18,21 @@ from pynori.server.renewal import Renewal
 _LAST_PART = 4  # a short-lived certificate is reported only in the last quarter of its life, when renewals are overdue
 
 
-def check_at_start(tls: NodeTls, settings: Settings, clock: Clock) -> None:
-    """Raises: CannotStart, when no client would take the certificate. A node with peers may get a new one from them."""
-    certificate = tls.credential.certificate
+def check_at_start(tls: NodeTls, settings: Settings, clock: Clock) -> list[str]:
+    """Warnings for the log. Raises: CannotStart, when no client would take the certificate and no peer can renew it."""
+    certificate, warnings = tls.credential.certificate, []
     if fault := certificate.fault_as_server(clock.now()):
         message = f"the certificate '{certificate.name}' {fault}; put a new one into {settings.certificate_path}"
         if not tls.held.has_peers:
             raise CannotStart(f"Security.Certificate: {message}")
-        log.warn("tls", message)
+        warnings.append(message)
     host = Address.parse(settings.public_url or settings.server_url).host
     if not certificate.covers(host):
         message = f"the certificate is for {', '.join(certificate.hosts)}, and not for {host}"
         if settings.public_url is not None:
             raise CannotStart(f"PublicServerUrl: {message}")
-        log.warn("tls", f"{message}; set PublicServerUrl to the address that clients and other nodes use")
+        warnings.append(f"{message}; set PublicServerUrl to the address that clients and other nodes use")
+    return warnings
 
 
 class CertificateHealth:
@@ -61,7 +61,8 @@ class CertificateHealth:
         elif certificate.not_after - now < warning:
             found.append(f"the server's certificate expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC")
         if waiting := self._renewal.waits_for():
-            found.append(f"the earlier certificate counts until these nodes know the new one: {', '.join(waiting)}")
+            until = "are back" if self._tls.held.waiting else "know the new one"
+            found.append(f"the earlier certificate counts until these nodes {until}: {', '.join(waiting)}")
         return found
 
     def families(self) -> Iterator[Metric]:

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,6 +19,7 @@ from pynori.cluster.records import Record, check_name
 from pynori.cluster.state import ClusterState
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
 from pynori.runtime.channel import Channel
+from pynori.runtime.sockets import only_nodes
 from pynori.runtime.tasks import Tasks
 from pynori.security.key_ring import KeyRing
 from pynori.security.keys import Key, check_value
@@ -168,9 +168,8 @@ class DatabaseKeys:
         if tag == self._state.node_tag:
             return _checked(await self._answer(hello), tag)
         assert self._state.tls is not None
-        pinned = replace(self._state.tls, context=None)  # only a node's own certificate will do, no authority's
         url = topology.nodes(self._state.topology)[tag]["url"]
-        return _checked(await ask_node(url, OPERATION, hello, pinned), tag)
+        return _checked(await ask_node(url, OPERATION, hello, only_nodes(self._state.tls)), tag)
 
 
 def _checked(answer: dict[str, Any], node: str) -> str:

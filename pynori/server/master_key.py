@@ -45,6 +45,9 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
         ring = KeyRing(path, master)
         ring.note_system(is_encrypted=False)
     if not ring.system_is_encrypted:
+        from pynori.security.held import seal_held_file
+
+        seal_held_file(directory.path, ring.system)
         if directory.system.exists():
             encrypt_store(directory.system, ring.system)
             log.info("security", "the cluster's state is encrypted now; the server needs its master key from now on")

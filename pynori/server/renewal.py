@@ -23,11 +23,14 @@ from pynori.runtime import log
 from pynori.runtime.address import Address
 from pynori.runtime.channel import Channel, connect
 from pynori.runtime.clock import Clock
+from pynori.runtime.sockets import only_nodes
 from pynori.runtime.tasks import Tasks
 from pynori.security.certificates import Certificate
+from pynori.security.contexts import new_context
 from pynori.security.credentials import Credential, read_credential
 from pynori.security.files import read_file
-from pynori.security.node import Held, NodeTls
+from pynori.security.held import Held
+from pynori.security.node import NodeTls
 
 OPERATION = "certificate"
 _CREDENTIAL = 1  # the one frame of its channel: PEM
@@ -74,6 +77,8 @@ class Renewal:
 
     def waits_for(self) -> list[str]:
         """The tags of the nodes that keep a renewal from its end."""
+        if self._tls.held.waiting is not None:
+            return self._state.away()
         serving, is_new = self._tls.credential.certificate.fingerprint, len(self._tls.own_fingerprints) > 1
         entries = {tag: self._entry(node) for tag, node in self._others().items()}
         return [
@@ -104,6 +109,7 @@ class Renewal:
             try:
                 async with self._lock:
                     await self._settle()
+                    await self._serve_waiting()
                     await self._publish()
                 await self._hand_on()
             except PynoriError as error:
@@ -126,6 +132,24 @@ class Renewal:
             with self._reported("the certificates are not stored"):
                 await self._hold(held)
 
+    async def _serve_waiting(self) -> None:
+        """Begin the replacement that has waited for a node. It stays stored until the cluster has agreed to it."""
+        waiting = self._tls.held.waiting
+        if waiting is None or (waiting != self._tls.credential and self._should_wait()):
+            return
+        await self._state.driver.read_barrier()
+        entry = self._entry(self._own)
+        if lapse := waiting.certificate.lapse(self._clock.now()):
+            log.warn("tls", f"the certificate that has waited for all nodes is dropped: it {lapse}")
+        elif entry.get("wanted") == entry.get("serving"):  # else a later renewal has overtaken it
+            await self._hold(replace(self._tls.held, serving=waiting))
+            await self._publish(for_all=True)
+        await self._hold(replace(self._tls.held, waiting=None))
+
+    def _should_wait(self) -> bool:
+        days_left = (self._tls.credential.certificate.not_after - self._clock.now()).days
+        return bool(self._state.away()) and days_left >= limits.CERTIFICATE_URGENT_DAYS
+
     async def _publish(self, for_all: bool = False) -> None:
         """Tell the cluster what this node holds, unless it knows. for_all: every node is to take its certificate."""
         held, entry, others = self._tls.held, self._entry(self._own), self._others().values()
@@ -144,8 +168,8 @@ class Renewal:
         await self._state.driver.propose("node_certificates.publish", {"node": str(node_id), **fields})
 
     async def _hand_on(self) -> None:
-        """Send this node's credential to the nodes that are to have it. No authority can vouch for such a node."""
-        credential, tls = self._tls.credential, replace(self._tls.client, context=None)
+        """Send this node's credential to the nodes that are to have it."""
+        credential, tls = self._tls.credential, only_nodes(self._tls.client)
         for tag, node in self._others().items():
             entry = self._entry(node)
             is_due = entry.get("wanted") == credential.certificate.fingerprint != entry.get("serving")
@@ -160,13 +184,20 @@ class Renewal:
 
     # ---------------------------------------------------------------- new credentials
 
-    async def replace_everywhere(self, credential: Credential) -> None:
-        """Serve a credential, and have all nodes follow. Raises: InvalidArgument; NoLeader and the like."""
+    async def replace_everywhere(self, credential: Credential, at_once: bool) -> None:
+        """Serve a credential, and have all nodes follow. Unless `at_once`, that begins only when all nodes are up.
+
+        Raises: InvalidArgument; NoLeader and the like.
+        """
         self._require_fit(credential.certificate, [self._own, *self._others().values()])
+        new_context(credential.pem())  # a weak one is refused now, and not when it has waited
         await self._state.driver.read_barrier()
         async with self._lock:
-            await self._hold(replace(self._tls.held, serving=credential))
-            await self._publish(for_all=True)
+            if not at_once and self._should_wait():
+                await self._hold(replace(self._tls.held, waiting=credential))
+            else:
+                await self._hold(replace(self._tls.held, serving=credential, waiting=None))
+                await self._publish(for_all=True)
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node brings a credential."""
@@ -199,6 +230,9 @@ class Renewal:
 
     async def _hold(self, held: Held) -> None:
         before, new = self._tls.held, held.serving.certificate
+        if held.waiting is not None and held.serving not in (before.serving, held.waiting):
+            log.info("tls", f"a later renewal cancels the change to {held.waiting.certificate.thumbprint}")
+            held = replace(held, waiting=None)
         await self._tls.hold(held)
         self._is_stored = True
         self._changed.set()

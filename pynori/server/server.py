@@ -21,6 +21,7 @@ from pynori.documents.database import DatabaseOptions
 from pynori.errors import BadRequest, CannotStart, from_engine
 from pynori.js.scripts import Scripts
 from pynori.queries.threads import QueryThreads
+from pynori.runtime import log
 from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.extras import require_extra
@@ -166,6 +167,8 @@ class Server:
         try:
             system = None if directory is None else directory.system
             ring = open_ring(settings, directory)
+            if tls is not None:
+                await _restore_tls(tls, ring, settings, clock)
             state = await ClusterState.open(
                 system, clock, rand, settings.election_timeout_ms, settings.probe_period_ms,
                 None if ring is None else ring.system,
@@ -263,9 +266,19 @@ def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
     from pynori.security.node import NodeTls
     from pynori.server.certificate_health import check_at_start
 
-    tls = NodeTls(settings)
-    check_at_start(tls, settings, clock)
+    tls = NodeTls(settings, clock)
+    if not os.path.exists(settings.data_dir):  # then nothing is stored, and a refusal leaves no directory
+        check_at_start(tls, settings, clock)
     return tls
+
+
+async def _restore_tls(tls: NodeTls, ring: KeyRing | None, settings: Settings, clock: Clock) -> None:
+    from pynori.server.certificate_health import check_at_start
+
+    if not settings.run_in_memory:
+        await tls.restore(None if ring is None else ring.system)
+    for warning in check_at_start(tls, settings, clock):
+        log.warn("tls", warning)
 
 
 def _audit_log(settings: Settings, directory: DataDirectory | None, clock: Clock) -> AuditLog | None:

@@ -87,10 +87,11 @@ def test_client_certificates_on_the_command_line(pynori_url: str, tmp_path: Path
     assert all(path.stat().st_mode & 0o077 == 0 for path in tmp_path.rglob("*.[pk][efx][mxy]"))
 
 
-def test_the_official_python_client(pynori_store, monkeypatch) -> None:
+def test_the_official_python_client(pynori_store, tmp_path: Path, monkeypatch) -> None:
     """A session, and a WebSocket whose certificate the client compares with the one that the server names."""
     for variable in ("REQUESTS_CA_BUNDLE", "CURL_CA_BUNDLE"):  # requests would prefer them to the store's authority
         monkeypatch.delenv(variable, raising=False)
+    monkeypatch.chdir(tmp_path)  # the client writes changes.log
     heard = queue.Queue()
     watched = pynori_store.changes().for_document("a")
     watched.subscribe(heard.put)

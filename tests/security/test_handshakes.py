@@ -18,7 +18,7 @@ from OpenSSL import SSL
 from pynori import limits
 from pynori.runtime.address import Address
 from pynori.runtime.sockets import listen
-from pynori.runtime.tls import NODE_NAME, Handshakes
+from pynori.runtime.tls import NODE_PROTOCOL, Handshakes, Session
 from pynori.security import sessions
 from pynori.security.issuing import issue, rsa_key
 from tests.cluster.cluster_of_nodes import until
@@ -142,6 +142,28 @@ def test_any_certificate_enters_but_only_with_its_key(certificates: Certificates
     assert told == [None, stranger.certificate.der, certificates.admin.certificate.der]
 
 
+@pytest.mark.parametrize("version", [SSL.TLS1_2_VERSION, SSL.TLS1_3_VERSION])
+def test_a_client_that_ends_by_tls_alone_gets_its_answer(certificates: Certificates, version: int) -> None:
+    """Its socket stays open. The answer fills the server's socket, and ends with the server's own notice."""
+    data = random.Random(2).randbytes(6_000_000)
+
+    def client(connect: Connect) -> None:
+        context, answer = SSL.Context(SSL.TLS_CLIENT_METHOD), bytearray()
+        context.set_max_proto_version(version)
+        with connect() as raw:
+            raw.setblocking(True)
+            connection = SSL.Connection(context, raw)
+            connection.set_connect_state()
+            connection.sendall(data)
+            connection.shutdown()
+            with pytest.raises(SSL.ZeroReturnError):
+                while True:
+                    answer += connection.recv(65_536)
+        assert answer == data
+
+    with_echo(certificates, client)
+
+
 @pytest.mark.filterwarnings("ignore:ssl.TLSVersion")
 @pytest.mark.parametrize(
     ("version", "ciphers"),
@@ -161,7 +183,7 @@ def test_old_tls_is_refused(certificates: Certificates, version: ssl.TLSVersion,
 
 
 def test_nodes_see_their_certificate_and_nobody_renegotiates(certificates: Certificates) -> None:
-    """The name of nodes chooses the second credential; a second handshake is refused."""
+    """The protocol of nodes chooses the second credential; a second handshake is refused."""
 
     def client(connect: Connect) -> None:
         context = SSL.Context(SSL.TLS_CLIENT_METHOD)
@@ -169,7 +191,7 @@ def test_nodes_see_their_certificate_and_nobody_renegotiates(certificates: Certi
         with connect() as raw:
             raw.setblocking(True)
             connection = SSL.Connection(context, raw)
-            connection.set_tlsext_host_name(NODE_NAME.encode())
+            connection.set_alpn_protos([NODE_PROTOCOL.encode()])
             connection.set_connect_state()
             connection.do_handshake()
             assert connection.get_peer_certificate(as_cryptography=True) == certificates.admin.certificate.x509
@@ -199,6 +221,35 @@ def test_handshakes_are_bounded(certificates: Certificates, monkeypatch: pytest.
             assert silent.recv(1) == b""
 
     assert len(with_echo(certificates, client)) == 1
+
+
+def test_many_handshakes_at_once_do_not_hold_up_the_loop(certificates: Certificates) -> None:
+    """All hellos are there before the server looks. It answers each, but only a few in one turn of the loop."""
+    outgoing, count = ssl.MemoryBIO(), 10 * limits.HANDSHAKE_STEPS_PER_TURN
+    with pytest.raises(ssl.SSLWantReadError):
+        certificates.context(None).wrap_bio(ssl.MemoryBIO(), outgoing, server_hostname="localhost").do_handshake()
+    hello, begun_by_turn = outgoing.read(), [0]
+    make = sessions.session_maker(certificates.server, certificates.server)
+
+    def begin(is_for_node: bool) -> Session:
+        begun_by_turn[-1] += 1
+        return make(is_for_node)
+
+    async def main() -> None:
+        handshakes = Handshakes(begin, b"")
+        address, server = await listen(Address("https", "127.0.0.1", 0), asyncio.Protocol, handshakes)
+        with contextlib.closing(server), contextlib.closing(handshakes), contextlib.ExitStack() as stack:
+            clients = [stack.enter_context(socket.create_connection(("127.0.0.1", address.port))) for _ in range(count)]
+            await until(lambda: len(handshakes._waiting) == count)
+            for client in clients:
+                client.sendall(hello)
+            while sum(begun_by_turn) < count:
+                begun_by_turn.append(0)
+                await asyncio.sleep(0)
+            assert await asyncio.to_thread(lambda: {client.recv(1) for client in clients}) == {hello[:1]}
+
+    uvloop.run(asyncio.wait_for(main(), 60))
+    assert max(begun_by_turn) <= limits.HANDSHAKE_STEPS_PER_TURN
 
 
 @settings(max_examples=2, deadline=None, suppress_health_check=list(HealthCheck), database=None)

@@ -4,6 +4,7 @@ import asyncio
 import base64
 import itertools
 import json
+import os
 import ssl
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
@@ -12,7 +13,8 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.errors import InvalidArgument, Unavailable
+from pynori.errors import InvalidArgument, OperationFailed, Unavailable
+from pynori.replication.relay import relay
 from pynori.security.certificates import read_certificates
 from pynori.security.credentials import Credential
 from pynori.security.issuing import issue, make_authority
@@ -25,9 +27,10 @@ WAIT_S = 45
 
 
 @pytest.fixture(autouse=True)
-def short_periods(monkeypatch: pytest.MonkeyPatch) -> None:
+def without_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(limits, "CERTIFICATE_WATCH_MS", 50)
     monkeypatch.setattr(limits, "CERTIFICATE_GRACE_MS", 100)
+    monkeypatch.setenv("SSL_CERT_FILE", os.devnull)  # each start and each renewal would read the system's authorities
 
 
 class Admin:
@@ -50,9 +53,9 @@ class Admin:
         assert answer[0] == status, answer
         return json.loads(answer[1] or b"null")
 
-    async def replace(self, node: Node, credential: Credential, status: int = 201) -> Any:
+    async def replace(self, node: Node, credential: Credential, status: int = 201, at_once: bool = True) -> Any:
         body = {"Certificate": base64.b64encode(credential.pfx()).decode()}
-        return await self.ask(node, "POST", REPLACE, body, status)
+        return await self.ask(node, "POST", f"{REPLACE}?replaceImmediately={at_once}", body, status)
 
     async def create(self, node: Node, copies: int = 1) -> None:
         await self.ask(node, "PUT", f"/admin/databases?name=db&replicationFactor={copies}", {"DatabaseName": "db"})
@@ -154,6 +157,64 @@ def test_a_node_that_was_down_follows(certificates: Certificates, admin: Admin, 
         await retire([a, b, c], old)
         assert "certificate" not in problems(a)
         assert (a.directory / "certificates.json").stat().st_mode & 0o077 == 0
+
+    run(tmp_path, steps)
+
+
+def test_a_replacement_waits_for_all_nodes(certificates: Certificates, admin: Admin, tmp_path: Path) -> None:
+    """Without `replaceImmediately`, also over a restart. A later renewal cancels it, and a near expiry hurries it."""
+    cancelled, hurried, last = (certificates.client("node", hosts=HOSTS) for _ in range(3))
+    expiring = certificates.client("node", hosts=HOSTS, not_after=datetime.now(UTC) + timedelta(2))
+
+    async def steps(cluster: Cluster) -> None:
+        a, b = [await cluster.add(**admin.settings(certificates.server)) for _ in range(2)]
+        await a.server.nodes.add(b.server.url, is_watcher=True)
+        await until(lambda: not b.server.tls.held.introduced, WAIT_S)
+        await cluster.stop(b)
+        await until(a.state.away, WAIT_S)
+        await admin.replace(a, cancelled, at_once=False)
+        a.settings["certificate_path"].write_bytes(expiring.pem())
+        await serve([a], expiring)
+        assert a.server.tls.held.waiting is None
+        await admin.replace(a, hurried, at_once=False)
+        await admin.replace(a, last, at_once=False)
+        await a.stop()
+        await serve([await a.start()], hurried)
+        assert "until these nodes are back: B" in problems(a)
+        cluster.nodes.append(await b.start())
+        await serve([a, b], last)
+
+    run(tmp_path, steps)
+
+
+def test_no_authority_vouches_for_a_node(certificates: Certificates, admin: Admin, tmp_path: Path) -> None:
+    """Another server takes over a node's address, with a valid certificate. The cluster sends it nothing."""
+    own, other = certificates.server, certificates.client("node", hosts=HOSTS)
+
+    async def steps(cluster: Cluster) -> None:
+        a, b = await joined(cluster, [admin.settings(own) for _ in range(2)])
+        await admin.create(a, 2)
+        with pytest.raises(OperationFailed, match="no handler"):
+            await relay(b.server.url, a.state.tls, "/nothing", {})
+        await b.stop()
+        shown, decide = [], a.state.tls.is_node
+        a.state.tls.is_node = lambda der: shown.append(der) or decide(der)
+        b.directory, b.settings = tmp_path / "other", admin.settings(other, own)
+        await b.start()
+        assert await relay(b.server.url, a.state.tls, "/nothing", {}) is None
+        await until(lambda: len(shown) > 5 or b.listener.requests, WAIT_S)
+        assert not b.listener.requests
+
+    run(tmp_path, steps)
+
+
+def test_the_settings_can_vouch_for_a_node(certificates: Certificates, admin: Admin, tmp_path: Path) -> None:
+    """Two nodes sign their own certificates, and name each other. A named client's certificate is no node's."""
+    one, other = (issue(name, None, hosts=HOSTS) for name in ("one", "other"))
+
+    async def steps(cluster: Cluster) -> None:
+        node, _ = await joined(cluster, [admin.settings(one, other), admin.settings(other, one)])
+        assert not node.state.tls.is_node(certificates.admin.certificate.der)
 
     run(tmp_path, steps)
 

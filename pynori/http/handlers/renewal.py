@@ -23,11 +23,11 @@ async def replace(request: Request) -> Response:
         raise BadRequest("This server has no certificate to replace: it runs without Security.Certificate.Path")
     from pynori.security.credentials import read_credential
 
-    given = request.decoded(_Replacement)
+    given, at_once = request.decoded(_Replacement), request.flag("replaceimmediately")
     try:
         credential = await asyncio.to_thread(read_credential, given.certificate.encode(), given.password)
     except InvalidArgument as error:
         raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
     request.note(thumbprint=credential.certificate.thumbprint)
-    await asyncio.shield(renewal.replace_everywhere(credential))  # a client that leaves does not stop it half way
+    await asyncio.shield(renewal.replace_everywhere(credential, at_once))  # a client that leaves does not stop it
     return Response(201)
