@@ -20,16 +20,9 @@ cdef enum:
     # A record of so many bytes is stored plain: it takes a disk hardly longer than a sector, and packing it would take
     # as long as writing it.
     PLAIN_BYTES_MAX = 131072
-    HUGE_BUFFER_BYTES = 33554432   # such a buffer is a mapping of its own, and faults of 4 KB cost more than filling it
 
 cdef extern from *:
     """
-    #include <sys/mman.h>
-    #ifdef MADV_HUGEPAGE
-    #define pyn_prefer_huge_pages(memory, size) ((void)madvise(memory, size, MADV_HUGEPAGE))
-    #else
-    #define pyn_prefer_huge_pages(memory, size) ((void)0)
-    #endif
     static const uint8_t pyn_zero_page[8192];
     #ifdef PYNORI_DEBUG
     #define PYN_NOTES_CHECKED 1
@@ -37,7 +30,6 @@ cdef extern from *:
     #define PYN_NOTES_CHECKED 0
     #endif
     """
-    void prefer_huge_pages "pyn_prefer_huge_pages"(void* memory, size_t size) noexcept nogil
     const uint8_t* ZEROS "pyn_zero_page"
     const bint NOTES_CHECKED "PYN_NOTES_CHECKED"
 
@@ -67,8 +59,6 @@ cdef int record_buffer_reserve(RecordBuffer* buffer, uint64_t size_bytes) noexce
     record_buffer_release(buffer)
     if posix_memalign(&memory, SECTOR_SIZE, capacity) != 0:
         return E_NO_MEMORY
-    if capacity >= HUGE_BUFFER_BYTES:
-        prefer_huge_pages(memory, capacity)
     handle_opened(HANDLE_RECORD_BUFFER)
     buffer.data = <uint8_t*>memory
     buffer.capacity = capacity
