@@ -9,7 +9,7 @@ from libc.string cimport memset
 
 from pynori_core.base cimport E_INVALID, OK, Output, output_clear, output_init, output_release
 from pynori_core.index cimport (
-    BATCH_DOCUMENTS_MAX, FIELD_TEXT, FLUSH_BYTES, Feed, IndexWriter, batch_bytes, batch_document, batch_document_end,
+    FIELD_TEXT, FLUSH_BYTES, Feed, IndexWriter, batch_bytes, batch_document, batch_document_end,
     batch_entry, batch_flush, feed_emit,
 )
 from pynori_core.trees cimport Value, prefetch
@@ -210,7 +210,7 @@ cdef int entries_put(Results results) noexcept nogil:
                 code = code or feed_emit(&feed, results.fields[index].number, &results.fields[index].value)
             code = code or batch_entry(feed.batch, results.json.data, results.json.size)
         batch_document_end(feed.batch)
-        if code == OK and (batch_bytes(feed.batch) > FLUSH_BYTES or feed.batch.count == BATCH_DOCUMENTS_MAX):
+        if code == OK and (batch_bytes(feed.batch) > FLUSH_BYTES or feed.batch.count >= GATHERED_COUNT_MAX):
             code = batch_flush(feed.batch, feed.trees, &results.writer.counts)
     return code
 

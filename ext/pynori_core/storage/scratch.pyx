@@ -34,7 +34,6 @@ cdef extern from *:
 
 cdef enum:
     CHUNK_BYTES_FIRST = 65536      # a small database stays small
-    CHUNK_BYTES_MAX = 4194304      # chunks double up to this; a larger buffer gets a chunk of its own size
     STRUCTS_PER_CHUNK = 256        # versions and run buffers are made in lots of this
     SLOT_CHUNK_BYTES = (SLOT_CHUNK_PAGES + SLOT_DIRTY_WORDS) * 8
 
@@ -181,7 +180,7 @@ cdef uint8_t* chunk_take(Scratch* scratch, uint64_t size_bytes) noexcept nogil:
     cdef MemoryChunk* chunk = <MemoryChunk*>calloc(1, sizeof(MemoryChunk))
     if chunk == NULL:
         return NULL
-    chunk.data = <uint8_t*>memory_take(size_bytes, 1)
+    chunk.data = <uint8_t*>chunk_memory(size_bytes)
     if chunk.data == NULL:
         free(chunk)
         return NULL
@@ -309,6 +308,7 @@ cdef void scratch_drop_pools(Scratch* scratch) noexcept nogil:
     """Gives all chunks back: nobody may hold a version or a buffer."""
     cdef MemoryChunk* chunk
     cdef int index
+    next_chunk_drop()
     while scratch.chunks != NULL:
         chunk = scratch.chunks
         scratch.chunks = chunk.next

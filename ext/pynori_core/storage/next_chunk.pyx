@@ -1,0 +1,55 @@
+"""One chunk of memory that another processor faults in while a writer fills the one before.
+
+Fresh memory takes a quarter of the time of a writer whose pages grow fast. The process holds at most one such chunk,
+for whichever environment grows next. Nobody waits for it: a writer that comes too early gets its memory as usual.
+"""
+
+from libc.stdint cimport uint8_t
+
+from pynori_core.base cimport Thread, atomic_load_pointer, atomic_store_pointer, compare_swap_pointer, thread_start
+
+cdef extern from *:
+    """
+    #include <pthread.h>
+    static void pyn_detach_this_thread(void) { pthread_detach(pthread_self()); }
+    """
+    void detach_this_thread "pyn_detach_this_thread"() noexcept nogil
+
+cdef enum:
+    CHUNK_BYTES_MAX = 4194304      # chunks double up to this; a larger buffer gets a chunk of its own size
+    FAULT_BYTES = 4096
+    CHUNK_ON_ITS_WAY = 1           # in the place of an address
+
+cdef void* next_chunk = NULL       # atomic
+
+
+cdef void* chunk_memory(size_t size_bytes) noexcept nogil:
+    """Zeroed and populated; NULL: there is none."""
+    cdef void* memory = next_chunk_take() if size_bytes == CHUNK_BYTES_MAX else NULL
+    cdef Thread thread
+    if size_bytes >= CHUNK_BYTES_MAX // 2 and compare_swap_pointer(&next_chunk, NULL, <void*>CHUNK_ON_ITS_WAY):
+        if thread_start(&thread, next_chunk_make, NULL) != 0:
+            atomic_store_pointer(&next_chunk, NULL)
+    return memory if memory != NULL else memory_take(size_bytes, 1)
+
+
+cdef void* next_chunk_take() noexcept nogil:
+    cdef void* memory = atomic_load_pointer(&next_chunk)
+    return memory if <size_t>memory > CHUNK_ON_ITS_WAY and compare_swap_pointer(&next_chunk, memory, NULL) else NULL
+
+
+cdef void* next_chunk_make(void* argument) noexcept nogil:
+    """By touching it: populating in one call would keep other threads from mapping memory meanwhile."""
+    cdef uint8_t* memory = <uint8_t*>memory_take(CHUNK_BYTES_MAX, 0)
+    cdef size_t index
+    detach_this_thread()
+    for index in range(CHUNK_BYTES_MAX // FAULT_BYTES if memory != NULL else 0):
+        memory[index * FAULT_BYTES] = 0
+    atomic_store_pointer(&next_chunk, memory)
+    return NULL
+
+
+cdef void next_chunk_drop() noexcept nogil:
+    cdef void* memory = next_chunk_take()
+    if memory != NULL:
+        memory_give(memory, CHUNK_BYTES_MAX)
