@@ -1,6 +1,7 @@
 """Journals: what a record holds, how journals grow and follow one another, compression, oversize transactions."""
 
 import random
+import shutil
 import struct
 from pathlib import Path
 
@@ -79,6 +80,27 @@ def test_values_of_runs_are_logged_without_the_slack(tmp_path: Path) -> None:
 
         _, plain = commit_bytes(env, add)
         assert plain < 2 * 8192 + 64 + 8192 * 0.2
+
+
+@pytest.mark.parametrize("kinds", ["w", "s", "n", "sn", "ns", "wnw", "s" + "n" * 9, "s" + "n" * 99, "swn" * 40, "b"])
+def test_a_record_that_is_compressed_in_pieces_is_replayed(tmp_path: Path, kinds: str) -> None:
+    """Ten megabytes in stretches of words, the same byte, noise, and noise that barely shrinks."""
+    dice, count = random.Random(kinds), 1_300
+    words = [dice.randbytes(dice.choice([8, 14, 15, 19, 270, 274])) for _ in range(300)]
+    makers = {
+        "w": lambda: b"".join(dice.choices(words, k=200)), "s": lambda: b"", "n": lambda: dice.randbytes(8128),
+        "b": lambda: dice.randbytes(7000),
+    }  # fmt: skip
+    contents = [makers[kinds[index * len(kinds) // count]]().ljust(8128, b"x")[:8128] for index in range(count)]
+    with Env.create(tmp_path / "env") as env:
+        with env.write() as txn:
+            pages = {txn.allocate(type=PLAIN): content for content in contents}
+            for page, content in pages.items():
+                txn.patch(page, 64, content)
+        assert env.statistics()["checkpoints"] == 0
+        shutil.copytree(tmp_path / "env", tmp_path / "copy")
+    with Env.open(tmp_path / "copy", read_only=True) as env, env.read() as txn:
+        assert all(txn.page(page)[64:] == content for page, content in pages.items())
 
 
 def test_compression_saves_whole_sectors(tmp_path: Path) -> None:

@@ -197,10 +197,10 @@ cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t
     cdef PageVersion* version = first
     cdef PageVersion* older
     cdef PageWriter writer
-    cdef uint8_t* payload = encoder.plain.data + sizeof(RecordHeader)
+    cdef Pieces pieces = pieces_begin(encoder)
     encoder.pages_whole = 0
     encoder.pages_diff = 0
-    writer.position = payload
+    writer.position = pieces.plain
     while version != NULL:
         if version.flags & VERSION_FREED:
             version = version.next
@@ -234,28 +234,29 @@ cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t
         else:
             version.logged_whole = older.logged_whole
             encoder.pages_diff += 1
+        writer.position = pieces_take(&pieces, writer.position)
         version = version.next
     header.page_count = <uint32_t>(encoder.pages_whole + encoder.pages_diff)
-    header.plain_size = <uint64_t>(writer.position - payload)
-    return encode_finish(encoder, header)
+    header.plain_size = pieces.plain_bytes + <uint64_t>(writer.position - pieces.plain)
+    return encode_finish(encoder, &pieces, header)
 
 
-cdef uint8_t* encode_finish(RecordEncoder* encoder, RecordHeader* header) noexcept nogil:
+cdef uint8_t* encode_finish(RecordEncoder* encoder, const Pieces* pieces, RecordHeader* header) noexcept nogil:
     """Compress when that saves what a disk notices, hash, pad."""
     cdef uint8_t* data = encoder.plain.data
-    cdef uint8_t* payload = data + sizeof(RecordHeader)
     cdef uint64_t plain_sectors = record_size(header.plain_size)
     cdef int packed = 0
     header.flags = 0
     header.stored_size = header.plain_size
     if plain_sectors > PLAIN_BYTES_MAX and lz4_bound(<int>header.plain_size) != 0:
         # The room given is one sector less than the plain form takes: what does not fit does not pay.
-        packed = lz4_compress(payload, <int>header.plain_size, encoder.packed.data + sizeof(RecordHeader),
-                              <int>(plain_sectors - SECTOR_SIZE - sizeof(RecordHeader)))
+        packed = lz4_compress(pieces.plain, <int>(header.plain_size - pieces.plain_bytes),
+                              pieces.packed + pieces.packed_bytes,
+                              <int>(plain_sectors - SECTOR_SIZE - sizeof(RecordHeader) - pieces.packed_bytes))
         if packed > 0:
             data = encoder.packed.data
             header.flags = JOURNAL_FLAG_LZ4
-            header.stored_size = <uint64_t>packed
+            header.stored_size = pieces.packed_bytes + <uint64_t>packed
     encode_hash(header, data + sizeof(RecordHeader))
     return data
 

@@ -1,0 +1,81 @@
+"""Compresses a large payload piece by piece into one LZ4 block, so that its plain form is never in memory as a whole.
+
+A block is a list of sequences, each some literals and a match; only the last has no match. So blocks join when each
+gives up its last sequence, and the next piece begins with those literals.
+
+A piece is taken only if the block has saved more by then than any rest could add. So the rest always fits.
+"""
+
+from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
+from libc.string cimport memmove
+
+from pynori_core.base cimport lz4_compress, max64
+
+cdef enum:
+    PIECE_BYTES = 1048576
+    FIRST_PIECE_SHARE = 32         # of the buffer: enough to save the margin
+    MARGIN_SHARE = 128             # of a buffer of megabytes: LZ4 adds up to a 255th, and a record must save a sector
+    LENGTH_GOES_ON = 15            # in a half of a sequence's token
+    MATCH_OFFSET_SIZE = 2
+
+cdef struct Pieces:
+    uint8_t* plain                 # what is not compressed yet
+    uint8_t* packed
+    uint64_t plain_bytes           # that the block stands for so far
+    uint64_t packed_bytes
+    uint64_t margin_bytes
+    uint64_t due_bytes             # in `plain`, from which a piece is tried; UINT64_MAX: never
+
+
+cdef Pieces pieces_begin(RecordEncoder* encoder) noexcept nogil:
+    cdef uint64_t capacity = encoder.plain.capacity
+    return Pieces(encoder.plain.data + sizeof(RecordHeader), encoder.packed.data + sizeof(RecordHeader), 0, 0,
+                  capacity // MARGIN_SHARE,
+                  max64(PIECE_BYTES, capacity // FIRST_PIECE_SHARE) if capacity > RECORD_KEEP_BYTES_MAX else UINT64_MAX)
+
+
+cdef uint8_t* pieces_take(Pieces* pieces, uint8_t* end) noexcept nogil:
+    """Compress the plain bytes up to `end` if it is time. Returns the end of those that are left."""
+    cdef uint8_t* block = pieces.packed + pieces.packed_bytes
+    cdef uint64_t size = end - pieces.plain
+    cdef uint64_t left = size
+    cdef uint64_t kept
+    if size < pieces.due_bytes:
+        return end
+    kept = lz4_compress(pieces.plain, <int>size, block, <int>size)
+    if kept:
+        kept = last_sequence(block, block + kept, &left) - block
+    if left > size // 2 or pieces.packed_bytes + kept + pieces.margin_bytes > pieces.plain_bytes + size - left:
+        pieces.due_bytes = UINT64_MAX
+        return end
+    pieces.plain_bytes += size - left
+    pieces.packed_bytes += kept
+    pieces.due_bytes = left + PIECE_BYTES
+    memmove(pieces.plain, end - left, left)
+    return pieces.plain + left
+
+
+cdef const uint8_t* last_sequence(const uint8_t* here, const uint8_t* end, uint64_t* literals) noexcept nogil:
+    """Where it begins in a block that LZ4 has just made, and how many literals it has."""
+    cdef const uint8_t* token
+    cdef uint64_t count
+    while True:
+        token = here
+        here += 1
+        count = sequence_length(token[0] >> 4, &here)
+        here += count
+        if here >= end:
+            literals[0] = count
+            return token
+        here += MATCH_OFFSET_SIZE
+        sequence_length(token[0] & 15, &here)
+
+
+cdef inline uint64_t sequence_length(uint64_t length, const uint8_t** here) noexcept nogil:
+    """A half of a token, with the bytes at `here` that add to it."""
+    cdef bint goes_on = length == LENGTH_GOES_ON
+    while goes_on:
+        length += here[0][0]
+        goes_on = here[0][0] == 255
+        here[0] += 1
+    return length
