@@ -43,15 +43,15 @@ class Refeeding:
 
         changed: etag of the last change of each collection, by lower-case name.
         """
-        loaded, reached = self._feeder.loaded_collections, progress.references
+        loaded, reached, due = self._feeder.loaded_collections, progress.references, self._references.due
         names = set(changed) if None in loaded else {each for each in loaded if each is not None}
         for name in sorted(names):
             since = reached.get(name, 0)
-            if name in self._references.due:
+            if name not in due and since < changed.get(name, 0):
+                due[name] = self._referring(name, since, last_etag)
+            if name in due:
                 since = self._put_due(name, since)
-            if name not in self._references.due and since < changed.get(name, 0):
-                since = self._follow(name, since, last_etag)
-            reached[name] = since if since < changed.get(name, 0) else last_etag
+            reached[name] = since if name in due or since < changed.get(name, 0) else last_etag
         self.result.more = any(reached[name] < last_etag for name in names)
 
     def by_values(self, value_of: Callable[[str], bytes | None], changes: int, seen: int) -> int:
@@ -65,16 +65,16 @@ class Refeeding:
         self.result.more = seen != changes
         return seen
 
-    def _follow(self, name: str, since: int, last_etag: int) -> int:
-        """Follow the changes of a collection while the batch has room; returns the etag that is reached."""
+    def _referring(self, name: str, since: int, last_etag: int) -> tuple[deque[str], int]:
+        """The documents that the next changes of a collection concern, and the etag of the last of these changes."""
         items, until = _changed_items(self._documents, name, since)
+        ids: dict[str, None] = {}
         for start in range(0, len(items), IDS_STEP):
             step = items[start : start + IDS_STEP]
-            self._references.due[name] = deque(self._references.referring([id for id, _ in step])), step[-1][1]
-            since = self._put_due(name, since)
-            if name in self._references.due:
-                return since
-        return last_etag if until is None else until
+            ids |= dict.fromkeys(self._references.referring([id for id, _ in step]))
+            if len(ids) >= limits.INDEX_REFED_DOCUMENTS_MAX:
+                return deque(ids), step[-1][1]
+        return deque(ids), last_etag if until is None else until
 
     def _put_due(self, name: str | None, since: int) -> int:
         """Returns what is reached when all were put, else `since`."""
