@@ -12,6 +12,7 @@ from libc.string cimport memmove
 from pynori_core.base cimport lz4_compress, max64
 
 cdef enum:
+    WHOLE_BYTES_MAX = 8388608      # such a buffer is kept between commits, so pieces would save nothing
     PIECE_BYTES = 1048576
     FIRST_PIECE_SHARE = 32         # of the buffer: enough to save the margin
     MARGIN_SHARE = 128             # of a buffer of megabytes: LZ4 adds up to a 255th, and a record must save a sector
@@ -27,11 +28,10 @@ cdef struct Pieces:
     uint64_t due_bytes             # in `plain`, from which a piece is tried; UINT64_MAX: never
 
 
-cdef Pieces pieces_begin(RecordEncoder* encoder) noexcept nogil:
-    cdef uint64_t capacity = encoder.plain.capacity
-    return Pieces(encoder.plain.data + sizeof(RecordHeader), encoder.packed.data + sizeof(RecordHeader), 0, 0,
-                  capacity // MARGIN_SHARE,
-                  max64(PIECE_BYTES, capacity // FIRST_PIECE_SHARE) if capacity > RECORD_KEEP_BYTES_MAX else UINT64_MAX)
+cdef Pieces pieces_begin(uint8_t* plain, uint8_t* packed, uint64_t capacity) noexcept nogil:
+    """`capacity`: of each of the two buffers."""
+    return Pieces(plain, packed, 0, 0, capacity // MARGIN_SHARE,
+                  max64(PIECE_BYTES, capacity // FIRST_PIECE_SHARE) if capacity > WHOLE_BYTES_MAX else UINT64_MAX)
 
 
 cdef uint8_t* pieces_take(Pieces* pieces, uint8_t* end) noexcept nogil:

@@ -197,7 +197,8 @@ cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t
     cdef PageVersion* version = first
     cdef PageVersion* older
     cdef PageWriter writer
-    cdef Pieces pieces = pieces_begin(encoder)
+    cdef Pieces pieces = pieces_begin(encoder.plain.data + sizeof(RecordHeader),
+                                      encoder.packed.data + sizeof(RecordHeader), encoder.plain.capacity)
     encoder.pages_whole = 0
     encoder.pages_diff = 0
     writer.position = pieces.plain
