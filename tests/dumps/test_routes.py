@@ -8,6 +8,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import requests
+from ravendb import DatabaseSmugglerExportOptions, DatabaseSmugglerImportOptions, DocumentStore
 
 from pynori.documents.uploads import Upload
 from pynori.runtime.zstd import zstd
@@ -233,3 +234,18 @@ def test_progress_and_kill(new, verb: str) -> None:
             assert not running.done()
         db.call("POST", "operations/kill?id=77")
     assert db.get("operations/state", id=77)["Status"] == "Canceled"
+
+
+def test_the_official_python_client(filled, new, tmp_path) -> None:
+    """From one database into another, and a folder of backups file by file."""
+    copy = new()
+    with DocumentStore(filled.url, filled.name) as store:
+        store.initialize()
+        target = store.smuggler.for_database(copy.name)
+        result = store.smuggler.export_to_database(DatabaseSmugglerExportOptions(), target).wait_for_completion()
+        assert copy.content() == filled.content() and result.documents.attachments.read_count == 4
+        assert result.database_record.revisions_configuration_updated
+        (tmp_path / "2020-01-01-00-00.ravendb-full-backup").write_bytes(dump_of(Docs=[document("a"), document("b")]))
+        (tmp_path / "2020-01-02-00-00.ravendb-incremental-backup").write_bytes(dump_of(Tombstones=[{"Key": "a"}]))
+        target.import_incremental(DatabaseSmugglerImportOptions(), str(tmp_path))
+    assert copy.documents().keys() - filled.documents().keys() == {"b"}

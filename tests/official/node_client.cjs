@@ -322,6 +322,23 @@ const scenarios = {
         }
     },
 
+    async dumps(store) {
+        const session = store.openSession();
+        await session.store(new User({ age: 1 }), "users/1");
+        await session.store({ age: 1 }, "other");
+        await session.saveChanges();
+        const file = path.join(os.tmpdir(), `${database}.ravendbdump`);
+        const chosen = Object.assign(new raven.DatabaseSmugglerExportOptions(), { collections: ["Users"] });
+        await (await store.smuggler.export(chosen, file)).waitForCompletion();
+        const changed = Object.assign(new raven.DatabaseSmugglerImportOptions(), { transformScript: "this.age++" });
+        await (await store.smuggler.import(changed, file)).waitForCompletion();
+        const found = await store.openSession().load(["users/1", "other"]);
+        assert.deepEqual([found["users/1"].age, found.other.age], [2, 1]);
+        fs.truncateSync(file, 30);
+        await assert.rejects(store.smuggler.import(changed, file), /cut short/);
+        fs.rmSync(file);
+    },
+
     async unsupported(store) {
         await assert.rejects(store.subscriptions.create({ query: "from Users" }), (error) => {
             assert.equal(error.name, "RouteNotFoundException");

@@ -36,6 +36,7 @@ global using Raven.Client.Documents.Queries.MoreLikeThis;
 global using Raven.Client.Documents.Queries.TimeSeries;
 global using Raven.Client.Documents.Queries.Vector;
 global using Raven.Client.Documents.Session;
+global using Raven.Client.Documents.Smuggler;
 global using Raven.Client.Exceptions;
 global using Raven.Client.Exceptions.Database;
 global using Raven.Client.Exceptions.Documents.Compilation;
