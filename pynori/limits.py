@@ -505,6 +505,7 @@ DUMP_VALUES_STEP: Final = 32  # compare-exchange values that are read at once; e
 DUMP_PROPOSALS_AT_ONCE: Final = 256  # identities or compare-exchange values on their way to the cluster
 DUMP_CONTENTS_KNOWN_MAX: Final = 65_536  # hashes of attachments that are remembered
 DUMP_LEFT_OUT_LISTED_MAX: Final = 200  # sentences for each kind; the rest is only counted
+DUMP_ANSWER_WAIT_MS: Final = 3_600_000  # of the command line; a script may skip documents for a long time
 DUMP_PROGRESS_PERIOD_MS: Final = 250  # also the longest pause before a kill is noticed
 BUCKET_PART_SIZE_BYTES: Final = 16 * MIB  # an upload holds two parts in memory
 BUCKET_FILE_SIZE_BYTES_MAX: Final = 10_000 * BUCKET_PART_SIZE_BYTES  # S3 takes no more parts

@@ -12,6 +12,7 @@ from typing import Any, BinaryIO
 import click
 import msgspec
 
+from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.files import whole_file, write_lines
 from pynori.cli.rows import BrokenFile, array_elements
@@ -97,7 +98,7 @@ def _write_dump(
             file.writelines(folder.export_dump(DumpOptions.from_json(options), counted := DumpResult()))
         result = counted.to_json()
     else:
-        with server_at(url) as client:
+        with server_at(url, limits.DUMP_ANSWER_WAIT_MS) as client:
             remote = dumps.RemoteDump(client, database)
             file.writelines(remote.receive(options))
             result = remote.result()

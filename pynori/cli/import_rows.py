@@ -123,7 +123,7 @@ def _import_dump(source: Source, database: str | None, url: str, create: bool, g
                 folder.import_dump(file, DumpOptions.from_json(options), counted := DumpResult())
             result = counted.to_json()
         else:
-            with _server_with(url, database, create) as client:
+            with _server_with(url, database, create, limits.DUMP_ANSWER_WAIT_MS) as client:
                 remote = dumps.RemoteDump(client, database)
                 remote.send(file, options)
                 result = remote.result()
@@ -143,7 +143,7 @@ def _import_rows(
             )
             run.store(reader, Cover(folder.database.options.key))
     else:
-        with _server_with(url, database, create) as client:
+        with _server_with(url, database, create, limits.CLIENT_TIMEOUT_MS) as client:
             run = ImportRun(client, file, database, collection, id_field)
             run.store(reader)
     run.report()
@@ -156,8 +156,8 @@ def _texts(value: str | bool | tuple[str, ...] | None) -> Sequence[str]:
 
 
 @contextmanager
-def _server_with(url: str, database: str, create: bool) -> Iterator[HttpClient]:
-    with server_at(url) as client:
+def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iterator[HttpClient]:
+    with server_at(url, timeout_ms) as client:
         try:
             if create:
                 client.call("PUT", "/admin/databases?replicationFactor=1", {"DatabaseName": database})

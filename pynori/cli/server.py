@@ -14,6 +14,7 @@ from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.client.tls import client_tls, variable_of
 from pynori.errors import BadRequest
+from pynori.limits import CLIENT_TIMEOUT_MS
 from pynori.runtime.address import SERVER
 from pynori.runtime.sockets import ClientTls, HandshakeFailed
 
@@ -61,10 +62,10 @@ def tls_keywords() -> dict[str, Any]:
 
 
 @contextmanager
-def server_at(url: str) -> Iterator[HttpClient]:
+def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpClient]:
     """A client of the server at `url`. A request that fails ends the program with the exit code for its reason."""
     try:
-        with HttpClient(url) as client:
+        with HttpClient(url, timeout_ms) as client:
             if client.is_secure:
                 client.tls = _client_tls()
             yield client

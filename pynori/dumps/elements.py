@@ -6,14 +6,17 @@ import json
 from typing import Annotated, Any, TypeVar
 
 import msgspec
+from pynori_core.bulk import wire_ticks_of
 
 from pynori.documents.contents import HASH_SIZE_BYTES, Content
+from pynori.documents.revisions import moment_ticks
 from pynori.errors import InvalidArgument
 
 Shape = TypeVar("Shape")
 Size = Annotated[int, msgspec.Meta(ge=0, le=2**62)]
 Digest = Annotated[bytes, msgspec.Meta(min_length=HASH_SIZE_BYTES, max_length=HASH_SIZE_BYTES)]
 EXPORT_TYPE = "@export-type"
+CONTENT_MARK = EXPORT_TYPE.encode()  # an element without it announces no content
 
 
 class Malformed(Exception):
@@ -64,6 +67,13 @@ class Metadata(msgspec.Struct, rename=lambda name: "@" + name.replace("_", "-"),
     @property
     def collection_name(self) -> str:
         return self.collection if self.collection and isinstance(self.collection, str) else "@empty"
+
+    @property
+    def ticks(self) -> int:
+        """Raises: InvalidArgument."""
+        text = self.last_modified or ""
+        ticks = wire_ticks_of(text.encode())
+        return ticks if ticks >= 0 else moment_ticks(text, "'@last-modified'")
 
     def has_flag(self, word: str) -> bool:
         return word in (self.flags or "")

@@ -22,11 +22,11 @@ from pynori.documents.counters import VALUE_MIN, Counter
 from pynori.documents.database import Database
 from pynori.documents.export.versions import TOMBSTONE, VERSION, heads_of, version_json, with_metadata
 from pynori.documents.kinds import Kind, owners_of
-from pynori.documents.revisions import json_of
 from pynori.documents.series.commands import is_incremental
 from pynori.documents.series.reads import Series, stored_series
 from pynori.documents.series.times import time_text
 from pynori.dumps.elements import (
+    CONTENT_MARK,
     EXPORT_TYPE,
     CounterGroup,
     CounterValues,
@@ -44,6 +44,7 @@ from pynori.text.filters import lower
 
 _LISTS = {"Attachments": "@attachments", "CounterGroups": "@counters", "TimeSeries": "@timeseries"}
 _GROUP_COUNTERS = 16  # RavenDB keeps its groups of counters small
+_PAGE_REVISIONS = 4  # each may be a large document
 _BITMAP_ETAGS = 1_024
 
 
@@ -113,13 +114,13 @@ class ItemExport:
 
     def _with_contents(self, kind: str, metadata: Metadata, json: bytes) -> Iterator[bytes]:
         for each in (metadata.attachments or ()) if "Attachments" in self._options.types else ():
+            self._result.count_attachment(kind, each.size)
             content = each.content
             if content in self._written:
                 continue
             if len(self._written) >= limits.DUMP_CONTENTS_KNOWN_MAX:
                 self._written.clear()  # a content may stand in a dump twice
             self._written.add(content)
-            self._result.count_content(kind, each.size)
             tag = f"{lower(metadata.id)}|d|{lower(each.name)}|{content.hash}|{lower(each.content_type or '')}"
             yield element({"@metadata": {EXPORT_TYPE: "Attachment"}, "Hash": each.hash, "Size": each.size, "Tag": tag})
             yield from map(partial(read_chunk, self._snapshot, content), range(content.chunk_count))
@@ -131,22 +132,26 @@ class ItemExport:
     def revisions(self) -> Iterator[bytes]:
         """The oldest first: RavenDB orders those of a document by their arrival."""
         for id in owners_of(self._snapshot, Kind.REVISION):
-            yield b""
             if self._skipped and (owner := self._snapshot.newest(id)) is not None and self._is_skipped(owner):
+                yield b""
                 continue
-            for heads in self._pages(Kind.REVISION, id, limits.DUMP_STEP_ITEMS, bodies=False):
-                for head in heads:
-                    if self._options.has_collection(head.collection):
-                        json = json_of(self._snapshot, head)
-                        self._result.count("RevisionDocuments", 1, len(json))
+            for rows in self._pages(Kind.REVISION, id, _PAGE_REVISIONS):
+                for row in rows:
+                    if not self._options.has_collection(row.collection):
+                        yield b""
+                        continue
+                    self._result.count("RevisionDocuments", 1, len(json := row.json))
+                    if "HasAttachments" in row.flags or CONTENT_MARK in json:
                         yield from self._with_contents("RevisionDocuments", metadata_of(json), json)
+                    else:
+                        yield b"," + json
 
-    def _pages(self, kind: Kind, id: str, count: int, bodies: bool = True) -> Iterator[list[StreamItem]]:
-        read = partial(self._snapshot.extensions, kind, id, count=count, bodies=bodies)
-        rows = read()
+    def _pages(self, kind: Kind, id: str, count: int) -> Iterator[list[StreamItem]]:
+        read = self._snapshot.extensions
+        rows = read(kind, id, count=count)
         while rows:
             yield rows
-            rows = read(first=rows[-1].name, start=1) if len(rows) == count else []
+            rows = read(kind, id, first=rows[-1].name, start=1, count=count) if len(rows) == count else []
 
     def tombstones(self) -> Iterator[bytes]:
         for head in heads_of(self._snapshot, TOMBSTONE):
@@ -157,7 +162,8 @@ class ItemExport:
             json = version_json(self._snapshot, head)
             piece = self._version("Conflicts", head, Id=head.id, Doc=msgspec.Raw(json or b"null"))
             yield piece
-            if piece and "Attachments" in self._options.types:
+            newest = self._snapshot.newest(head.id)
+            if piece and "Attachments" in self._options.types and newest and newest.etag == head.etag:
                 for row in self._snapshot.extensions(Kind.ATTACHMENT, head.id):
                     what = f"attachment '{Attachment.of(row.body, '').name}' of '{head.id}'"
                     self._result.leave_out("Conflicts", what, "its document is in conflict; resolve that first")

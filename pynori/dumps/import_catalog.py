@@ -101,6 +101,7 @@ class CatalogImport:
         if options.is_restore and has_indexes:
             on_loop(self._forget_earlier_indexes)
         for name, definition in self._static.items():
+            self._writes.database.check_size()
             with self._writes.item("Indexes", f"index '{name}'"):
                 wanted = without_analyzers(definition) if options.remove_analyzers else definition
                 on_loop(partial(indexes.put, wanted, scripts_only=not options.is_admin, source="import"))

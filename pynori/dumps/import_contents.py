@@ -28,7 +28,6 @@ class ContentImport:
         """pieces: raise at their end unless they have the hash. Nothing is stored under it before that."""
         if not self._is_wanted:
             return
-        self._writes.result.count_content(kind, content.size_bytes)
         check_size(content.size_bytes)
         if content.size_bytes > CHUNK_SIZE_BYTES:
             self._upload(pieces)
@@ -61,6 +60,7 @@ class ContentImport:
         """Those of a document or a revision whose bytes are here. The others are left out."""
         found = []
         for each in (metadata.attachments or ()) if self._is_wanted else ():
+            self._writes.result.count_attachment(kind, each.size)
             if each.content in self._recent or self._is_stored(each.content):
                 found.append(replace(each, content_type=each.content_type or ""))
             else:

@@ -12,7 +12,6 @@ from pynori.documents.attachments import put_attachment
 from pynori.documents.database import Batch
 from pynori.documents.kinds import Flag
 from pynori.documents.numbers import ID_PREFIX
-from pynori.documents.revisions import moment_ticks
 from pynori.documents.uploads import Upload
 from pynori.dumps.elements import Metadata, metadata_of
 from pynori.dumps.hilo import highest_number
@@ -102,7 +101,7 @@ class DocumentImport:
 
     def _write(self, metadata: Metadata, json: bytes) -> Write:
         id, commands = metadata.id, []
-        ticks = moment_ticks(metadata.last_modified, "'@last-modified'") if metadata.last_modified else 0
+        ticks = metadata.ticks if metadata.last_modified else 0
         flags = self._flags_with_history if metadata.has_flag("HasRevisions") else self._flags
         for each in self._contents.attachments(KIND, metadata):
             with self._writes.item(KIND, f"attachment '{each.name}' of '{id}'"):

@@ -4,16 +4,15 @@ from __future__ import annotations
 
 from collections import Counter
 from contextlib import closing
-from itertools import groupby
 
 from pynori import limits
 from pynori.documents.counters import CounterAction, CounterOperation, counter_command
 from pynori.documents.kinds import ExtensionCommand, Kind
 from pynori.documents.names import find_named
 from pynori.documents.series.commands import SeriesChange, bounds_of, is_incremental
-from pynori.documents.series.times import TIME_MAX, time_of
-from pynori.dumps.elements import CounterGroup, CounterShare, DeletedRange, Malformed, SegmentHead, decoded
-from pynori.dumps.segments import entries_of, summed
+from pynori.documents.series.times import time_of
+from pynori.dumps.elements import CounterGroup, CounterShare, DeletedRange, SegmentHead, decoded
+from pynori.dumps.segments import entries_of, read_segment, summed
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
 from pynori.text.filters import lower
@@ -90,19 +89,19 @@ class ExtensionImport:
     def add_segment(self, text: bytes, segment: bytes) -> None:
         place = decoded(text, SegmentHead).place
         self._has_segments = True
-        entries = entries_of(segment, time_of(place.baseline))
-        if entries and int(entries[-1].time) > TIME_MAX:
-            raise Malformed("a segment of a time series ends after the year 9999")
-        living = [each for each in entries if each.values]
-        if not self._takes("TimeSeries", place.doc_id, len(entries), len(segment), not living) or not entries:
+        count, packed, deleted = read_segment(segment, time_of(place.baseline))
+        if not self._takes("TimeSeries", place.doc_id, count, len(segment), not packed) or not count:
             return
         change = SeriesChange(place.doc_id, place.name, by_policy=True)
-        if len(living) < len(entries):
-            for is_living, run in groupby(entries, lambda each: bool(each.values)):
-                if not is_living:
-                    times = [int(each.time) for each in run]
-                    change.delete(times[0], times[-1])
-        change.put(summed(living) if is_incremental(place.name) else living)
+        if deleted and not packed:
+            change.delete(deleted[0], deleted[-1])
+        else:
+            for time in deleted:
+                change.delete(time, time)
+        if is_incremental(place.name):
+            change.put(summed(entries_of(packed)))
+        elif packed:
+            change.append_packed(packed)
         self._add("TimeSeries", f"time series '{place.name}'", change.command())
         for name, last in place.expired.items():
             noted = SeriesChange(place.doc_id, name, by_policy=True).note_expiry(time_of(last))

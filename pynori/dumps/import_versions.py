@@ -64,7 +64,7 @@ class VersionImport:
         attachments = self._contents.attachments("RevisionDocuments", told)
         if told.attachments:
             json = with_metadata(json, {"@attachments": attachments or None})
-        ticks = moment_ticks(told.last_modified or "", "'@last-modified'")
+        ticks = told.ticks
         vector = _vector_of(told.change_vector or "")
         item = revision_item(json, told.id, vector, ticks, told.collection_name, told.flags or "", bool(attachments))
         self._revisions.append((told.id, item))

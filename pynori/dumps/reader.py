@@ -13,7 +13,7 @@ from pynori_core.bulk import object_end
 
 from pynori import limits
 from pynori.documents.contents import Content, new_hasher
-from pynori.dumps.elements import EXPORT_TYPE, ListedAttachment, Malformed, SegmentHead, decoded, metadata_of
+from pynori.dumps.elements import CONTENT_MARK, ListedAttachment, Malformed, SegmentHead, decoded, metadata_of
 from pynori.errors import Corrupt, InvalidArgument, WrongKey
 from pynori.importer.other_kinds import refuse_binary
 from pynori.importer.rows import BrokenFile
@@ -36,7 +36,6 @@ _NAME = re.compile(rb'"([^"\\]{1,100})"\s*:')
 _SCALAR = re.compile(rb'"(?:[^"\\]|\\.)*"|[-+.\w]+')
 _STRING_OR_LAST_COMMA = re.compile(rb'("(?:[^"\\]++|\\.)*+")|,(?=\s*[}\]])')
 _TOKEN_SIZE_BYTES_MAX = 4_096  # of the name of a section, and of a value that is neither an object nor an array
-_CONTENT_MARK = EXPORT_TYPE.encode()
 
 # Takes whole elements with their commas from an offset on, and returns the offset behind them.
 ShortCut = Callable[[bytes, int], int]
@@ -233,7 +232,7 @@ class DumpReader:
 
 
 def _announces_content(text: bytes) -> bool:
-    return _CONTENT_MARK in text and metadata_of(text).export_type == "Attachment"
+    return CONTENT_MARK in text and metadata_of(text).export_type == "Attachment"
 
 
 def _what_else(start: bytes) -> str:

@@ -64,7 +64,7 @@ class DumpResult:
         counts.read_count += count
         counts.size_in_bytes += size_bytes
 
-    def count_content(self, kind: str, size_bytes: int) -> None:
+    def count_attachment(self, kind: str, size_bytes: int) -> None:
         counts = self.attachments[kind]
         counts.skipped = False
         counts.read_count += 1

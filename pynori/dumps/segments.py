@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import struct
+from array import array
 from collections.abc import Callable, Iterator
 from itertools import groupby, pairwise, zip_longest
+from typing import NamedTuple
 
 from pynori_core.base import EngineError, decompress
 from pynori_core.bulk import read_segment_bits, write_segment
@@ -12,18 +14,26 @@ from pynori_core.bulk import read_segment_bits, write_segment
 from pynori.documents.series.commands import Entry
 from pynori.documents.series.reads import Chunk
 from pynori.dumps.elements import Malformed
+from pynori.errors import InvalidArgument
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 
 WIDTH_MAX = 32  # values of an entry
 _HEADER = struct.Struct("<8xHHxBBx")  # entries, bytes of the tags, values of an entry, version
 _COLUMN_SIZE_BYTES = 48
 _BITS = struct.Struct("<IHH")  # plain bits, bytes of the compressed ones before them, and how many bytes those give
+_PACKED = struct.Struct("<qBH")  # of an entry in a command: time, values, size of the tag plus 1
 _TAG_SIZE_BYTES_MAX = 255  # as it is stored
 _ESCAPED = b'\b\t\n\f\r"\\'
 
 
-def entries_of(segment: bytes, baseline: int) -> list[Entry]:
-    """In the order of their times; a deleted one has no values. Raises: Malformed."""
+class Segment(NamedTuple):
+    entry_count: int  # deleted ones too
+    packed: bytes  # the living entries, as a command carries them
+    deleted: list[int]  # times
+
+
+def read_segment(segment: bytes, baseline: int) -> Segment:
+    """Raises: Malformed; InvalidArgument for a value that a series cannot have."""
     try:
         count, tags_size, width, version = _HEADER.unpack_from(segment)
         offset = _HEADER.size + width * _COLUMN_SIZE_BYTES + tags_size
@@ -32,22 +42,35 @@ def entries_of(segment: bytes, baseline: int) -> list[Entry]:
         bits = segment[offset + _BITS.size :]
         if packed_size:
             bits = decompress(bits[:packed_size], unpacked_size) + bits[packed_size:]
-        return read_segment_bits(bits, bit_count + 8 * unpacked_size, count, width, not version, baseline, tags, Entry)
+            bit_count += 8 * unpacked_size
+        return Segment(count, *read_segment_bits(bits, bit_count, count, width, not version, baseline, tags))
+    except FloatingPointError as error:
+        raise InvalidArgument(str(error)) from None
     except (struct.error, ValueError, IndexError, EngineError) as error:
         raise Malformed(f"a segment of a time series cannot be read: {error}") from None
 
 
-def _tags_of(table: bytes) -> list[str]:
+def _tags_of(table: bytes) -> list[bytes]:
     tags, offset = [], 0
     for stored_size in table[-1 - table[-1] : -1] if table else ():
         size = table[offset]  # below 256, so a second byte of it is always 1
         start = offset + len(_varint(size))
-        tags.append(table[start : start + size].decode())
+        tags.append(table[start : start + size].decode().encode())  # it must be UTF-8
         offset += stored_size
     return tags
 
 
-def summed(shares: list[Entry]) -> list[Entry]:
+def entries_of(packed: bytes) -> Iterator[Entry]:
+    offset = 0
+    while offset < len(packed):
+        time, width, tag_size = _PACKED.unpack_from(packed, offset)
+        rest = struct.Struct(f"<{width}d{max(tag_size - 1, 0)}s")
+        *values, tag = rest.unpack_from(packed, offset + _PACKED.size)
+        yield Entry(time, tuple(values), tag.decode() if tag_size else None)
+        offset += _PACKED.size + rest.size
+
+
+def summed(shares: Iterator[Entry]) -> list[Entry]:
     """The entries of an incremental series. A segment has what each node has added and taken away."""
     return [
         Entry(time, tuple(map(sum, zip_longest(*(each.values for each in group), fillvalue=0.0))))  # type: ignore[arg-type]
@@ -68,8 +91,9 @@ def segments_of(chunk: Chunk, on_lost_tag: Callable[[str], None]) -> Iterator[tu
         if tag is not None and stored[tag] is None:
             on_lost_tag(tag)
     tags, start = list(map(stored.get, chunk.tags)), 0
+    table = b"".join(each.tobytes() for each in (array("q", chunk.times), *chunk.columns))
     while start < len(tags):
-        segment, count = write_segment(chunk.times, chunk.columns, tags, start)
+        segment, count = write_segment(table, len(chunk.columns), tags, start)
         yield chunk.times[start], segment
         start += count
 

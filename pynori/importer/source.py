@@ -104,7 +104,8 @@ def peeked(file: IO[bytes], size: int) -> tuple[bytes, io.BufferedReader]:
     """The first bytes of a stream, and a stream that has all of its bytes."""
     rest = io.BufferedReader(PulledStream(file.read), size)
     start = io.BytesIO(rest.read(size))
-    return start.getvalue(), io.BufferedReader(PulledStream(lambda wanted: start.read(wanted) or rest.read(wanted)))
+    whole = PulledStream(lambda wanted: start.read(wanted) or rest.read1(wanted))
+    return start.getvalue(), io.BufferedReader(whole, limits.CHUNK_SIZE_BYTES)
 
 
 def unpacked(file: IO[bytes]) -> io.BufferedReader:

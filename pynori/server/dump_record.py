@@ -123,7 +123,7 @@ class RecordImport:
             if self._options.is_restore and _travels(name):
                 kept[name] = value
             else:
-                why = "only those of indexes are restored" if self._options.is_restore else "an import changes none"
+                why = "only a restore brings settings, and only those of indexes"
                 self._result.leave_out(KIND, f"setting '{name}'", why)
         if kept:
             await self._change("Settings", lambda record: record["Settings"].update(checked_settings(kept)))

@@ -113,6 +113,20 @@ def fill(db: Remote, seed: int) -> None:
     db.load(dump_of(Conflicts=conflict("disputed", "one", "other") + conflict("half-gone", None, "kept")))
 
 
+def change(db: Remote) -> None:
+    """Changes and deletions of every kind, for an incremental dump."""
+    for path in ("docs?id=things/7", "docs?id=things/8", "docs?id=people/2", "attachments?id=things/1&name=twin"):
+        db.call("DELETE", path)
+    db.call("DELETE", f"cmpxchg?key=due&index={db.get('cmpxchg', key='due')['Results'][0]['Index']}")
+    db.call("PUT", "attachments?id=things/1&name=empty", data=b"filled")
+    removal = counters("things/2", Zähler1=0, Zähler2=5)
+    removal["Counters"]["Operations"][0]["Type"] = "Delete"
+    db.batch(put("Things/8", "Others"), put("people/1", "People", age=9), put("disputed"), put("numbered|"), removal)
+    db.batch(series("things/4", "INC:Votes", [(1, [5, 5], None)]), series("things/3", "Plain", [(1, [1], None)]))
+    for name, ends in (("Wide", {}), ("Flat", {"From": moment(5_000), "To": moment(90_000)})):
+        db.call("POST", "timeseries?docId=things/3", json={"Name": name, "Deletes": [ends]})
+
+
 def everything(db: Remote) -> dict[str, Any]:
     """Without what each server decides: flags, change vectors, and times of documents that carry something."""
     found, record = db.content(), db.record()

@@ -55,9 +55,10 @@ class Remote:
     def batch(self, *commands: Any) -> None:
         self.call("POST", "bulk_docs", json={"Commands": commands})
 
-    def export(self, **options: Any) -> bytes:
+    def export(self, since: int = 0, **options: Any) -> bytes:
         self.export_id = self.get("operations/next-operation-id")["Id"]
-        return self.call("POST", f"smuggler/export?operationId={self.export_id}", json=options).content
+        query = {"operationId": self.export_id, "startEtag": since}
+        return self.call("POST", "smuggler/export", params=query, json=options).content
 
     def export_result(self) -> Any:
         return self.get("operations/state", id=self.export_id)["Result"]

@@ -16,7 +16,8 @@ from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import Any
 
-from tests.dumps.every_kind import everything, fill
+from pynori.dumps.options import TYPES
+from tests.dumps.every_kind import change, everything, fill
 from tests.dumps.remote import Remote
 
 
@@ -41,6 +42,18 @@ def round_trip(home: str, abroad: str, seed: int) -> Iterator[str]:
             yield from differences(wanted, everything(target), step)
 
 
+def incremental(peer: str, own: str, seed: int) -> Iterator[str]:
+    """RavenDB exports what has changed since an etag as it writes an incremental backup."""
+    options = {"OperateOnTypes": ",".join(TYPES), "SkipRevisionCreation": True}
+    with closing(Remote(peer)) as source, closing(Remote(own)) as target:
+        fill(source, seed)
+        etag = source.get("stats")["LastDatabaseEtag"]
+        target.load(source.export(**options), **options)
+        change(source)
+        yield from target.load(source.export(etag + 1, **options), **options)["LeftOut"]
+        yield from differences(everything(source), everything(target), "changed")
+
+
 def main() -> None:
     from beside_ravendb import Server
 
@@ -52,9 +65,13 @@ def main() -> None:
         own = Server([sys.executable, "-m", "pynori", "serve", "--log-level=warn"], Path(folder, "own"), stack)
         peer = Server(options.ravendb, Path(folder, "peer"), stack)
         for seed in range(options.seeds):
-            for name, home, abroad in (("Pynori", own, peer), ("RavenDB", peer, own)):
-                found = list(round_trip(f"http://{home.address}", f"http://{abroad.address}", seed))
-                print(f"seed {seed}, from {name} and back: {len(found)} differences", *found[:20], sep="\n  ")
+            for name, trip, home, abroad in (
+                ("from Pynori and back", round_trip, own, peer),
+                ("from RavenDB and back", round_trip, peer, own),
+                ("changes from RavenDB", incremental, peer, own),
+            ):
+                found = list(trip(f"http://{home.address}", f"http://{abroad.address}", seed))
+                print(f"seed {seed}, {name}: {len(found)} differences", *found[:20], sep="\n  ")
                 has_failed |= bool(found)
     sys.exit(has_failed)
 

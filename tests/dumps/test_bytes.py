@@ -11,7 +11,7 @@ import pytest
 from pynori.documents.series.reads import Chunk
 from pynori.dumps.elements import Malformed
 from pynori.dumps.reader import check_dump
-from pynori.dumps.segments import entries_of, segments_of
+from pynori.dumps.segments import entries_of, read_segment, segments_of
 from pynori.errors import InvalidArgument
 from pynori.runtime.zstd import zstd
 from tests.dumps.every_kind import random_entries
@@ -31,14 +31,15 @@ def test_segments(seed: int) -> None:
     times, rows, tags = zip(*entries, strict=True)
     columns = [array("d", [row[at] if at < len(row) else math.nan for row in rows]) for at in range(width)]
     segments = list(segments_of(Chunk(times, columns, list(tags), False), lost.append))
-    found = [(each.time, list(each.values), each.tag) for time, data in segments for each in entries_of(data, time)]
+    packed = b"".join(read_segment(data, time).packed for time, data in segments)
+    found = [(each.time, list(each.values), each.tag) for each in entries_of(packed)]
     assert found == [*entries[:-1], (2**45, [-math.inf], None)] and lost == ["\x01"]
     for time, data in dice.choices(segments, k=500):
         assert len(data) <= 2_048
-        with suppress(Malformed):
-            entries_of(changed(data, dice), time)
+        with suppress(Malformed, InvalidArgument):
+            read_segment(changed(data, dice), time)
         with pytest.raises(Malformed):
-            entries_of(data[: dice.randrange(len(data))], time)
+            read_segment(data[: dice.randrange(len(data))], time)
 
 
 def test_every_cut_is_noticed(filled, monkeypatch: pytest.MonkeyPatch) -> None:

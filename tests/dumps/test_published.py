@@ -41,9 +41,10 @@ def test_dumps(new, name: str) -> None:
         assert found[kind] == wanted[kind]
     for kind in ("Documents", "RevisionDocuments", "Conflicts", "Counters", "TimeSeries", "Identities", "Indexes"):
         assert result[kind]["ReadCount"] == wanted["answer"][kind]["ReadCount"], kind
+    assert result["Documents"]["Attachments"]["ReadCount"] == wanted["answer"]["Documents"]["Attachments"]
     assert [record[field] for field in CONFIGURED] == [wanted["databaseRecord"].get(field) for field in CONFIGURED]
     missing = wanted["indexes"].keys() - {*record["Indexes"], *record["AutoIndexes"]}
-    assert missing <= {"Growers/Shouted", "Trees/ByKind"}, left_out  # they need classes in C#
+    assert missing <= {"Growers/Shouted"}, left_out  # it needs a class in C#
     for each in [*missing, *(each["SubscriptionName"] for each in wanted["subscriptions"])]:
         assert f"'{each}'" in left_out
 

@@ -243,7 +243,7 @@ def test_the_official_python_client(filled, new, tmp_path) -> None:
         store.initialize()
         target = store.smuggler.for_database(copy.name)
         result = store.smuggler.export_to_database(DatabaseSmugglerExportOptions(), target).wait_for_completion()
-        assert copy.content() == filled.content() and result.documents.attachments.read_count == 4
+        assert copy.content() == filled.content() and result.documents.attachments.read_count == 5
         assert result.database_record.revisions_configuration_updated
         (tmp_path / "2020-01-01-00-00.ravendb-full-backup").write_bytes(dump_of(Docs=[document("a"), document("b")]))
         (tmp_path / "2020-01-02-00-00.ravendb-incremental-backup").write_bytes(dump_of(Tombstones=[{"Key": "a"}]))

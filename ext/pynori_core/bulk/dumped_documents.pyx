@@ -34,6 +34,11 @@ def object_end(bytes text not None, size_t start):
     return -1
 
 
+def wire_ticks_of(bytes text not None):
+    """The ticks of a time in the one form that servers write; else -1."""
+    return timestamp_parse(text, len(text))
+
+
 def add_dumped(Batch batch not None, bytes text not None, size_t start, uint16_t flags_with_history):
     """Put the plain documents from `start` on that a comma follows; returns the offset behind the last comma.
 

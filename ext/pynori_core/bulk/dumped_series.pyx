@@ -3,7 +3,11 @@
 from libc.math cimport isnan
 from libc.stdint cimport INT32_MAX, int32_t, uint64_t
 
+from pynori_core.base cimport store64
+from pynori_core.documents cimport SERIES_TIME_MAX, SeriesEntry, series_pack
+
 cdef extern from *:
+    uint64_t swap_bytes "__builtin_bswap64"(uint64_t number) noexcept nogil
     int leading_zeros "__builtin_clzll"(uint64_t number) noexcept nogil
     int trailing_zeros "__builtin_ctzll"(uint64_t number) noexcept nogil
 
@@ -59,59 +63,79 @@ cdef uint64_t bits_take(Bits* bits, int count) noexcept nogil:
     return number
 
 
-cdef void bits_add(Bits* bits, uint64_t number, int count) noexcept nogil:
-    cdef int left, taken
-    while count > 0:
-        left = 8 - bits.count % 8
-        taken = min(left, count)
-        count -= taken
-        bits.data[bits.count // 8] |= <uint8_t>((number >> count & (1 << taken) - 1) << (left - taken))
-        bits.count += taken
+cdef inline void bits_add(Bits* bits, uint64_t number, int count) noexcept nogil:
+    """1 to 64 bits. The 9 bytes from the present one on must be there, with zeros behind the last bit."""
+    cdef uint8_t* place = bits.data + bits.count // 8
+    number <<= 64 - count
+    store64(place, place[0] | swap_bytes(number >> bits.count % 8))
+    place[8] = <uint8_t>(number << 8 - bits.count % 8)
+    bits.count += count
 
 
-def read_segment_bits(bytes data not None, uint64_t bit_count, int count, int width, bint follows_all, int64_t baseline,
-                      list tags not None, make):
-    """`make(time, values, tag)` of each entry; a deleted one has no values. Raises: ValueError.
+def read_segment_bits(bytes data not None, uint64_t bit_count, int count, uint32_t width, bint follows_all,
+                      int64_t baseline, list tags not None):
+    """The living entries as a command carries them, and the times of the deleted ones.
 
-    follows_all: a value refers to the one before it even if that is deleted or missing.
+    follows_all: a value refers to the one before it even if that is deleted or missing. tags: in UTF-8.
+    Raises: ValueError; FloatingPointError for a value that a series cannot have.
     """
     cdef DumpedColumn columns[DUMPED_WIDTH_MAX]
-    cdef double values[DUMPED_WIDTH_MAX]
-    cdef Bits bits = Bits(data, min(bit_count, 8 * <uint64_t>len(data)), 0)
-    cdef int64_t time = baseline, step = 0
-    cdef int index, place, used
+    cdef SeriesEntry entry
+    cdef Output packed
+    cdef Bits bits = Bits(data, bit_count, 0)
+    cdef int64_t step = 0
+    cdef int index
     cdef uint64_t number
-    cdef bint deleted
-    cdef list entries = []
-    if width > DUMPED_WIDTH_MAX:
-        raise ValueError("its entries have too many values")
+    cdef bint is_deleted
+    cdef bytes tag
+    cdef list deleted = []
+    if width > DUMPED_WIDTH_MAX or bit_count > 8 * <uint64_t>len(data):
+        raise ValueError("its header does not fit its bits")
     memset(columns, 0, sizeof(columns))
-    tag = None
-    for index in range(count):
-        deleted = bits_take(&bits, 1)
-        if index:
-            step += step_change_take(&bits)
-        time += step if index else <int64_t>bits_take(&bits, 31)
-        used = 0
-        for place in range(width):
-            values[place] = column_take(&bits, &columns[place])
-            if not deleted and not isnan(values[place]):
-                used = place + 1
-            if follows_all or used > place:
-                columns[place].last.value = values[place]
-        if bits_take(&bits, 1):
-            tag = None
+    entry.time, entry.tag = baseline, NULL
+    output_init(&packed, 0)
+    try:
+        for index in range(count):
+            is_deleted = bits_take(&bits, 1)
+            if index:
+                step += step_change_take(&bits)
+            entry.time += step if index else <int64_t>bits_take(&bits, 31)
+            values_take(&bits, columns, width, is_deleted, follows_all, &entry)
             if bits_take(&bits, 1):
-                number = bits_take(&bits, 7)
-                if number >= <uint64_t>len(tags):
-                    break
-                tag = tags[number]
-        if bits.position > bits.count or step < 0:
-            break
-        entries.append(make(time, tuple([values[place] for place in range(used)]), tag))
-    if len(entries) != count or bits.position != bit_count:
-        raise ValueError("its bits do not hold its entries")
-    return entries
+                entry.tag = NULL
+                if bits_take(&bits, 1):
+                    number = bits_take(&bits, 7)
+                    if number >= <uint64_t>len(tags):
+                        raise ValueError("an entry names a tag that it lacks")
+                    tag = tags[number]
+                    entry.tag, entry.tag_size = tag, <uint32_t>len(tag)
+            if step < 0 or entry.time > SERIES_TIME_MAX:
+                raise ValueError("its times are out of order or of range")
+            if entry.width:
+                series_pack(&packed, &entry)
+            else:
+                deleted.append(entry.time)
+        if not bits.position == bits.count == bit_count:
+            raise ValueError("its bits do not hold its entries")
+        return output_bytes(&packed), deleted
+    finally:
+        output_release(&packed)
+
+
+cdef int values_take(Bits* bits, DumpedColumn* columns, uint32_t width, bint is_deleted, bint follows_all,
+                     SeriesEntry* entry) except -1:
+    cdef uint32_t place, count = 0
+    entry.width = 0
+    for place in range(width):
+        entry.values[place] = column_take(bits, &columns[place])
+        if not is_deleted and not isnan(entry.values[place]):
+            entry.width = place + 1
+            count += 1
+        if follows_all or entry.width > place:
+            columns[place].last.value = entry.values[place]
+    if count < entry.width:
+        raise FloatingPointError("an entry has NaN among its values")
+    return 0
 
 
 cdef int64_t step_change_take(Bits* bits) noexcept nogil:
@@ -139,22 +163,27 @@ cdef double column_take(Bits* bits, DumpedColumn* column) noexcept nogil:
     return number.value
 
 
-def write_segment(times, list columns not None, list tags not None, Py_ssize_t start):
-    """A segment of the entries from `start` on, and how many it holds. tags: as a segment stores them, or None."""
+def write_segment(bytes table not None, int width, list tags not None, Py_ssize_t start):
+    """A segment of the entries from `start` on, and how many it holds.
+
+    table: all times (int64), then all doubles of each column. tags: as a segment stores them, or None.
+    """
+    cdef const Number* cells = <const Number*><const char*>table
     cdef DumpedColumn states[DUMPED_WIDTH_MAX]
     cdef uint8_t data[DUMPED_SEGMENT_BYTES]
     cdef Bits bits = Bits(&data[0], 0, 0)
-    cdef int width = min(len(columns), DUMPED_WIDTH_MAX)
     cdef DumpedHeader header = DumpedHeader(0, 0, 0, 1, DUMPED_NO_TAG, <uint8_t>width, 1)
     cdef int64_t room = DUMPED_SEGMENT_BYTES - sizeof(DumpedHeader) - sizeof(bits.count) \
         - width * sizeof(DumpedColumn) - (width + 1) * DUMPED_VALUE_BYTES_MAX
-    cdef int64_t baseline = times[start], time, added
-    cdef Py_ssize_t index, place
+    cdef int64_t time, added
+    cdef Py_ssize_t index, place, count = len(tags)
     cdef dict numbers = {}
+    if not 0 < width <= DUMPED_WIDTH_MAX or start < 0 or len(table) != 8 * (width + 1) * count:
+        raise ValueError("the table does not have these entries")
     memset(states, 0, sizeof(states))
     memset(data, 0, sizeof(data))
-    for index in range(start, len(tags)):
-        time, tag = <int64_t>times[index] - baseline, tags[index]
+    for index in range(start, count):
+        time, tag = <int64_t>(cells[index].bits - cells[start].bits), tags[index]
         added = 0 if tag is None or tag in numbers else len(tag) + 1
         if header.count and (time >= INT32_MAX or <int64_t>bits.count // 8 + header.tags_size + added >= room
                              or len(numbers) + (added > 0) > DUMPED_TAGS_MAX):
@@ -162,7 +191,7 @@ def write_segment(times, list columns not None, list tags not None, Py_ssize_t s
         header.tags_size += <uint16_t>added
         time_add(&bits, &header, <int32_t>time)
         for place in range(width):
-            column_add(&bits, &states[place], columns[place][index])
+            column_add(&bits, &states[place], cells[(place + 1) * count + index].value)
         tag_add(&bits, &header, DUMPED_NO_TAG if tag is None else numbers.setdefault(tag, len(numbers)))
     return b"".join([
         (<char*>&header)[:sizeof(header)], (<char*>states)[:width * sizeof(DumpedColumn)], *numbers,

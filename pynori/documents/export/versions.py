@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator, Mapping
+from functools import lru_cache
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot, StreamItem, format_database_id, parse_vector
@@ -22,6 +23,7 @@ _FLAGS = {
     "HasCounters": Flag.HAS_COUNTERS, "HasTimeSeries": Flag.HAS_SERIES, "Conflicted": Flag.CONFLICTED,
     "Resolved": Flag.RESOLVED, "Reverted": Flag.REVERTED, "ForceCreated": Flag.FORCED, "Archived": Flag.ARCHIVED,
 }  # fmt: skip
+_WORDS_LENGTH_MAX = 1_000  # all words that there are fit
 _IMPORTED = b"import"  # begins the database ids in the change vector of an imported version
 
 
@@ -53,11 +55,19 @@ def revision_item(
     json: bytes, id: str, change_vector: str, ticks: int, collection: str, words: str, has_attachments: bool
 ) -> bytes:
     """For `add_items`. As one of an old version it goes to all instances, and replaces nothing. words: its `@flags`."""
-    body = blittable_bytes(with_metadata(json, dict.fromkeys(SERVER_OWNED)))
-    own = Flag.DELETE_REVISION if "DeleteRevision" in words else Flag.REVISION
-    flags = {own, Flag.HAS_REVISIONS, Flag.FROM_OLD, has_attachments and Flag.HAS_ATTACHMENTS}
-    kept = sum(flag for word, flag in _FLAGS.items() if word in words)
-    return frame_item(Kind.REVISION, id, bytes(NAME_SIZE), body, change_vector, collection, ticks, sum(flags) + kept)
+    if has_attachments:  # the parser of documents would drop their list
+        body = blittable_bytes(with_metadata(json, dict.fromkeys(SERVER_OWNED)))
+    else:
+        body = blittable_bytes(json, document=True)
+    flags = _revision_flags(words[:_WORDS_LENGTH_MAX], has_attachments)
+    return frame_item(Kind.REVISION, id, bytes(NAME_SIZE), body, change_vector, collection, ticks, flags)
+
+
+@lru_cache
+def _revision_flags(words: str, has_attachments: bool) -> int:
+    flags = Flag.HAS_REVISIONS | Flag.FROM_OLD | sum(flag for word, flag in _FLAGS.items() if word in words)
+    flags |= Flag.DELETE_REVISION if "DeleteRevision" in words else Flag.REVISION
+    return flags | Flag.HAS_ATTACHMENTS if has_attachments else flags
 
 
 def conflict_item(

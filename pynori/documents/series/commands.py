@@ -60,6 +60,10 @@ class SeriesChange:
             self._add_packed(APPEND, packed)
         return packed is not None
 
+    def append_packed(self, packed: bytes) -> Self:
+        """Entries that the engine has checked and packed, in the order of their times."""
+        return self._add_packed(APPEND, packed)
+
     def increment(self, entries: Sequence[Entry]) -> Self:
         """Add values to those of their time."""
         if entries and not is_incremental(self._name):

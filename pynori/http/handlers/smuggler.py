@@ -106,7 +106,14 @@ async def _upload(request: Request, operation: Operation) -> AsyncIterator[_Uplo
     content_type = request.fields.get(b"content-type", b"")
 
     def file_of(read: Callable[[], Awaitable[bytes]]) -> IO[bytes]:
-        return io.BufferedReader(PulledStream(lambda _: on_loop(read)))
+        async def gathered() -> bytes:
+            """Each call from the thread costs more than a small piece does."""
+            held = bytearray()
+            while len(held) < limits.DUMP_PIECE_SIZE_BYTES and (piece := await read()):
+                held += piece
+            return bytes(held)
+
+        return io.BufferedReader(PulledStream(lambda _: on_loop(gathered)))
 
     try:
         if not content_type.lower().startswith(b"multipart/"):
