@@ -16,6 +16,7 @@ from pynori import limits
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, result_of
 from pynori.cli.import_report import shown_progress
+from pynori.cli.keys import given_key, key_of, with_keys
 from pynori.cli.place import ending_on_errors
 from pynori.cli.terminal import say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
@@ -38,7 +39,7 @@ _OPTIONS = (
         type=click.Path(file_okay=False, path_type=Path),
         help="An embedded database, in the place of --database.",
     ),
-    click.option("--key-file", type=KEY_FILE, help="The key of an encrypted folder."),
+    with_keys,
     click.option("--only", help="Dumps: take only these types, such as Documents,Attachments,Indexes."),
     click.option(
         "--script",
@@ -64,7 +65,12 @@ def check_target(database: str | None, given: Mapping[str, Any]) -> None:
     if database is None and not given.get("folder"):
         raise click.UsageError("Missing option '--database'.")
     if database is not None:
-        refuse_options(given, ("folder", "key_file"), "a server's --database")
+        local = {"folder": given.get("folder"), "key_file": has_folder_key()}
+        refuse_options(local, list(local), "a server's --database")
+
+
+def has_folder_key() -> bool:
+    return any(map(given_key, ("--key-file", "--master-key-file")))
 
 
 def refuse_options(given: Mapping[str, Any], names: Sequence[str], what: str) -> None:
@@ -78,7 +84,7 @@ def folder_at(given: Mapping[str, Any], create: bool = False) -> Iterator[OpenFo
     """Its errors end the program."""
     from pynori.embed.dumps import opened_folder
 
-    with ending_on_errors(), opened_folder(given["folder"], create, key_in(given.get("key_file"))) as folder:
+    with ending_on_errors(), opened_folder(given["folder"], create, key_of(given["folder"])) as folder:
         yield folder
 
 

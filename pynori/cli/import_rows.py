@@ -82,7 +82,7 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
     try:
         with (
             nullcontext(sys.stdin.buffer) if file == STANDARD_INPUT else file.open("rb") as stream,
-            closing(Source(stream, file.name, encrypted=bool(given.get("key_file")))) as source,
+            closing(Source(stream, file.name, encrypted=dumps.has_folder_key())) as source,
         ):
             if options.rows_at is None and _is_dump(file, source):
                 for option in OPTIONS:

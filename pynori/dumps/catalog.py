@@ -28,9 +28,8 @@ class CatalogTarget:
         self.indexes = indexes
 
     async def put_record_part(self, name: str, value: Any) -> None:
-        """name: a field of the record. value: not empty, except in a restore."""
-        if value:
-            raise InvalidArgument("a folder has no database record")
+        """name: a field of the record."""
+        raise InvalidArgument("a folder has no database record")
 
     async def put_identity(self, name: str, last: int) -> None:
         raise InvalidArgument("a folder has no identities")

@@ -69,9 +69,12 @@ class ItemExport:
         self._unlisted = [name for type_name, name in _LISTS.items() if type_name not in options.types]
         # A document without any of these words is written as it is.
         words = {"@attachments", EXPORT_TYPE, "Artificial, ", *self._unlisted}
-        for word, counts in (("@hilo", self._ranges), ("@expires", not options.include_expired),
-                             ("Archived", not options.include_archived)):  # fmt: skip
-            words |= {word} if counts else set()
+        asked = {
+            "@hilo": self._ranges,
+            "@expires": not options.include_expired,
+            "Archived": not options.include_archived,
+        }
+        words.update(filter(asked.get, asked))
         self._marks = [b""] if options.script else [word.encode() for word in words]
 
     def documents(self) -> Iterator[bytes]:

@@ -90,16 +90,12 @@ class CatalogImport:
                 with self._writes.item(kind, what):
                     raise error
 
-    def finish(self, has_indexes: bool) -> None:
-        """has_indexes: the dump has their section."""
+    def finish(self) -> None:
         options, on_loop, indexes = self._options, self._writes.on_loop, self._target.indexes
         for name, value in self._record.items():
-            is_asked = name not in BOOKKEEPING and options.has_record_part(option_of(name))
-            if is_asked and (is_set(name, value) or options.is_restore):
+            if name not in BOOKKEEPING and options.has_record_part(option_of(name)) and is_set(name, value):
                 with self._writes.item("DatabaseRecord", f"'{name}' of the record"):
-                    on_loop(partial(self._target.put_record_part, name, value if is_set(name, value) else None))
-        if options.is_restore and has_indexes:
-            on_loop(self._forget_earlier_indexes)
+                    on_loop(partial(self._target.put_record_part, name, value))
         for name, definition in self._static.items():
             self._writes.database.check_size()
             with self._writes.item("Indexes", f"index '{name}'"):
@@ -108,12 +104,3 @@ class CatalogImport:
         for automatic in self._automatic:
             with self._writes.item("Indexes", f"index '{automatic.name}'"):
                 on_loop(partial(indexes.for_need, automatic))
-
-    async def _forget_earlier_indexes(self) -> None:
-        """Each file of a chain has all indexes of its moment. The locks of an earlier file do not count."""
-        indexes = self._target.indexes
-        for each in indexes.all():
-            if not isinstance(each.definition, AutoIndexDefinition) and not each.is_replacement:
-                await indexes.set_lock([each.name], "Unlock")
-                if each.name not in self._static:
-                    await indexes.delete(each.name)

@@ -66,19 +66,18 @@ class _Import:
 
     @with_our_errors
     def run(self) -> None:
-        types, has_indexes = self._writes.options.types, False
+        types = self._writes.options.types
         try:
             for section in self._reader.sections():
                 type_name = SECTIONS.get(section)
                 if type_name is None or type_name in types:
-                    has_indexes |= section == "Indexes"
                     self._store(section, kind_of(type_name or "DatabaseRecord"))
                 else:
                     self._pass_over(keeps_contents=type_name == "Documents" and "RevisionDocuments" in types)
         finally:
             self._versions.flush_conflicts()  # one version alone would look like the document
             self._writes.settle()
-        self._catalog.finish(has_indexes)
+        self._catalog.finish()
 
     def _pass_over(self, keeps_contents: bool) -> None:
         for _ in self._reader.elements():

@@ -56,7 +56,7 @@ class DumpOptions:
     key: Key | None = None
     is_gzip: bool = False
     items_per_s_max: int = 0  # 0: no bound
-    is_restore: bool = False  # the file's settings come too, and indexes and tasks that it lacks go
+    is_restore: bool = False  # the file's settings come too
     disable_tasks: bool = True
     # What the caller may do. Parts that need more are left out.
     is_admin: bool = True
@@ -64,7 +64,7 @@ class DumpOptions:
 
     @classmethod
     def for_restore(cls, disable_tasks: bool = False, skip_indexes: bool = False) -> DumpOptions:
-        """For each file of a chain of backups."""
+        """For the last file of a chain of backups."""
         types = TYPES - {"Indexes"} if skip_indexes else TYPES
         return cls(types, skip_revision_creation=True, is_restore=True, disable_tasks=disable_tasks)
 

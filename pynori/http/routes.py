@@ -241,7 +241,7 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/revisions/resolved", revisions.resolved, READ),
     audited(whole("POST", "/databases/{db}/revisions/revert", revision_administration.revert, WRITE)),
     whole("POST", "/databases/{db}/revisions/revert/docs", revision_administration.revert_documents, WRITE),
-    audited(whole("POST", "/databases/{db}/smuggler/export", smuggler.export, READ)),
+    audited(whole("POST", "/databases/{db}/smuggler/export", smuggler.export, READ, "stream")),
     audited(Route("POST", "/databases/{db}/smuggler/import", smuggler.import_dump, WRITE, Body.STREAM)),
     audited(Route("POST", "/databases/{db}/smuggler/import/csv", smuggler.import_csv, WRITE, Body.STREAM)),
     Route("GET", "/databases/{db}/sorters", code_definitions.get_sorters, READ),

@@ -24,8 +24,10 @@ class Cover:
 
     def show(self, hidden: bytes) -> bytes:
         """b"": it is damaged, or has another key."""
+        if not self._keys:
+            return hidden
         try:
-            return unseal(self._keys[0], base64.b64decode(hidden), b"") or b"" if self._keys else hidden
+            return unseal(self._keys[0], base64.b64decode(hidden), b"") or b""
         except ValueError:
             return b""
 

@@ -84,13 +84,8 @@ class RecordImport:
         self._result = result
 
     async def put(self, field: str, value: Any) -> None:
-        """value: None in a restore, where it takes away what an earlier file has set. Raises: PynoriError."""
+        """Raises: PynoriError."""
         field = field.removeprefix(OWN_PREFIX)
-        if value is None:
-            record = self._state.records.get(self._database) or {}
-            if field in (*CONFIGURATIONS, SOLVER, *FOR_OPERATORS) and record.get(field) != DEFAULTS.get(field):
-                await self._set(field, DEFAULTS.get(field))
-            return
         if field in FOR_OPERATORS and not self._options.is_operator:
             raise InvalidArgument("only an operator may import it")
         if not self._options.is_admin:
@@ -129,8 +124,6 @@ class RecordImport:
             await self._change("Settings", lambda record: record["Settings"].update(checked_settings(kept)))
 
     async def _put_each(self, field: str, given: list[tuple[Any, dict[str, Any]]]) -> None:
-        if self._options.is_restore:
-            await self.put(field, None)
         for name, each in given:
             try:
                 if field in CODE:

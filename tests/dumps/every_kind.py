@@ -12,9 +12,7 @@ from typing import Any
 
 from tests.dumps.remote import CONFIGURED, Remote, document, dump_of
 
-ODD = (
-    r'{"n":[12.50,1.5E-7,-0.0,123456789012345678901234567890],"t":"ü😀\"\\\n],{","o":{"a":1}}'
-)
+ODD = r'{"n":[12.50,1.5E-7,-0.0,123456789012345678901234567890],"t":"ü😀\"\\\n],{","o":{"a":1}}'
 REVISED = ("people/1", "people/2", "people/gone")
 TAGS = (None, None, "a", 'say "ü"\\\n', "x" * 200, *map(str, range(200)))
 INDEXES = (

@@ -12,6 +12,7 @@ from ravendb import DatabaseSmugglerExportOptions, DatabaseSmugglerImportOptions
 
 from pynori.documents.uploads import Upload
 from pynori.runtime.zstd import zstd
+from tests.access.conftest import eventually
 from tests.dumps.every_kind import conflict, counters, everything, moment, put
 from tests.dumps.remote import document, dump_of
 
@@ -249,3 +250,31 @@ def test_the_official_python_client(filled, new, tmp_path) -> None:
         (tmp_path / "2020-01-02-00-00.ravendb-incremental-backup").write_bytes(dump_of(Tombstones=[{"Key": "a"}]))
         target.import_incremental(DatabaseSmugglerImportOptions(), str(tmp_path))
     assert copy.documents().keys() - filled.documents().keys() == {"b"}
+
+
+def test_an_export_ends_when_its_client_has_gone(filled) -> None:
+    """It would keep its snapshot."""
+    slow = {"MaxReadOpsPerSecond": 1, "OperateOnTypes": "TimeSeries"}
+    with pytest.raises(requests.ReadTimeout):
+        filled.call("POST", "smuggler/export?operationId=999", json=slow, timeout=(None, 0.1))
+    eventually(
+        lambda: "Canceled" in filled.http.get(f"{filled.url}/databases/{filled.name}/operations/state?id=999").text
+    )
+
+
+def test_what_is_imported_is_replicated(filled, new) -> None:
+    """With its times, revisions and conflicts. The task and its connection string come in a dump too."""
+    db, replica = new(), new()
+    string = {"Database": replica.name, "TopologyDiscoveryUrls": [replica.url]}
+    record = {"RavenConnectionStrings": {"to": string}, "ExternalReplications": [{"ConnectionStringName": "to"}]}
+    db.load(dump_of(DatabaseRecord=record))
+    db.call(
+        "POST",
+        f"admin/tasks/state?key={db.record()['ExternalReplications'][0]['TaskId']}&type=Replication&disable=false",
+    )
+    db.load(filled.export())
+    db.batch(put("last"))
+    eventually(lambda: "last" in replica.documents())
+    found, wanted = replica.content(), db.content()
+    assert {kind for kind in wanted if found[kind] != wanted[kind]} == {"identities", "compareExchange"}
+    assert replica.revisions("people/1") == db.revisions("people/1")

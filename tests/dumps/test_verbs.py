@@ -1,5 +1,7 @@
 """`pynori import` and `pynori export` with dumps and with folders."""
 
+import gzip
+import json
 from pathlib import Path
 
 import pytest
@@ -8,6 +10,8 @@ from click.testing import CliRunner
 import pynori
 from pynori.cli import export, import_rows
 from pynori.security.keys import Key
+from tests.dumps.remote import document, dump_of
+from tests.encrypted import KEY, MARKER, files_with
 
 
 @pytest.fixture
@@ -74,3 +78,20 @@ def test_mistakes(run, filled) -> None:
     ):
         assert cause in run(line, exit_code).output
     assert not list(Path().glob("out*"))
+
+
+def test_an_encrypted_folder_leaves_nothing_readable(run, tmp_path: Path) -> None:
+    """Also the notes of an import of rows that has broken off, with which the next run doubles nothing."""
+    Path("key").write_text(KEY.text())
+    target = "--folder vault --key-file key --create"
+    run(f"import - {target}", input=dump_of(Docs=[document(MARKER)]))
+    rows = Path("rows.json.gz")
+    own = json.dumps(document(f"{MARKER}/own"))
+    rows.write_bytes(gzip.compress(f'[{{"n":1}},\n{{"n":2}},\n{own},\n{{"n":'.encode()))
+    run(f"import {rows} {target} --collection {MARKER}", 1)
+    assert len(list(tmp_path.glob("rows.json.gz.import-*"))) == 2 and not files_with(tmp_path)
+    rows.write_bytes(gzip.compress(f'[{{"n":2}},{{"n":1}},{own},{own}]'.encode()))
+    said = run(f"import {rows} {target} --collection {MARKER}").output
+    assert "2 rows are known" in said and f"{MARKER}/own" in said
+    assert run("export --folder vault --key-file key").output.count('"n":') == 2
+    assert "--key-file" in run("export --folder vault", 1).output

@@ -21,7 +21,8 @@ from tests.published import peer
 CSHARP = peer("csharp")
 FOLDER = Path(__file__).parent / "dotnet"
 SUBJECTS = [
-    "Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series", "Dumps", "Backups",
+    "Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series", "Backups",
+    "Dumps",
     "Restores",
 ]  # fmt: skip
 PROGRAM_SECONDS_MAX = 900  # the first run fetches the client

@@ -37,7 +37,6 @@ SCENARIOS = {
     "notifications": "A watched collection reports a put and a deletion.",
     "carried": "Attachments and counters go in with a save and a bulk insert, and come back.",
     "backups": "An encrypted backup task is defined, started by hand, and tells its status; its file is restored.",
-    "backups": "An encrypted backup task is defined, started by hand, and tells its status.",
     "dumps": "An export of one collection is imported again, through a script.",
     "unsupported": "A subscription, which this version does not have, fails with an error that names the request.",
 }
