@@ -28,6 +28,7 @@ from pynori.documents.series.reads import Chunk
 from pynori.documents.series.times import time_of, time_text
 from pynori.documents.uploads import Upload
 from pynori.dumps.segments import segments_of
+from pynori.limits import QUERY_NEIGHBOUR_MS
 from pynori.runtime.zstd import zstd
 
 DATABASE_ID = "A" * 22
@@ -88,8 +89,7 @@ def files(count: int) -> dict[str, dict[str, Iterable[bytes]]]:
 
 
 def seconds(server: Server, dump: bytes) -> tuple[float, float]:
-    """Of the import into a new database, and of the export."""
-    server.begin_anew(f"Dump{dice.randrange(2**32)}")
+    """Of the import, and of the export."""
     url = f"http://{server.address}/databases/{server.database}/smuggler/import"
     began = time.perf_counter()
     result = requests.post(url, files={"importOptions": (None, "{}"), "file": dump}).json()
@@ -98,6 +98,14 @@ def seconds(server: Server, dump: bytes) -> tuple[float, float]:
     if result.get("LeftOut") or "Error" in result or len(exported) < len(dump) // 4:
         raise SystemExit(f"{url}: {result}")
     return imported - began, time.perf_counter() - imported
+
+
+def one_round(servers: list[Server], dump: bytes) -> list[tuple[float, float]]:
+    for server in servers:
+        server.begin_anew(f"Dump{dice.randrange(2**32)}")
+        server.call("GET", "/stats")
+    time.sleep(QUERY_NEIGHBOUR_MS / 1_000)  # until then Pynori slows uploads, for the sake of the last round's database
+    return [seconds(server, dump) for server in servers]
 
 
 def main() -> None:
@@ -115,7 +123,7 @@ def main() -> None:
                 continue
             joined = b"".join(b",%b:[%b]" % (text(section), b",".join(each)) for section, each in sections.items())
             dump = zstd.compress(b'{"BuildVersion":72000%b}' % joined, 1)
-            rounds = [[seconds(server, dump) for server in servers] for _ in range(options.rounds)]
+            rounds = [one_round(servers, dump) for _ in range(options.rounds)]
             for index, verb in enumerate(("import", "export")):
                 medians = [statistics.median(each[index] for each in own) for own in zip(*rounds, strict=True)]
                 print_row(f"{verb}, {name}", [f"{each:.2f} s" for each in medians], medians[-1] / medians[0])
