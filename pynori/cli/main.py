@@ -16,8 +16,8 @@ import click
 # verb -> (module of pynori.cli, line of help), in the order of the help text
 VERBS: dict[str, tuple[str, str]] = {
     "serve": ("serve", "Run the server."),
-    "import": ("import_rows", "Store the rows of a CSV, JSON or Excel file in a collection."),
-    "export": ("export", "Write the documents of a database as JSON lines."),
+    "import": ("import_rows", "Store a CSV, JSON or Excel file, or a dump of RavenDB."),
+    "export": ("export", "Write a database as JSON lines, or as a dump of RavenDB."),
     "query": ("query", "Answer a query as a table, JSON, CSV or Parquet."),
     "copy": ("copy", "Copy a database from a folder to a server, or back."),
     "backup": ("backup", "Back up a database to a folder or a bucket, now or by a schedule."),

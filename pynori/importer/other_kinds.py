@@ -17,6 +17,7 @@ _BINARY = (
     (rb".{8}DUCK.\x00", f"a database of DuckDB; choose a table and {_CONVERT}"),
     (rb"PGDMP\x01", f"a dump of PostgreSQL; choose a table and {_CONVERT}"),
     (rb".{3}\x00._id\x00|\x6d\xe2\x99\x81", "BSON from mongodump; use mongoexport or bsondump"),
+    (rb"PYNORI-BACKUP\n", "a backup of Pynori; use pynori restore"),
     (rb"%PDF-", "a PDF document"),
     (rb"7z\xbc\xaf|Rar!\x1a|\x04\x22\x4d\x18|\x1f\x8b|.{257}ustar( {2})?\x00", "an archive; unpack it first"),
 )

@@ -10,6 +10,7 @@ import pytest
 import requests
 from ravendb import DatabaseSmugglerExportOptions, DatabaseSmugglerImportOptions, DocumentStore
 
+from pynori.backup.files import MAGIC
 from pynori.documents.uploads import Upload
 from pynori.runtime.zstd import zstd
 from tests.access.conftest import eventually
@@ -194,6 +195,7 @@ def test_bad_files_and_options_name_their_cause(filled, new) -> None:
         (b"a,b\n1,2\n", {}, "no dump of RavenDB"),
         (b"PK\x03\x04", {}, "snapshot"),
         (b"%PDF-", {}, "PDF"),
+        (MAGIC, {}, "pynori restore"),
         (random.Random(1).randbytes(9_000_000), {}, "encrypted"),
         (sealed, {}, "give its key"),
         (sealed[:-99], {"EncryptionKey": KEY}, "cut off"),
