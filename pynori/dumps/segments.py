@@ -91,7 +91,7 @@ def segments_of(chunk: Chunk, on_lost_tag: Callable[[str], None]) -> Iterator[tu
         if tag is not None and stored[tag] is None:
             on_lost_tag(tag)
     tags, start = list(map(stored.get, chunk.tags)), 0
-    table = b"".join(each.tobytes() for each in (array("q", chunk.times), *chunk.columns))
+    table = b"".join([array("q", chunk.times), *chunk.columns])
     while start < len(tags):
         segment, count = write_segment(table, len(chunk.columns), tags, start)
         yield chunk.times[start], segment
