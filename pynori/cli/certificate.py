@@ -131,6 +131,7 @@ def list_clients(url: str, as_json: bool) -> None:
     for each in found:
         permissions = ", ".join(f"{name}: {access}" for name, access in (each["Permissions"] or {}).items())
         line = f"{each['Thumbprint']} {(each['NotAfter'] or '-')[:10]:10} {each['SecurityClearance']:12} {each['Name']}"
+        line += ", disabled" if each.get("Disabled") else ""
         show(f"{line} ({permissions})" if permissions else line)
 
 
@@ -188,7 +189,10 @@ def remove(url: str, name: str) -> None:
     """Remove the client certificate with this NAME or thumbprint. Its connections end."""
     thumbprint = "".join(filter(str.isalnum, name)).upper()  # programs show it with colons or spaces
     with server_at(url) as client:
-        known = {each["Thumbprint"]: each["Name"] for each in _registered(client)}
+        registered = _registered(client)
+        known = {each["Thumbprint"]: each["Name"] for each in registered}
+        renewals = {other: each["Thumbprint"] for each in registered for other in each["CollectionSecondaryKeys"]}
+        thumbprint = renewals.get(thumbprint, thumbprint)  # the audit log names the one that has connected
         found = [thumbprint] if thumbprint in known else [each for each in known if known[each] == name]
         if not found:
             end(exit_codes.NOT_FOUND, f"no certificate is called '{name}'; see: pynori certificate list")

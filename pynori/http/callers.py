@@ -26,6 +26,10 @@ UNPROVEN = (
     "has the key of a registered one, but the server cannot verify that both have the same issuer. An operator can "
     "register it with PUT /admin/certificates"
 )
+SELF_SIGNED = (
+    "is a renewal that its holder has signed, so nobody vouches for its dates. An operator can register it with PUT "
+    "/admin/certificates"
+)
 
 
 def identify(server: Server, der: bytes | None) -> Caller:
@@ -57,8 +61,8 @@ def rights_of(server: Server, certificate: Certificate) -> Rights:
     found = server.state.certificates.get(identity_of(certificate))
     if found is None:
         raise _refusal(certificate, UNKNOWN)
-    if found.certificate != certificate.der and not _renews(server, certificate, found):
-        raise _refusal(certificate, UNPROVEN)
+    if found.certificate != certificate.der:
+        _check_renewal(server, certificate, found)
     if found.rights.disabled:
         raise _refusal(certificate, "is disabled")
     return found.rights
@@ -78,9 +82,15 @@ def own_issuers(server: Server) -> tuple[Certificate, ...]:
     return (server.tls.credential.certificate, *server.tls.credential.chain)
 
 
-def _renews(server: Server, certificate: Certificate, registration: Registration) -> bool:
+def _check_renewal(server: Server, certificate: Certificate, registration: Registration) -> None:
+    registered = client_certificate(registration.certificate)
     issuers = (client_certificate(registration.issuer),) if registration.issuer else own_issuers(server)
-    return is_renewal(certificate, client_certificate(registration.certificate), issuers)
+    if not is_renewal(certificate, registered, issuers):
+        raise _refusal(certificate, UNPROVEN)
+    # The one that was registered before still works, so that programs can change over one by one.
+    is_earlier = registration.is_named_by(certificate.thumbprint) and certificate.not_after <= registered.not_after
+    if not is_earlier and any(each.pinning_hash == certificate.pinning_hash for each in issuers):
+        raise _refusal(certificate, SELF_SIGNED)
 
 
 def _refusal(certificate: Certificate, reason: str) -> Forbidden:

@@ -141,7 +141,7 @@ class Databases(OpenDatabases):
         except BaseException as error:
             # A record must not stay without files. Files that were kept before stay, whatever is wrong with them.
             others = [tag for tag in instances(record) if tag != self._state.node_tag]
-            await self._state.records.delete(name, not is_kept, spared=others)
+            await self._state.records.delete(name, not is_kept, spared=others, keeps_permissions=True)
             if isinstance(error, EngineError):
                 raise from_engine(error) from error
             raise
@@ -280,7 +280,7 @@ class Databases(OpenDatabases):
             with contextlib.suppress(PynoriError, OSError):
                 async with self.turn(key):
                     if self._is_abandoned(key):
-                        await self._state.records.delete(key, hard=True)
+                        await self._state.records.delete(key, hard=True, keeps_permissions=True)
                         await self._instances.finish_deletion(key)
 
     def _is_abandoned(self, key: str) -> bool:

@@ -6,12 +6,14 @@ import base64
 import io
 import json
 import zipfile
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
 from pynori import limits
+from pynori.cli.main import cli
 from pynori.config.options import OPTIONS
 from pynori.security.credentials import read_credential
 from pynori.security.issuing import issue, make_authority
@@ -33,6 +35,7 @@ def test_a_generated_certificate(node: Node) -> None:
     assert b"ENCRYPTED" in key and read_credential(crt, "pä ss", key) == read_credential(pfx, "pä ss")
     client = Client(node, read_credential(pfx, "pä ss"))
     client.call("GET", READ)
+    assert client.credential.certificate.x509.serial_number > 2**100
     own = client.call("GET", WHO)
     assert (own["Name"], own["Permissions"]) == (asked["name"], {"own": "Read"})
     assert own["NotAfter"] == "2099-01-02T02:04:05.0000000Z"
@@ -137,6 +140,49 @@ def test_renewal_by_another_authority(node: Node) -> None:
     chain = (authority.certificate.pem + first.certificate.pem).decode()
     node.root.call("PUT", CERTIFICATES, definition(first, own="Read") | {"Certificate": chain}, 201)
     renewed.call("GET", READ)
+
+
+def test_a_holder_cannot_extend_its_own_certificate(node: Node) -> None:
+    """A self-signed renewal counts once an operator has registered it. The earlier one works on, but no longer."""
+    first = node.user(credential=issue("self", None), own="Read").credential
+    longer, shorter = (
+        issue("self", None, key=first.key, not_after=first.certificate.not_after + timedelta(days)) for days in (9, -9)
+    )
+    for each in (longer, shorter):
+        assert "its holder has signed" in Client(node, each).refusal()
+    node.user(credential=longer, own="Read").call("GET", READ)
+    Client(node, first).call("GET", READ)
+    node.user(credential=shorter, own="Read").call("GET", READ)
+    Client(node, longer).refusal()
+
+
+def test_the_command_knows_renewals_and_disabled_certificates(node: Node) -> None:
+    """An operator removes a certificate by the thumbprint that the audit log shows."""
+    first = node.user(own="Read")
+    renewed = definition(node.certificates.client("paused", key=first.credential.key))
+    node.root.call("PUT", CERTIFICATES, renewed | {"Disabled": True}, 201)
+    options = ["--url", node.url, "--certificate", str(node.certificates.server_path)]
+    options += ["--authority", str(node.certificates.authority_path)]
+    assert "paused, disabled" in CliRunner().invoke(cli, ["certificate", "list", *options]).output
+    assert CliRunner().invoke(cli, ["certificate", "remove", first.thumbprint, *options]).exit_code == 0
+    assert "unknown" in first.refusal()
+
+
+def test_permissions_end_with_their_database(certificates, tmp_path: Path) -> None:
+    """They do not reach the next database of its name. Those given ahead outlast a creation that fails."""
+    with started(certificates, data_dir=tmp_path) as node:
+        tenant = node.user(SHOP="Admin", planned="Read")
+        obstacle = node.server.databases.files.path("Shop")
+        obstacle.parent.mkdir(exist_ok=True)
+        obstacle.touch()
+        assert b"Exception" in node.root.send("PUT", "/admin/databases?name=Shop", {}).read()
+        obstacle.unlink(missing_ok=True)
+        node.create("Shop")
+        tenant.call("GET", "/databases/Shop/docs?id=a")
+        node.root.call("DELETE", "/admin/databases", {"DatabaseNames": ["shop", "planned"], "HardDelete": True})
+        node.create("Shop")
+        tenant.refusal("GET", "/databases/Shop/docs?id=a")
+        assert tenant.call("GET", WHO)["Permissions"] == {"planned": "Read"}
 
 
 def test_lost_credentials(certificates, tmp_path: Path) -> None:

@@ -53,6 +53,16 @@ def delete(view: View, fields: Fields, index: int) -> None:
         view.delete("cluster", key)
 
 
+def forget_database(view: View, database: str) -> None:
+    """Take a database out of all permissions, which would else reach the next database of its name."""
+    for key in view.keys("cluster", PREFIX):
+        known = view.get("cluster", key)
+        rights = known["rights"]
+        kept = {name: access for name, access in rights["permissions"].items() if name.lower() != database.lower()}
+        if kept != rights["permissions"]:
+            view.put("cluster", key, {**known, "rights": {**rights, "permissions": kept}})
+
+
 def _thumbprints(registration: Mapping[str, Any]) -> list[str]:
     return [registration["thumbprint"], *registration["renewals"]]
 

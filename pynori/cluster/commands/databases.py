@@ -7,7 +7,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster import database_topology, topology
-from pynori.cluster.commands import backups, indexes, instance_files, purge, transactions
+from pynori.cluster.commands import backups, certificates, indexes, instance_files, purge, transactions
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.records import Record, instances
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
@@ -124,8 +124,8 @@ def delete_alone(view: View, fields: Fields, index: int) -> bool:
 def delete(view: View, fields: Fields, index: int) -> bool:
     """Delete the instances on some nodes, and with the last instance the database.
 
-    fields: name, nodes (null: all), hard: remove the files too, but on the nodes `spared`. Returns whether there was
-    an instance to delete.
+    fields: name, nodes (null: all), hard: remove the files too, but on the nodes `spared`; keeps_permissions, which
+    may be missing. Returns whether there was an instance to delete.
     """
     record = view.get("records", fields["name"].lower())
     if record is None:
@@ -135,7 +135,7 @@ def delete(view: View, fields: Fields, index: int) -> bool:
     if not nodes:
         return False
     if len(nodes) == len(there):
-        _forget_database(view, record)
+        _forget_database(view, record, fields.get("keeps_permissions", False))
     else:
         changed = record["Topology"]
         for tag in nodes:
@@ -160,8 +160,10 @@ def forget_node(view: View, tag: str, index: int) -> None:
     instance_files.forget_node(view, tag)
 
 
-def _forget_database(view: View, record: Record) -> None:
+def _forget_database(view: View, record: Record, keeps_permissions: bool = False) -> None:
     key = record["DatabaseName"].lower()
+    if not keeps_permissions:
+        certificates.forget_database(view, key)
     view.delete("records", key)
     view.delete("creating", key)
     view.delete(backups.STATUSES, key)

@@ -136,13 +136,16 @@ class DatabaseRecords:
         raise AssertionError("RECORD_UPDATE_TRIES_MAX is at least 1")
 
     async def delete(
-        self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None
-    ) -> tuple[int, bool]:
+        self, name: str, hard: bool, nodes: list[str] | None = None, spared: list[str] | None = None,
+        keeps_permissions: bool = False,
+    ) -> tuple[int, bool]:  # fmt: skip
         """Delete a database, or its instances on some nodes; returns the raft index and whether there was any.
 
         hard: the files go too, but on the nodes `spared`. Each node removes its own files, see `InstanceFiles`.
+        keeps_permissions: certificates go on naming it, for the next attempt after a failed creation or restore.
         """
         fields = {"name": name, "hard": hard, "nodes": nodes, "spared": spared or []}
+        fields |= {"keeps_permissions": True} if keeps_permissions else {}
         index, found = await self._replica.driver.propose("database.delete", fields, 2)
         await self.purge()
         return index, bool(found)
