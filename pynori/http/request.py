@@ -46,6 +46,7 @@ from pynori.limits import REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MA
 from pynori.runtime.address import at_host
 from pynori.server.audit import AuditLog
 from pynori.server.open_database import OpenDatabase
+from pynori.server.operations import Operation, Operations
 from pynori.server.server import Server
 
 Form = TypeVar("Form")
@@ -342,6 +343,17 @@ class Request:
         """Add to the request's line in the audit log what its body names. Never pass a secret."""
         if self.audit_line is not None:
             self.audit_line.details.update(details)
+
+    def start_operation(self, operations: Operations, kind: str, description: str, id: int = 0) -> Operation:
+        """Begin an operation of the caller. id: the one that the client has taken; 0: a new one."""
+        operation = operations.start(id or operations.next_id(), kind, description, self.caller.id)
+        self.note_operation(operation)
+        return operation
+
+    def note_operation(self, operation: Operation) -> None:
+        """Let the audit log take the operation's outcome for that of the request."""
+        if self.audit_line is not None:
+            self.audit_line.follow_operation(operation)
 
     def release(self) -> None:
         """Give a large body and its part of the budget back."""

@@ -92,6 +92,27 @@ async def settle(reply: Reply) -> Answer:
     return await reply
 
 
+async def as_async(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    if isinstance(chunks, AsyncIterator):
+        async for piece in chunks:
+            yield piece
+    else:
+        for piece in chunks:
+            yield piece
+
+
+async def close_chunks(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> None:
+    """Close the producer, which releases the snapshot that it holds."""
+    if isinstance(chunks, AsyncIterator):
+        end = getattr(chunks, "aclose", None)
+        if end is not None:
+            await end()
+    else:
+        end = getattr(chunks, "close", None)
+        if end is not None:
+            end()
+
+
 def json_response(value: Any, status: int = 200, fields: bytes = b"") -> Response:
     return Response(status, encode_json(value), fields)
 

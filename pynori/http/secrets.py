@@ -6,6 +6,7 @@ import re
 from typing import Any, Protocol
 
 from pynori.http.access import Permission
+from pynori.runtime.address import without_users
 
 # Names of fields that hold a secret, in RavenDB's connection strings and backup settings.
 SECRET_NAME = re.compile(
@@ -13,7 +14,6 @@ SECRET_NAME = re.compile(
     r"^arguments$",
     re.IGNORECASE,
 )
-USER_OF_URL = re.compile(r"(?<=://)[^/?#\s]*@")
 
 
 class Asker(Protocol):
@@ -33,7 +33,7 @@ def without_secrets(value: Any) -> Any:
         return {name: None if _is_secret(name, each) else without_secrets(each) for name, each in value.items()}
     if isinstance(value, list):
         return [without_secrets(each) for each in value]
-    return USER_OF_URL.sub("", value) if isinstance(value, str) else value
+    return without_users(value) if isinstance(value, str) else value
 
 
 def _is_secret(name: str, value: Any) -> bool:

@@ -17,6 +17,8 @@ from pynori.documents.database import Database
 from pynori.errors import with_our_errors
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse
+from pynori.http.response import as_async as as_async
+from pynori.http.response import close_chunks as close_chunks
 from pynori.limits import GIL_STEP_SIZE_BYTES, STREAM_CHUNK_SIZE_BYTES
 from pynori.queries import threads
 from pynori.runtime import gil
@@ -41,15 +43,6 @@ async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterato
         yield b"".join(held)
 
 
-async def as_async(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
-    if isinstance(chunks, AsyncIterator):
-        async for piece in chunks:
-            yield piece
-    else:
-        for piece in chunks:
-            yield piece
-
-
 async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
     """Pieces of which one may take long. Their producer is closed at the end, once no thread is inside it."""
     loop = asyncio.get_running_loop()
@@ -68,18 +61,6 @@ async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
             yield joined
     finally:
         step.add_done_callback(close)
-
-
-async def close_chunks(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> None:
-    """Close the producer, which releases the snapshot that it holds."""
-    if isinstance(chunks, AsyncIterator):
-        end = getattr(chunks, "aclose", None)
-        if end is not None:
-            await end()
-    else:
-        end = getattr(chunks, "close", None)
-        if end is not None:
-            end()
 
 
 async def read_ahead(stream: StreamResponse, size_bytes: int) -> Response | StreamResponse:

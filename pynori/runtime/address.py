@@ -8,6 +8,7 @@ An address opens nothing; `sockets.py` listens at it, or dials it.
 
 from __future__ import annotations
 
+import re
 from dataclasses import dataclass
 from urllib.parse import unquote, urlsplit
 
@@ -86,6 +87,11 @@ def with_scheme(text: str, scheme: str = "http") -> str:
 def at_host(url: str, host_and_port: str) -> str:
     """The URL with another host and port, such as those under which a client reaches the server."""
     return f"{url.partition('://')[0]}://{host_and_port}"
+
+
+def without_users(text: str) -> str:
+    """The text without the user and the password of each URL in it."""
+    return re.sub(r"(?<=://)[^/?#\s]*@", "", text)
 
 
 def is_secure(url: str) -> bool:

@@ -49,6 +49,7 @@ class Operation:
         "id",
         "killed",
         "kind",
+        "on_end",
         "owner",
         "status",
     )
@@ -59,6 +60,7 @@ class Operation:
         self.classes = CLIENT_CLASSES.get(kind, ("", ""))
         self.description = description
         self.owner = ""  # the id of the caller who began it; "": the server itself, or it has no certificates
+        self.on_end: Callable[[BaseException | None], None] | None = None  # gets the error, if it has failed
         self._on_change = on_change
         self._progress: dict[str, Any] | None = None
         self.killed = asyncio.Event()
@@ -89,20 +91,22 @@ class Operation:
         message = str(error) or type(error).__name__
         result = {"Type": wire_name, "StatusCode": status_code, "Message": message, "Error": f"{wire_name}: {message}"}
         canceled = self.killed.is_set() or isinstance(error, OperationCanceled | asyncio.CancelledError)
-        self._end("Canceled" if canceled else "Faulted", result)
+        self._end("Canceled" if canceled else "Faulted", result, error)
 
     def check_killed(self) -> None:
         """Raises: OperationCanceled when somebody has asked the operation to end."""
         if self.killed.is_set():
             raise OperationCanceled(f"Operation {self.id} was ended on request")
 
-    def _end(self, status: str, result: dict[str, Any]) -> None:
+    def _end(self, status: str, result: dict[str, Any], error: BaseException | None = None) -> None:
         if self.status == "InProgress":
             self.status = status
             self._result = result
             self._finished = self._clock.now()
+            if self.on_end is not None:
+                self.on_end(error)
             self._changed()
-            self._on_change = None  # its result may outlive the open database
+            self.on_end = self._on_change = None  # its result may outlive the open database
 
     def _changed(self) -> None:
         if self._on_change is not None:
@@ -148,6 +152,8 @@ class Operations(Part):
     def next_id(self) -> int:
         """An id that no other operation here has."""
         self._last_id += 1
+        while self._find(self._last_id) is not None:
+            self._last_id += 1
         return self._last_id
 
     def start(self, id: int, kind: str, description: str, owner: str = "") -> Operation:
@@ -157,7 +163,8 @@ class Operations(Part):
             raise InvalidArgument(f"Operation {id} exists already")
         if len(self._running) >= limits.OPERATIONS_RUNNING_MAX:
             raise Overloaded(f"OPERATIONS_RUNNING_MAX: {limits.OPERATIONS_RUNNING_MAX} operations are running")
-        self._last_id = max(self._last_id, id)
+        if id <= limits.OPERATION_ID_FOLLOWED_MAX:
+            self._last_id = max(self._last_id, id)
         operation = self._running[id] = Operation(id, kind, description, self._clock, self._on_change)
         operation.owner = owner
         return operation

@@ -121,7 +121,7 @@ def eventually(holds: Callable[[], Any]) -> None:
 
 
 def audit_lines(folder: Path) -> list[dict[str, Any]]:
-    return [json.loads(line) for path in sorted(folder.glob("*.log")) for line in path.read_text().splitlines()]
+    return [json.loads(line) for path in sorted(folder.glob("*.log")) for line in path.read_text().split("\n")[:-1]]
 
 
 @contextmanager

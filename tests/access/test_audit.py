@@ -14,7 +14,7 @@ from pynori.cli.main import cli
 from pynori.errors import CannotStart
 from pynori.runtime.clock import ManualClock
 from pynori.server.audit import AuditLog
-from tests.access.conftest import CERTIFICATES, Client, Node, audit_lines
+from tests.access.conftest import CERTIFICATES, Client, Node, audit_lines, eventually
 from tests.http.conftest import opened_api
 
 DAY_MS = 24 * 3_600_000
@@ -54,6 +54,53 @@ def test_who_did_what(node: Node) -> None:
     put, deleted = (each for each in lines if each.get("details", {}).get("thumbprint") == user.thumbprint)
     assert put["details"]["rights"]["permissions"] == {"own": "Admin"} and deleted["name"] == "Server Certificate"
     assert lines[-1]["outcome"] == "refused" and user.thumbprint in lines[-1]["reason"]
+
+
+def outcomes(node: Node, client: Client) -> list[str]:
+    lines = audit_lines(node.server.settings.audit_directory)
+    return [each["outcome"] for each in lines if "action" in each and each["thumbprint"] == client.thumbprint]
+
+
+@pytest.mark.parametrize(
+    ("line", "body", "outcome"),
+    [
+        ("DELETE /databases/own/queries", {"Query": "from Nothing"}, "done"),
+        ("PATCH /databases/own/queries", {"Query": "from Notes update { throw 's3cret' }"}, "failed"),
+        ("POST /databases/own/admin/revisions/config/enforce", {}, "done"),
+        ("GET /databases/own/export", None, "done"),
+        ("POST /databases/own/smuggler/export", {}, "done"),
+        ("POST /databases/own/smuggler/import", b'{"Docs":[', "failed"),
+        ("POST /databases/own/import?collection=Words", b"word\none\n", "done"),
+        ("POST /admin/compact", {"DatabaseName": "missing"}, "failed"),
+        ("POST /admin/restore/database", {"DatabaseName": "own", "BackupLocation": "missing"}, "failed"),
+    ],
+)
+def test_the_outcome_of_long_work(node: Node, monkeypatch: pytest.MonkeyPatch, line: str, body, outcome: str) -> None:
+    """It follows the line that says `begun`, also when the caller has used up its budget of lines."""
+    operator = node.user("Operator")
+    monkeypatch.setattr(limits, "AUDIT_FREQUENT_LINES_MAX", 0)
+    operator.send(*line.split(), body).read()
+    eventually(lambda: outcomes(node, operator) != ["begun"])
+    assert outcomes(node, operator) == ["begun", outcome]
+    assert "s3cret" not in json.dumps(audit_lines(node.server.settings.audit_directory))
+
+
+def test_canceled_work(node: Node) -> None:
+    """An operation that is killed and an export that is not read are not done."""
+    writer, reader = node.user(own="ReadWrite"), node.user(own="Read")
+    writer.connection.request("POST", "/databases/own/smuggler/import", headers={"Content-Length": "1000"})
+    eventually(lambda: outcomes(node, writer) == ["begun"])
+    id = audit_lines(node.server.settings.audit_directory)[-1]["details"]["operation"]
+    node.root.call("POST", f"/databases/own/operations/kill?id={id}", status=204)
+    reader.call("HEAD", "/databases/own/export")
+    eventually(lambda: outcomes(node, writer) == outcomes(node, reader) == ["begun", "canceled"])
+
+
+def test_a_long_value_hides_no_other(node: Node) -> None:
+    """Each value of the query string is cut by itself."""
+    node.root.call("DELETE", f"/databases/own/indexes?value={'%01' * 2_000}&name=Wanted", status=204)
+    cut = "?" * limits.AUDIT_QUERY_VALUE_SIZE_MAX + "…"
+    assert audit_lines(node.server.settings.audit_directory)[-1]["query"] == {"value": cut, "name": "Wanted"}
 
 
 def test_no_secrets(node: Node) -> None:

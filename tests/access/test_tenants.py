@@ -72,7 +72,7 @@ def test_detours(tenant: Client) -> None:
 
 
 def test_a_reader_changes_nothing(node: Node) -> None:
-    """Not by an update clause, and not by the functions of a patch within a projection."""
+    """Not by an update clause, and not by the functions of a patch within a projection or an export."""
     reader = node.user(own="Read")
     before = reader.call("GET", f"{OWN}/export")
     calls = ("put('new', {})", "del('a')", "incrementCounter(n, 'c', 1)", "timeseries(n, 't').append(new Date(), 1)")
@@ -81,7 +81,16 @@ def test_a_reader_changes_nothing(node: Node) -> None:
         for path in ("queries", "streams/queries"):
             with suppress(IncompleteRead):  # a stream fails behind its status
                 Client(node, reader.credential).send("POST", f"{OWN}/{path}", {"Query": query}).read()
+    for call in calls:
+        reader.send("POST", f"{OWN}/smuggler/export", {"TransformScript": f"var n = this; {call}"}).read()
     assert reader.call("GET", f"{OWN}/export") == before
+
+
+def test_a_reader_cannot_use_up_the_ids_of_operations(node: Node, tenant: Client) -> None:
+    """After an export under the highest id, others still get ids that they can use."""
+    node.user(own="Read").call("POST", f"{OWN}/smuggler/export?operationId={2**63 - 1}", {})
+    id = tenant.call("GET", f"{OWN}/operations/next-operation-id")["Id"]
+    tenant.call("POST", f"{OWN}/smuggler/export?operationId={id}", {})
 
 
 def test_limits_are_the_operators(node: Node) -> None:
@@ -141,6 +150,8 @@ def test_connection_strings(node: Node) -> None:
     tenant.refusal("POST", put, {"Watcher": task | {"ConnectionStringName": "open"}})
     tenant.call("POST", put, {"Watcher": task | {"ConnectionStringName": "fixed"}})
     assert tenant.call("GET", f"{base}/tasks")["OngoingTasks"][0]["DestinationDatabase"] == "copy"
+    marked = tenant.call("POST", put, {"Watcher": task | {"ConnectionStringName": "fixed", "ServerWideTaskId": 1}})
+    node.root.call("DELETE", f"{base}/admin/tasks?type=Replication&id={marked['TaskId']}")
     strings = "admin/connection-strings"
     for path in ("tasks", "admin/record", strings, f"{strings}?type=Sql&connectionStringName=MyKey"):
         assert "s3cret" in json.dumps(node.root.call("GET", f"{base}/{path}"))
@@ -190,6 +201,9 @@ def test_names_and_settings_reach_no_file(certificates, tmp_path: Path, dead_url
             index = {"Name": name, "Maps": ["from n in docs.Notes select new { n.Place }"]}
             tenant.send("PUT", f"{OWN}/admin/indexes", {"Indexes": [index]}).read()
         assert b"private" not in tenant.call("GET", f"{OWN}/export")
+        for route in ROUTES:
+            if route.method == "GET":
+                assert bytes(tmp_path / "data") not in tenant.send("GET", route.path.replace("{db}", "own")).read()
         assert not any(path.is_socket() for path in tmp_path.rglob("*"))
     assert sorted(path.name for path in tmp_path.iterdir()) == ["data", "outside.csv"]
     assert outside.read_text() == "word\nprivate\n"

@@ -1,7 +1,8 @@
-"""Backups and replication take a tenant to no other place, and show it no secret."""
+"""Backups, dumps and replication take a tenant to no other place, and show it no secret."""
 
 from __future__ import annotations
 
+import gzip
 import json
 from collections.abc import Iterator
 from pathlib import Path
@@ -11,6 +12,7 @@ import pytest
 from pynori.security.files import write_private
 from pynori.security.keys import Key
 from tests.access.conftest import Client, Node, audit_lines, eventually, started
+from tests.dumps.remote import dump_of
 from tests.secured import HOSTS
 
 OWN = "/databases/own"
@@ -23,7 +25,7 @@ def pair(certificates, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tup
     root, audit = tmp_path_factory.mktemp("backups"), tmp_path_factory.mktemp("audit")
     with (
         started(certificates, backup_root=root, audit_directory=audit) as first,
-        started(certificates, backup_root=root) as second,
+        started(certificates, backup_root=root, audit_directory=audit / "second") as second,
     ):
         first.root.call("PUT", f"/admin/cluster/node?url={second.url}", status=204)
         first.create("own")
@@ -60,6 +62,9 @@ def test_a_backup_on_another_node(pair: tuple[Node, Node]) -> None:
     paths = (state, f"{OWN}/admin/record", f"{OWN}/tasks", f"/periodic-backup/status?name=own&taskId={id}")
     assert key not in json.dumps([there.call("GET", path) for path in paths])
     assert key not in json.dumps(audit_lines(first.server.settings.audit_directory))
+    for each, wanted in ((first, [("begun", "B")]), (second, [("begun", None), ("done", None)])):
+        lines = [line for line in audit_lines(each.server.settings.audit_directory) if "/backup/database" in str(line)]
+        assert [(line["outcome"], line["details"].get("node")) for line in lines] == wanted
     outsider = first.user(other="Admin")
     outsider.refusal("GET", paths[-1])
     outsider.refusal("POST", f"/admin/backup-task/delay?database=own&taskId={id}&duration=01:00:00")
@@ -81,6 +86,38 @@ def test_replication_from_another_cluster(node: Node, certificates) -> None:
         eventually(lambda: b"travels" in node.root.send("GET", "/databases/received/docs?id=travels").read())
         eventually(lambda: b"lacks the permission" in sender.root.send("GET", "/databases/sent/tasks").read())
     node.root.call("GET", "/databases/other/docs?id=travels", status=404)
+
+
+def test_the_password_of_a_link(node: Node, dead_url: str) -> None:
+    """A reader does not see it, and the error, which is logged too, does not hold it."""
+    string = {"Database": "copy", "TopologyDiscoveryUrls": [dead_url.replace("//", "//user:s3cret@")]}
+    node.create("linked", RavenConnectionStrings={"a": string}, ExternalReplications=[{"ConnectionStringName": "a"}])
+    links = "/databases/linked/replication/active-connections"
+    eventually(lambda: b"was not found" in node.root.send("GET", links).read())
+    assert "s3cret" not in node.root.call("GET", links)["OutgoingConnections"][0]["Error"]
+    assert "s3cret" not in json.dumps(node.user(linked="Read").call("GET", links))
+
+
+def test_a_dump_lends_no_permission(node: Node, dead_url: str) -> None:
+    """Each part goes in and out only for those who may use its own route."""
+    node.create("dumped")
+    base = "/databases/dumped"
+    record = {
+        "Expiration": {"Disabled": False}, "LockMode": "PreventDeletesError",
+        "RavenConnectionStrings": {"a": {"Database": "other", "TopologyDiscoveryUrls": [dead_url]}},
+        "ExternalReplications": [{"ConnectionStringName": "a", "Disabled": True}],
+        "Settings": [{"Limits.MaxSizeInMb": "900"}],
+    }  # fmt: skip
+    index = {"Type": "Map", "IndexDefinition": {"Name": "I", "Maps": ["from n in docs.Notes select new { n.Place }"]}}
+    before, parts = node.root.call("GET", f"{base}/admin/record"), {*record, "Indexes"}
+    writer, admin, operator = node.user(dumped="ReadWrite"), node.user(dumped="Admin"), node.user("Operator")
+    for client, allowed in ((writer, set()), (admin, {"Expiration", "Indexes"}), (operator, parts - {"Settings"})):
+        client.call("POST", f"{base}/smuggler/import", dump_of(DatabaseRecord=record, Indexes=[index]))
+        after = node.root.call("GET", f"{base}/admin/record")
+        assert {part for part in parts if after.get(part) != before.get(part)} == allowed
+    for client, shown in ((writer, (False, False)), (admin, (True, False)), (operator, (True, True))):
+        dump = gzip.decompress(client.call("POST", f"{base}/smuggler/export", {"CompressionAlgorithm": "Gzip"}))
+        assert (b"Expiration" in dump, dead_url.encode() in dump) == shown
 
 
 def test_an_encrypted_database(certificates, tmp_path: Path) -> None:

@@ -6,12 +6,15 @@ from datetime import timedelta
 from typing import Any
 from urllib.parse import quote
 
+import msgspec
+
 from pynori.cluster.commands.backups import SERVER_WIDE
 from pynori.errors import InvalidArgument
 from pynori.http.access import Permission
 from pynori.http.backup_rights import admit_backup, admit_steering
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
+from pynori.http.secrets import shown_to
 from pynori.replication.relay import relay
 from pynori.runtime.clock import wire_time
 from pynori.server.backups import shapes
@@ -19,6 +22,7 @@ from pynori.server.backups.definition import configuration_of, plan_of
 from pynori.server.backups.status import FEATURE
 from pynori.server.bodies import SWITCH, TEXTS, duration_ms, typed
 from pynori.server.ongoing import BACKUP, known_task, named
+from pynori.server.operations import Operation
 from pynori.server.responsible import responsible_node
 
 # ---- one database
@@ -31,7 +35,7 @@ async def back_up(request: Request) -> Response:
     await admit_backup(request, configuration, request.open_database().record)
     is_full, operation_id = not given.get("Incremental"), request.number("operationid", 0)
     run = server.backups.start_once(request.open_database(), configuration, is_full, operation_id, request.caller.id)
-    return _started(server.node_tag, run.operation.id)
+    return _started(request, run.operation)
 
 
 async def start(request: Request) -> Response:
@@ -39,12 +43,15 @@ async def start(request: Request) -> Response:
     server, is_full = request.server, request.flag("isfullbackup", True)
     task = _steered_task(request, request.database_name)
     if answer := await _passed_on(request, request.database_name, task, isFullBackup=str(is_full).lower()):
+        if request.audit_line is not None:  # the log of that node has the outcome
+            begun = msgspec.json.decode(answer.body)
+            request.audit_line.begin(operation=begun["OperationId"], node=begun["OperationNodeTag"])
         return answer
     plan = plan_of(task)
     wanted = dict.fromkeys(plan.configuration.destinations, is_full)
     # Like a scheduled run it belongs to the database's admins. The caller may be a node that has passed it on.
     run = server.backups.start_task(request.open_database(), plan, wanted)
-    return _started(server.node_tag, run.operation.id)
+    return _started(request, run.operation)
 
 
 async def delay(request: Request) -> Response:
@@ -63,7 +70,7 @@ def status(request: Request) -> Response:
     database, task_id = request.named_database(), request.number("taskid", 0)
     request.require(Permission.READ, "the status of a backup", database)
     found = shapes.status(task_id, request.server.backups.status(database, task_id))
-    return json_response({"IsSharded": False, "Status": found})
+    return json_response({"IsSharded": False, "Status": shown_to(request, found)})
 
 
 def _steered_task(request: Request, database: str) -> dict[str, Any]:
@@ -85,8 +92,10 @@ async def _passed_on(request: Request, name: str, task: dict[str, Any], **query:
     return None if answer is None else Response(200, answer)
 
 
-def _started(node: str, operation_id: int) -> Response:
-    return json_response({"OperationId": operation_id, "OperationNodeTag": node, "ResponsibleNode": node})
+def _started(request: Request, operation: Operation) -> Response:
+    request.note_operation(operation)
+    node = request.server.node_tag
+    return json_response({"OperationId": operation.id, "OperationNodeTag": node, "ResponsibleNode": node})
 
 
 # ---- all databases

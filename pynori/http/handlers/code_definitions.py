@@ -66,6 +66,7 @@ async def put(request: Request, kind: str, check: Callable[[Request, Definition]
     if not isinstance(given, list) or not given:
         raise InvalidArgument(f"the body must hold '{kind}', a list of definitions")
     definitions = [definition_of(each) for each in given]
+    request.note(names=[each["Name"] for each in definitions])
     for each in definitions:
         check(request, each)
     await request.server.state.definitions.register(kind, existing_database(request), definitions)

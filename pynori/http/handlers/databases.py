@@ -26,7 +26,9 @@ from pynori.server.tenants.settings import stated_limits, with_limits_of
 
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Parts of a record without secrets, in which users may give any name to a field or a collection.
-DEFINITIONS = ("Indexes", "AutoIndexes", "IndexesHistory", "Revisions", "TimeSeries", "ConflictSolverConfig")
+DEFINITIONS = (
+    "Indexes", "AutoIndexes", "IndexesHistory", "RollingIndexes", "Revisions", "TimeSeries", "ConflictSolverConfig"
+)  # fmt: skip
 
 
 async def create(request: Request) -> Response:
@@ -237,9 +239,7 @@ def compact(request: Request) -> Response:
         raise InvalidArgument("the body must hold 'DatabaseName', a string")
     request.note(database=name)
     server = request.server
-    operation = server.operations.start(
-        server.operations.next_id(), "DatabaseCompact", f"Compacting database: {name}"
-    )
+    operation = request.start_operation(server.operations, "DatabaseCompact", f"Compacting database: {name}")
     try:
         server.databases.start_compaction(name, operation)
     except PynoriError as error:

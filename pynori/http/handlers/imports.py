@@ -36,8 +36,7 @@ async def post(request: Request) -> Response | StreamResponse:
     options = options_of(request)
     if request.fields.get(b"content-type", b"").lower().startswith(b"multipart/"):
         raise InvalidArgument("the body must be the file itself, not a form; with curl, use --data-binary @FILE")
-    id = request.number("operation-id", 0) or operations.next_id()
-    operation = operations.start(id, "DatabaseImport", "Import", request.caller.id)
+    operation = request.start_operation(operations, "DatabaseImport", "Import", request.number("operation-id", 0))
     upload = Upload(request, options, operation)
     try:
         answer = await request.server.imports.run(operation, upload.run)

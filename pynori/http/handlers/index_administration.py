@@ -58,6 +58,7 @@ async def disable(request: Request) -> Response:
 async def set_lock(request: Request) -> Response:
     """Set whether the definitions of indexes may change."""
     body = request.json_object()
+    request.note(mode=body.get("Mode"), indexes=index_names(body))
     await request.open_database().indexes.set_lock(index_names(body), body.get("Mode"))
     return Response(204)
 
@@ -65,6 +66,7 @@ async def set_lock(request: Request) -> Response:
 async def set_priority(request: Request) -> Response:
     """Set the priority of indexes."""
     body = request.json_object()
+    request.note(priority=body.get("Priority"), indexes=index_names(body))
     await request.open_database().indexes.set_priority(index_names(body), body.get("Priority"))
     return Response(204)
 

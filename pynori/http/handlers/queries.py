@@ -180,14 +180,13 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
         index_names=request.texts("waitforspecificindexes"),
         needs_indexes=request.flag("throwontimeoutinwaitforindexes", True),
     )
-    id = request.number("operationid", 0) or opened.operations.next_id()
-    operation = opened.operations.start(id, kind, asked.text[:200], request.caller.id)
+    operation = request.start_operation(opened.operations, kind, asked.text[:200], request.number("operationid", 0))
 
     async def run() -> None:
         killed = asyncio.ensure_future(operation.killed.wait())
         try:
             prepared = await prepared_for(request, asked)
-            reason = OperationCanceled(f"Operation {id} was ended on request")
+            reason = OperationCanceled(f"Operation {operation.id} was ended on request")
             killed.add_done_callback(lambda _: prepared.job.cancel(reason))
             result = await by_query.run(prepared, server.query_threads, work, options, operation, server.clock)
             await waits.for_indexes(opened.database.last_etag, None)
@@ -201,7 +200,7 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
             killed.cancel()
 
     server.tasks.start(f"{kind} of {opened.name}", run())
-    return json_response({"OperationId": id, "OperationNodeTag": server.node_tag})
+    return json_response({"OperationId": operation.id, "OperationNodeTag": server.node_tag})
 
 
 async def stream(request: Request, asked: QueryRequest) -> Answer:

@@ -13,6 +13,7 @@ from pynori.http.access import Permission
 from pynori.http.handlers.databases import named_record
 from pynori.http.request import Request
 from pynori.http.response import Response, StreamResponse, encode_json, json_response
+from pynori.http.secrets import shown_to
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
@@ -93,7 +94,7 @@ def connections(request: Request) -> Response:
     return json_response(
         {
             "IncomingConnections": [incoming_shape(link) for link in replication.incoming],
-            "OutgoingConnections": [outgoing_shape(link) for link in replication.outgoing],
+            "OutgoingConnections": shown_to(request, [outgoing_shape(link) for link in replication.outgoing]),
         }
     )
 

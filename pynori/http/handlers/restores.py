@@ -48,11 +48,11 @@ def start(request: Request) -> Response:
         bool(body.get("DisableOngoingTasks")), bool(body.get("SkipIndexes")),
     )  # fmt: skip
     server, name = request.server, body.get("DatabaseName") or ""
-    request.note(database=name)
-    id = request.number("operationid", 0) or server.operations.next_id()
-    operation = server.operations.start(id, "DatabaseRestore", f"Database restore: {name}", request.caller.id)
+    request.note(database=name, source=str(order.backups), last_file=order.last_file)
+    id = request.number("operationid", 0)
+    operation = request.start_operation(server.operations, "DatabaseRestore", f"Database restore: {name}", id)
     server.tasks.start(f"restore of {name}", Restore(server, name, order, operation).run())
-    return json_response({"OperationId": id, "OperationNodeTag": server.node_tag})
+    return json_response({"OperationId": operation.id, "OperationNodeTag": server.node_tag})
 
 
 def _backups(

@@ -105,8 +105,7 @@ def start(
 ) -> Response:
     """Run the steps as an operation. counted: the name of `tally.changed` in its result."""
     opened, server = request.open_database(), request.server
-    id = request.number("operationid", 0) or opened.operations.next_id()
-    operation = opened.operations.start(id, kind, kind, request.caller.id)
+    operation = request.start_operation(opened.operations, kind, kind, request.number("operationid", 0))
     rate, began_ms = options.get("MaxOpsPerSecond"), server.clock.monotonic_ms()
 
     def shape() -> dict[str, Any]:

@@ -81,8 +81,8 @@ def _options_of(request: Request, json: bytes) -> DumpOptions:
 @asynccontextmanager
 async def _operation(request: Request, kind: str) -> AsyncIterator[tuple[Operation, DumpResult]]:
     operations, result = request.open_database().operations, DumpResult(request.server.clock)
-    id = request.number("operationid", 0) or operations.next_id()
-    operation = operations.start(id, kind, "Export" if kind == "DatabaseExport" else "Import", request.caller.id)
+    description = "Export" if kind == "DatabaseExport" else "Import"
+    operation = request.start_operation(operations, kind, description, request.number("operationid", 0))
     operation.classes = f"{RESULT_CLASS}+SmugglerProgress", RESULT_CLASS
     try:
         await asyncio.to_thread(import_module, "pynori.server.dumps")

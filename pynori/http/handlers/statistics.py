@@ -6,6 +6,7 @@ from typing import Any
 
 from pynori.documents import contents, counters
 from pynori.documents.kinds import Kind
+from pynori.http.access import Permission
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
 from pynori.http.shapes import size_shape
@@ -106,4 +107,5 @@ def storage_report(request: Request) -> Response:
             "Trees": trees,
         },
     }
-    return json_response({"BasePath": str(opened.database.directory or ""), "Results": [environment]})
+    directory = opened.database.directory if request.may(Permission.OPERATOR) else None
+    return json_response({"BasePath": str(directory or ""), "Results": [environment]})

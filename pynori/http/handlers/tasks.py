@@ -112,7 +112,6 @@ async def put(request: Request) -> Response:
 async def put_backup(request: Request) -> Response:
     """Define a backup task, or define it anew when its TaskId is given."""
     task = named(BACKUP, {**request.json_object(), "CreatedAt": wire_time(request.server.clock.now())})
-    task.pop(ORIGIN, None)
     # A database admin can start or switch on any task of the record, so even one that is off has to be allowed.
     if not task["Disabled"] or not request.may(Permission.OPERATOR):
         await admit_backup(request, configuration_of(task), record_of(request))
@@ -121,6 +120,7 @@ async def put_backup(request: Request) -> Response:
 
 async def define(request: Request, kind: TaskType, task: dict[str, Any]) -> Response:
     state, task_id = request.server.state, 0
+    task.pop(ORIGIN, None)  # with the mark of a server-wide task, not even an operator could end it
 
     def change(record: Record) -> None:
         nonlocal task_id
