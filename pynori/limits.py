@@ -422,6 +422,7 @@ DATABASES_OPENING_MAX: Final = 4  # databases that open at the same time
 DATABASES_PRELOADED_MAX: Final = 32  # a node with no more databases opens all at its start, and so knows their faults
 DATABASE_IDLE_POLL_MS: Final = 1_000
 FILES_PER_ENVIRONMENT: Final = 5  # of a database or an index: folder, lock, data, and two journals at a change
+FILES_PER_ENCRYPTED_ENVIRONMENT: Final = FILES_PER_ENVIRONMENT + 2  # its seals, and the memory of its decrypted pages
 FILES_UNLOAD_PERCENT: Final = 25  # with fewer of the process's open files free, unused databases are unloaded
 FILES_WARN_PERCENT: Final = 20  # with fewer, health is degraded
 FILES_RESERVED_PERCENT: Final = 15  # for connections: no database or index is opened with these

@@ -28,6 +28,7 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.rand import Rand
 from pynori.runtime.tasks import Tasks
 from pynori.security.key_ring import KeyRing
+from pynori.server import open_files
 from pynori.server.compaction import check_compactable, compact
 from pynori.server.database_files import DatabaseFiles
 from pynori.server.database_keys import DatabaseKeys
@@ -117,9 +118,9 @@ class Databases(OpenDatabases):
             raise Unavailable("The server is stopping")
         self._refuse_restoring(name)
         if not self._state.records.has(name):
-            if record.get("Encrypted"):
+            if is_encrypted := bool(record.get("Encrypted")):
                 record = await self.keys.placed(record, replication_factor)
-            await self.loading.make_room(name, 1 + len(record["Indexes"]))
+            await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
         async with self.turn(name):
             raft_index, complete = await self._state.records.create(record, replication_factor)
             await self._create_here(complete)
@@ -261,7 +262,7 @@ class Databases(OpenDatabases):
         self._refuse_restoring(name)
         self._restores[name.lower()] = operation
         try:
-            await self.loading.make_room(name, 1)
+            await self.loading.make_room(name, limits.FILES_PER_ENCRYPTED_ENVIRONMENT)
             async with self.turn(name):
                 await self._instances.finish_deletion(name)
                 yield

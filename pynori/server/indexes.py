@@ -67,7 +67,8 @@ class DatabaseIndexes(Indexes, Part):
     def _check_room(self, names: list[str]) -> None:
         new = [name for name in names if self.get(name) is None]
         if new:
-            open_files.check_room(f"Index '{new[0]}'" if len(new) == 1 else f"A set of {len(new)} indexes", len(new))
+            count = open_files.needed_by(len(new), self._database.options.key is not None)
+            open_files.check_room(f"Index '{new[0]}'" if len(new) == 1 else f"A set of {len(new)} indexes", count)
 
     def _defined_by(self, record: Record) -> tuple[Any, ...]:
         return record["Indexes"], record["AutoIndexes"], record["Settings"], self._record.analyzers()

@@ -94,9 +94,10 @@ class Instances:
             return False
         return unloaded.group_id == self._state.records.group_id(key)
 
-    def environments(self, name: str) -> int:
-        """How many a database opens: its own, and those of its indexes."""
-        return 1 + sum(map(len, self._state.definitions.index_tables(name)))
+    def file_count(self, name: str) -> int:
+        """How many files a database opens: its own, and those of its indexes."""
+        environments = 1 + sum(map(len, self._state.definitions.index_tables(name)))
+        return open_files.needed_by(environments, self._state.records.is_encrypted(name))
 
     def _is_due(self, key: str) -> bool:
         """Whether a database has to be opened, closed or removed here."""
@@ -124,7 +125,7 @@ class Instances:
 
     async def open(self, name: str) -> None:
         """Open the instance of a database that has a record; one that is new is made first."""
-        if not open_files.leave_free(limits.FILES_RESERVED_PERCENT, self.environments(name)):
+        if not open_files.leave_free(limits.FILES_RESERVED_PERCENT, self.file_count(name)):
             self._databases.leave_unloaded(name).lacks_files = True
             return
         is_new = self._state.files.is_unmade(name)

@@ -53,10 +53,10 @@ class Loading:
                 self._loads[key] = self._start(self._load(key))
             await asyncio.shield(self._loads[key])
 
-    async def make_room(self, name: str, environments: int) -> None:
+    async def make_room(self, name: str, file_count: int) -> None:
         """Unload others for a new database and its indexes. Raises: Overloaded for want of open files."""
-        await asyncio.shield(self._start(self._unload_surplus(environments)))
-        open_files.check_room(f"Database '{name}'", environments)
+        await asyncio.shield(self._start(self._unload_surplus(file_count)))
+        open_files.check_room(f"Database '{name}'", file_count)
 
     @contextlib.asynccontextmanager
     async def borrowed(self, name: str) -> AsyncIterator[OpenDatabase]:
@@ -83,7 +83,7 @@ class Loading:
         """Unload what is idle or too much, and load what has waited for open files."""
         await asyncio.shield(self._start(self._unload_surplus(0)))
         for key in [key for key, each in self._databases.unloaded.items() if each.lacks_files]:
-            if open_files.leave_free(limits.FILES_RESERVED_PERCENT, 1):
+            if open_files.leave_free(limits.FILES_RESERVED_PERCENT, limits.FILES_PER_ENVIRONMENT):
                 with contextlib.suppress(Overloaded):  # the next look tries again
                     await self.load(key)
 
@@ -102,15 +102,15 @@ class Loading:
         try:
             async with self._gate:
                 if instances.may_load(key):
-                    await self.make_room(key, instances.environments(key))
+                    await self.make_room(key, instances.file_count(key))
                 async with self._databases.turn(key):
                     if instances.may_load(key) and not self._databases.is_closing:
                         await instances.open(key)
         finally:
             del self._loads[key]
 
-    async def _unload_surplus(self, environments: int) -> None:
-        """environments: of a database that is about to open; 0: there is none."""
+    async def _unload_surplus(self, file_count: int) -> None:
+        """file_count: of a database that is about to open; 0: there is none."""
         rules, databases = self.rules, self._databases
         if rules is None:
             return
@@ -119,8 +119,8 @@ class Loading:
         staying = len(databases.open_databases()) - len(loaded)
         for each in sorted(loaded, key=lambda each: each.used_ms):
             is_idle = self._clock.monotonic_ms() - each.used_ms >= rules.idle_ms
-            are_few = len(databases.open_databases()) - staying + bool(environments) <= rules.loaded_max
-            if not is_idle and are_few and open_files.leave_free(limits.FILES_UNLOAD_PERCENT, environments):
+            are_few = len(databases.open_databases()) - staying + bool(file_count) <= rules.loaded_max
+            if not is_idle and are_few and open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count):
                 return
             if each.name.lower() in in_use or databases.has_turn(each.name):
                 continue

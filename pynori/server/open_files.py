@@ -7,16 +7,21 @@ from pynori.errors import Overloaded
 from pynori.runtime import resources
 
 
-def leave_free(percent: int, environments: int = 0) -> bool:
-    """Whether so much of the limit stays free after so many more databases and indexes have opened."""
-    wanted = resources.open_files() + environments * limits.FILES_PER_ENVIRONMENT
+def needed_by(environments: int, is_encrypted: bool) -> int:
+    """The files that so many databases and indexes open."""
+    return environments * (limits.FILES_PER_ENCRYPTED_ENVIRONMENT if is_encrypted else limits.FILES_PER_ENVIRONMENT)
+
+
+def leave_free(percent: int, file_count: int = 0) -> bool:
+    """Whether so much of the limit stays free after so many more files have opened."""
+    wanted = resources.open_files() + file_count
     return wanted * 100 <= resources.open_files_max() * (100 - percent)
 
 
-def check_room(what: str, environments: int) -> None:
-    """Raises: Overloaded when these databases and indexes would take the files that are kept for connections."""
-    if not leave_free(limits.FILES_RESERVED_PERCENT, environments):
-        raise Overloaded(f"{what} needs {environments * limits.FILES_PER_ENVIRONMENT} open files: {shortage()}")
+def check_room(what: str, file_count: int) -> None:
+    """Raises: Overloaded when so many more files would take those that are kept for connections."""
+    if not leave_free(limits.FILES_RESERVED_PERCENT, file_count):
+        raise Overloaded(f"{what} needs {file_count} open files: {shortage()}")
 
 
 def problems() -> list[str]:
