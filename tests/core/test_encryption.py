@@ -1,6 +1,7 @@
 """An encrypted environment shows nothing, notices every change of its files, and reads more than its memory holds."""
 
 import ctypes
+import gc
 import random
 import shutil
 import signal
@@ -17,8 +18,10 @@ from pynori_core.base import CorruptError, WrongKey, xxh3_64_of
 from pynori_core.storage import Env, decrypted_memory, page_budget, set_page_budget
 from pynori_core.tools import Wreck, check
 
+from pynori.runtime import resources
 from pynori.security.keys import Key
 from pynori.security.sodium import unseal
+from pynori.server.open_files import needed_by
 from tests.damage.sample import DATA, PAGE_SIZE, live_records, read_files
 from tests.encrypted import KEY, MARKER, files_with
 
@@ -101,6 +104,14 @@ def test_wrong_keys_change_nothing(folder: Path, opener: type) -> None:
         with pytest.raises(WrongKey, match=words):
             opener(place, key=key)
     assert read_files(folder) == before
+
+
+def test_open_files_are_counted(folder: Path) -> None:
+    """The server reserves what an environment keeps open, and one more for the change of journals."""
+    gc.collect()
+    before = resources.open_files()
+    with Env.open(folder, key=KEY):
+        assert resources.open_files() - before < needed_by(1, is_encrypted=True)
 
 
 def test_changed_pages_are_noticed(folder: Path) -> None:
@@ -216,21 +227,35 @@ def test_a_file_outgrows_its_window(folder: Path) -> None:
     shutil.rmtree(folder)  # more than 1 GB of blocks
 
 
-def test_faults_of_others_stay_theirs(folder: Path) -> None:
-    """A handler that is installed later sees none of the engine's faults, and still reports a real one."""
+@pytest.mark.parametrize(
+    ("first", "later", "reports"),
+    [("pass", "enable()", 1), ("enable()", "disable()", 0), ("pass", "enable(); read(); disable()", 0)],
+)
+def test_faults_of_others_stay_theirs(folder: Path, first: str, later: str, reports: int) -> None:
+    """A handler that comes or goes after pages have gone sees none of the engine's faults. A real one is fatal."""
     program = f"""if True:
-        import ctypes, faulthandler, resource
-        from tests.core.test_encryption import *
+        import ctypes, resource
+        from faulthandler import disable, enable
+        from pynori_core.storage import Env, set_page_budget
+        from tests.encrypted import KEY
+        import pynori.runtime.codecs
+
+        def read():
+            with env.read() as txn:
+                return txn.tree(b"values").get(0).count(b"x")
+
         resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
-        set_page_budget(2 * MIB)
+        {first}
+        set_page_budget({2 * MIB})
         env = Env.open({str(folder)!r}, key=KEY)
-        faulthandler.enable()
-        with env.write() as txn:
-            txn.tree(b"values").put(0, b"x" * 3 * MIB)
-        env.checkpoint()
-        print(env.read().tree(b"values").get(0).count(b"x"), flush=True)
+        old = env.read()
+        for number in reversed(range(12)):  # the last ones are spilled
+            with env.write() as txn:
+                txn.tree(b"values").put(number, b"x" * {MIB})
+        {later}
+        print(read(), flush=True)
         ctypes.string_at(0)
     """
     done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
-    assert (done.stdout, done.returncode) == (f"{3 * MIB}\n", -signal.SIGSEGV), done.stderr
-    assert done.stderr.count("Segmentation fault") == 1
+    assert (done.stdout, done.returncode) == (f"{MIB}\n", -signal.SIGSEGV), done.stderr
+    assert done.stderr.count("Segmentation fault") == reports

@@ -38,14 +38,16 @@ static void pyn_fault_handle(int number, siginfo_t *info, void *context) {
     errno = saved;
     if (mended) return;
     /* A handler that came between two of our installations raises the signal again, and must not get it back. */
-    if (info->si_code <= 0 || pyn_fault_previous.sa_handler == SIG_DFL || pyn_fault_previous.sa_handler == SIG_IGN) {
-        signal(number, SIG_DFL);
-        raise(number);
-    } else if (pyn_fault_previous.sa_flags & SA_SIGINFO) {
-        pyn_fault_previous.sa_sigaction(number, info, context);
-    } else {
+    if (info->si_code > 0 && pyn_fault_previous.sa_handler != SIG_DFL && pyn_fault_previous.sa_handler != SIG_IGN) {
+        if (pyn_fault_previous.sa_flags & SA_SIGINFO) {
+            pyn_fault_previous.sa_sigaction(number, info, context);
+            return;
+        }
+        /* Without the address it mends nothing. A disabled faulthandler just returns, and the fault would repeat. */
         pyn_fault_previous.sa_handler(number);
     }
+    signal(number, SIG_DFL);
+    raise(number);
 }
 
 /* Makes ours the first handler, also when another one has taken its place. `mend` answers 0 for foreign addresses. */

@@ -354,6 +354,8 @@ cdef int env_begin_read(Env* env, Txn* txn) noexcept nogil:
         scratch_unregister(reader)
         error_set(&txn.error, E_CLOSED, "the environment is closing")
         return E_CLOSED
+    if env.pager.window != NULL:
+        windows_keep_handler()
     # The order matters: a map taken after the transaction number is long enough for it.
     txn.id = atomic_load64(&env.published_txn)
     txn.map_pages = atomic_load64(&env.pager.file_pages)
@@ -476,6 +478,8 @@ cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
     mutex_unlock(&env.mutex)
     if txn.error.code != OK:
         return txn.error.code
+    if env.pager.window != NULL:
+        windows_keep_handler()
     scratch_reclaim(&env.scratch)
     if atomic_load64(&env.scratch.used_bytes) > env.collect_bytes:
         collect(env)

@@ -40,6 +40,7 @@ cdef enum:
     WINDOWS_BYTES_MIN = 1048576
     UNIT_BYTES_MIN = 32768                 # and no less than a page of the system
     MAPPINGS_PER_ISLAND = 4                # a stretch of open units takes two, and half of all are left to others
+    OLDER_UNITS_MAX = 1024                 # open in the older views of a window; each may take two mappings
     VIEWS_MAX = 24                         # each is at least twice as large as the one before
 
 cdef enum WindowMark:
@@ -62,6 +63,7 @@ cdef struct PageWindow:
     int descriptor                 # of the memory file
     WindowView views[VIEWS_MAX]    # the last is the newest; faults alone open units of the others
     int view_count
+    int older_units                # opened in the older views since they were shut
     uint8_t* marks                 # WindowMark by page, for the newest view and one unit more
     uint64_t pages_high            # units from this page on were never open
     uint64_t hand                  # first page of the unit that the clock looks at next
@@ -73,12 +75,16 @@ cdef PageWindow* windows = NULL
 cdef PageWindow* windows_hand = NULL
 cdef Mutex windows_mutex           # guards the list and the hand
 cdef ForkMark windows_fork_mark
-cdef uint64_t windows_bytes = 0    # atomic, as the next three
+cdef uint64_t windows_bytes = 0    # atomic, as the next four
 cdef uint64_t windows_bytes_max = WINDOWS_BYTES_DEFAULT
 cdef uint64_t windows_islands = 0
 cdef uint64_t windows_islands_max = 0
+cdef uint64_t windows_may_fault = 0        # a unit that somebody may point into has been closed
 cdef uint64_t unit_bytes = max64(UNIT_BYTES_MIN, getpagesize())
 cdef uint64_t unit_pages = unit_bytes >> PAGE_SHIFT
+# Where the system's pages are larger than ours, one loaded page may take the memory of its whole unit.
+cdef uint64_t open_unit_bytes = unit_bytes if getpagesize() > PAGE_SIZE else 0
+cdef uint64_t loaded_page_bytes = 0 if open_unit_bytes else PAGE_SIZE
 
 
 def decrypted_memory():
@@ -89,6 +95,12 @@ def decrypted_memory():
 cdef void windows_limit(uint64_t size_bytes) noexcept nogil:
     """0: the default."""
     atomic_store64(&windows_bytes_max, max64(size_bytes, WINDOWS_BYTES_MIN) if size_bytes else WINDOWS_BYTES_DEFAULT)
+
+
+cdef void windows_keep_handler() noexcept nogil:
+    """Before a transaction: the program may have replaced the handler. It costs a system call once pages have gone."""
+    if atomic_load64(&windows_may_fault):
+        fault_claim(window_fault)
 
 
 cdef PageWindow* window_make(void* owner) noexcept nogil:
@@ -151,6 +163,8 @@ cdef int window_view(PageWindow* window, uint64_t size_bytes, uint8_t** base) no
     memory_conceal(base[0], size_bytes)
     mutex_lock(&windows_mutex)
     fault_claim(window_fault)
+    if window.drain != NULL:
+        atomic_store64(&windows_may_fault, 1)      # only faults open its units
     mutex_lock(&window.mutex)
     marks = <uint8_t*>realloc(window.marks, count)
     if marks != NULL:
@@ -216,19 +230,20 @@ cdef int window_load(PageWindow* window, uint64_t page, ErrorDetail* error) noex
     if window_store(window, page, window.plain) != 0:
         return disk_error(error, ENOMEM, b"keep", b"a decrypted page", page << PAGE_SHIFT)
     window.marks[page] |= MARK_LOADED
-    window_count(window, PAGE_SIZE, 0)
+    window_count(window, loaded_page_bytes, 0)
     return OK
 
 
 cdef void window_unload(PageWindow* window, uint64_t page) noexcept nogil:
     if window.marks[page] & MARK_LOADED:
         window.marks[page] &= ~MARK_LOADED
-        window_count(window, -<uint64_t>PAGE_SIZE, 0)
+        window_count(window, -loaded_page_bytes, 0)
 
 
 cdef void window_shut_older(PageWindow* window) noexcept nogil:
     """Whole, so that each takes one mapping again."""
     cdef int i
+    window.older_units = 0
     for i in range(window.view_count - 1):
         mprotect(window.views[i].base, window.views[i].size_bytes, PROT_NONE)
 
@@ -255,7 +270,7 @@ cdef int unit_open(PageWindow* window, uint64_t first, ErrorDetail* error) noexc
         if result != OK:
             unit_discard(window, first)
             return result
-        window_count(window, 0, 1 - unit_open_neighbours(window, first))
+        window_count(window, open_unit_bytes, 1 - unit_open_neighbours(window, first))
         window.pages_high = max64(window.pages_high, first + unit_pages)
     window.marks[first] |= MARK_OPEN | MARK_ASKED
     return OK
@@ -288,7 +303,7 @@ cdef void unit_pass(PageWindow* window, uint64_t first) noexcept nogil:
                 return
             window.drain(window.owner, page, window.plain)
     window.marks[first] &= ~MARK_OPEN
-    window_count(window, 0, unit_open_neighbours(window, first) - 1)
+    window_count(window, -open_unit_bytes, unit_open_neighbours(window, first) - 1)
     unit_discard(window, first)
 
 
@@ -308,6 +323,7 @@ cdef void windows_make_room() noexcept nogil:
         return
     mutex_lock(&windows_mutex)
     fault_claim(window_fault)
+    atomic_store64(&windows_may_fault, 1)
     while windows_are_full() and rounds <= 2:
         window = windows_hand
         if window == NULL:
@@ -353,6 +369,9 @@ cdef void window_fault_open(PageWindow* window, int view, uint64_t first) noexce
     error_clear(&error)
     windows_make_room()
     mutex_lock(&window.mutex)
+    window.older_units += view < window.view_count - 1
+    if window.older_units > OLDER_UNITS_MAX:
+        window_shut_older(window)
     if unit_open(window, first, &error) == OK and not unit_admit(window, view, first):
         window_shut_older(window)
         if not unit_admit(window, view, first):
