@@ -12,6 +12,7 @@ from pynori.cli.keys import given_key, key_of, key_option, with_keys
 from pynori.cli.place import database_at
 from pynori.cli.server import with_tls
 from pynori.cli.terminal import end, say
+from pynori.client.backend import ServerBackend
 from pynori.documents.transfer import Parcel, chunk_names, read_parcel
 from pynori.errors import AlreadyExists, BadRequest, OperationFailed, PynoriError
 from pynori.indexes.definition import REPLACEMENT_PREFIX
@@ -24,7 +25,7 @@ from pynori.security.keys import Key
 @with_tls
 @with_keys
 @key_option("--target-key-file", "Encrypt TARGET with this key.  [default: the key that opens SOURCE]")
-@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the copy of an encrypted folder.")
+@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the copy of an encrypted database.")
 def command(source: str, target: str, in_the_clear: bool) -> None:
     """Copy the database SOURCE to TARGET, which is new or empty. Each is a folder or an address.
 
@@ -38,7 +39,12 @@ def command(source: str, target: str, in_the_clear: bool) -> None:
         raise click.UsageError("--in-the-clear and --target-key-file contradict each other")
 
     def target_key(_: Path) -> Key | None:
-        return None if in_the_clear else given_key("--target-key-file") or key_of(Path(source))
+        if in_the_clear:
+            return None
+        key = given_key("--target-key-file") or key_of(Path(source))
+        if key is None and isinstance(origin.backend, ServerBackend) and origin.backend.is_encrypted():
+            raise click.UsageError(f"{source} is encrypted; give --target-key-file or --in-the-clear")
+        return key
 
     with database_at(source) as origin, database_at(target, create=True, find_key=target_key) as copy:
         if read_parcel(copy.backend.parcel_after(0)).last_etag:

@@ -25,12 +25,13 @@ from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
 from pynori.client.cache import Cache
 from pynori.client.discovery import read_addresses
-from pynori.client.http import database_path
+from pynori.client.http import database_path, with_query
 from pynori.client.ids import ServerIds
 from pynori.client.node import Call, Reply
 from pynori.client.router import Router
 from pynori.documents.watching import ChangePage
 from pynori.errors import InvalidArgument, OperationFailed
+from pynori.runtime.address import is_secure
 
 HILO = "@hilo"
 MISSING = b'{"Results":[null]}'
@@ -75,6 +76,11 @@ class ServerBackend(Backend):
 
     def server_url(self) -> str:
         return self.router.preferred().url
+
+    def is_encrypted(self) -> bool:
+        """Only a secured server encrypts, whatever a server of the first release says."""
+        call = Call("GET", with_query("/databases", name=self.name))
+        return is_secure(self.server_url()) and bool(self.router.send(call)[0].json()["IsEncrypted"])
 
     # ---- reads
 
