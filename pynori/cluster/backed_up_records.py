@@ -6,9 +6,11 @@ import copy
 import itertools
 
 from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
-from pynori.cluster.records import RESTORED_AT, RESTORING_ON, Record, all_tasks
+from pynori.cluster.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
 
-_OF_CLUSTER = ("Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", RESTORED_AT)
+_OF_CLUSTER = (
+    "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
+)  # fmt: skip
 
 
 def backed_up(record: Record) -> Record:

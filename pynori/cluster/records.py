@@ -70,6 +70,8 @@ NULLABLE = (
 # Only a restore sets these: the node that is restoring the database, and afterwards the raft index at its end.
 RESTORING_ON = "RestoringOnNode"
 RESTORED_AT = "RestoredAtIndex"
+# The first release stored `Encrypted` and made plain files. So only a record with this field has encrypted ones.
+ENCRYPTED_FILES = "HasEncryptedFiles"
 _LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Names that some file systems give to devices; a folder of that name could not be moved there.
 _DEVICE_NAMES = {"con", "prn", "aux", "nul"} | {f"{kind}{n}" for kind in ("com", "lpt") for n in range(1, 10)}
@@ -114,10 +116,14 @@ def new_record(given: Mapping[str, Any], named: list[str], ids: tuple[str, str])
     """
     check_name(given.get("DatabaseName"))
     checked_lock_mode(given.get("LockMode") or "Unlock")
-    record = complete(given)
+    record = complete({**given, ENCRYPTED_FILES: True} if given.get("Encrypted") else given)
     asked = given.get("Topology") or {}
     record["Topology"] = database_topology.new(named, ids, bool(asked.get("DynamicNodesDistribution")))
     return record
+
+
+def is_encrypted(record: Mapping[str, Any]) -> bool:
+    return bool(record.get("Encrypted") and record.get(ENCRYPTED_FILES))
 
 
 def instances(record: Mapping[str, Any]) -> list[str]:
@@ -155,6 +161,7 @@ def complete(record: Mapping[str, Any]) -> Record:
     for name, default in DEFAULTS.items():
         value = record.get(name)
         completed[name] = copy.deepcopy(default if value is None else value)
+    completed["Encrypted"] = is_encrypted(record)
     for name in NULLABLE:
         completed[name] = copy.deepcopy(record.get(name))
     for name, value in record.items():

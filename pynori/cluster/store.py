@@ -302,6 +302,16 @@ def encrypt_store(directory: Path, key: Key) -> None:
         shutil.rmtree(copy)
     if is_encrypted(directory):
         return
+    try:
+        _copy_store(directory, copy, key)
+    except BaseException:
+        shutil.rmtree(copy, ignore_errors=True)  # it may have filled the disk
+        raise
+    exchange(str(directory), str(copy))
+    shutil.rmtree(copy)
+
+
+def _copy_store(directory: Path, copy: Path, key: Key) -> None:
     tables = [_tree_name(table, generation) for table in (*SMALL_TABLES, *LARGE_TABLES) for generation in (0, 1)]
     with _environment(directory, None) as source, _environment(copy, key) as target, source.read() as txn:
         for name in (_STATE_TREE, _LOG_TREE, *tables):
@@ -311,8 +321,6 @@ def encrypt_store(directory: Path, key: Key) -> None:
                 continue
             while _copy_part(items, target, name):
                 pass
-    exchange(str(directory), str(copy))
-    shutil.rmtree(copy)
 
 
 def _copy_part(items: Iterator[tuple[Any, bytes]], target: Env, name: bytes) -> bool:

@@ -10,6 +10,7 @@ import asyncio
 from collections.abc import Mapping
 from typing import Any
 
+from pynori.cluster import records
 from pynori.cluster.commands.backups import ORIGIN
 from pynori.http.access import Permission
 from pynori.http.request import Request
@@ -20,7 +21,7 @@ from pynori.server.backups.delivery import check_key
 
 async def admit_backup(request: Request, configuration: Configuration, record: Mapping[str, Any] | None) -> None:
     """record: None for all databases. Raises: Forbidden, BadRequest."""
-    places, is_encrypted = request.server.backups.places, bool(record and record["Encrypted"])
+    places, is_encrypted = request.server.backups.places, bool(record and records.is_encrypted(record))
     if record is None or not await asyncio.to_thread(places.is_own, configuration, record["DatabaseName"]):
         request.require(Permission.OPERATOR, "a backup outside of the database's folder in Backup.LocalRootPath")
     if is_encrypted and configuration.encryption == "None":

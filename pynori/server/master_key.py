@@ -7,6 +7,9 @@ import shlex
 import subprocess
 from pathlib import Path
 
+from pynori_core.base import EngineError
+from pynori_core.storage import Env
+
 from pynori.cluster.store import encrypt_store
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
@@ -20,7 +23,7 @@ SETTINGS = "Security.MasterKey.Path or Security.MasterKey.Exec"
 
 
 def open_ring(settings: Settings, directory: DataDirectory | None) -> KeyRing | None:
-    """None: this server cannot hold encrypted databases. Blocks. Raises: CannotStart, EngineError."""
+    """None: this server cannot hold encrypted databases. Blocks. Raises: CannotStart."""
     try:
         master = _master_key(settings)
         if directory is None:
@@ -49,12 +52,23 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
 
         seal_held_file(directory.path, ring.system)
         if directory.system.exists():
-            encrypt_store(directory.system, ring.system)
-            log.info("security", "the cluster's state is encrypted now; the server needs its master key from now on")
+            _encrypt_state(directory, ring.system)
         ring.note_system(is_encrypted=True)
     if directory.system.exists() and not is_encrypted(directory.system):
         raise CannotStart(f"{directory.system} is not encrypted, so it does not belong to {path}")
     return ring
+
+
+def _encrypt_state(directory: DataDirectory, key: Key) -> None:
+    """After a failure, such as a full disk, the server can still start without a master key."""
+    try:
+        encrypt_store(directory.system, key)
+    except (EngineError, OSError) as error:
+        with contextlib.suppress(EngineError):
+            Env.open(directory.system, read_only=True).close()  # proves that the state needs no key
+            (directory.path / KEYS).unlink()  # it gets the keys of databases only after this step
+        raise CannotStart(f"{directory.system} cannot be encrypted: {error}") from error
+    log.info("security", "the cluster's state is encrypted now; the server needs its master key from now on")
 
 
 def _master_key(settings: Settings) -> Key | None:

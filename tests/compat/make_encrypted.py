@@ -23,7 +23,7 @@ async def make(place: Path) -> None:
             node.server.databases.find("Vault").database.checkpoint()
             note = {"Text": MARKER * count, "@metadata": {"@collection": "Notes"}}
             await node.call("PUT", f"/databases/Vault/docs?id={id}", note)
-        GOLDEN.parent.mkdir()
+        GOLDEN.parent.mkdir(exist_ok=True)
         with tarfile.open(GOLDEN, "w:xz") as archive:
             for name in ("PYNORI", "keys.sealed", "System", "Databases"):
                 archive.add(place / "data" / name, name, filter=lambda each: None if "lock" in each.name else each)

@@ -10,8 +10,10 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from click.testing import CliRunner
 
 import pynori
+from pynori.cli.main import Verbs
 from pynori.cluster.store import Store
 from pynori.documents.uploads import Uploads
 from pynori.errors import CannotStart, WrongKey
@@ -57,9 +59,9 @@ async def operate(node: SecuredServer, target: str, body: Any) -> None:
     assert state["Status"] == "Completed", state
 
 
-async def create(node: SecuredServer, factor: int = 1) -> None:
+async def create(node: SecuredServer, factor: int = 1, **record: Any) -> None:
     await ok(node, "POST", "/admin/secrets?name=Vault", KEY.text().encode())
-    await ok(node, "PUT", f"/admin/databases?name=Vault&replicationFactor={factor}", {"Encrypted": True})
+    await ok(node, "PUT", f"/admin/databases?name=Vault&replicationFactor={factor}", {"Encrypted": True, **record})
     await ok(node, "PUT", "/databases/Vault/docs?id=notes/1", NOTE)
 
 
@@ -178,6 +180,92 @@ def test_starts_that_are_refused(certificates: Certificates, settings: dict[str,
     }.items():
         with pytest.raises(CannotStart, match=words):
             asyncio.run(start(**given))
+
+
+@pytest.mark.parametrize("step", ["_copy_part", "exchange", "shutil.rmtree"])
+def test_a_failure_while_the_state_is_encrypted(
+    certificates: Certificates, settings: dict[str, Any], step: str
+) -> None:
+    """Before the exchange the server can go on without a master key. The next start with one finishes the work."""
+    data = settings["data_dir"]
+
+    async def start(method: str, body: Any = None, **given: Any) -> None:
+        async with secured_server(certificates, **given) as node:
+            await ok(node, method, "/admin/databases?name=Plain", body)
+
+    def fail(*_: object) -> None:
+        raise OSError("the disk fails")
+
+    asyncio.run(start("PUT", {"Settings": {"Note": MARKER}}, data_dir=data))
+    with pytest.MonkeyPatch.context() as patch, pytest.raises(CannotStart, match="the disk fails"):
+        patch.setattr(f"pynori.cluster.store.{step}", fail)
+        asyncio.run(start("GET", **settings))
+    if step != "shutil.rmtree":
+        asyncio.run(start("GET", data_dir=data))
+    assert files_with(data)
+    asyncio.run(start("GET", **settings))
+    assert files_with(data) == []
+
+
+def test_encrypted_in_a_record_of_the_first_release(certificates: Certificates, tmp_path: Path) -> None:
+    """That release ignored the field. The database opens, and is reported as plain."""
+
+    async def run() -> None:
+        async with secured_server(certificates, data_dir=tmp_path) as node:
+            await ok(node, "PUT", "/admin/databases?name=Old", {})
+            await ok(node, "PUT", "/databases/Old/docs?id=notes/1", NOTE)
+            await node.server.state.records.update("Old", lambda record: record.update(Encrypted=True))
+        async with secured_server(certificates, data_dir=tmp_path) as node:
+            assert node.server.state.records.shared("Old")["Encrypted"]
+            await ok(node, "GET", "/databases/Old/docs?id=notes/1")
+            assert not (await ok(node, "GET", "/databases?name=Old"))["IsEncrypted"]
+            assert not (await ok(node, "GET", "/admin/databases?name=Old"))["Encrypted"]
+            assert node.server.databases.problems() == []
+
+    asyncio.run(run())
+
+
+def test_health_without_a_master_key(certificates: Certificates, tmp_path: Path) -> None:
+    """The record reaches the node unchecked, as when it was away at the creation. It makes no plain files."""
+
+    async def run() -> None:
+        async with secured_server(certificates, data_dir=tmp_path) as node:
+            await node.server.state.records.create({"DatabaseName": "Vault", "Encrypted": True}, 1)
+            await until(node.server.databases.failures)
+            assert b"in the clear; set Security.MasterKey.Path" in (await node.call("GET", "/health"))[1]
+            assert not node.server.databases.files.exist("Vault")
+
+    asyncio.run(run())
+
+
+def test_nothing_leaves_in_the_clear_unasked(certificates: Certificates, settings: dict[str, Any]) -> None:
+    """Neither by replication over http, nor by a copy without a key."""
+    target = settings["data_dir"].with_name("copy")
+    unsecured = {"certificate_path": None, "certificate_authority_path": None, "server_url": "http://127.0.0.1:0"}
+    client = {
+        "PYNORI_CLIENT_CERTIFICATE": str(certificates.server_path),
+        "PYNORI_CLIENT_AUTHORITY": str(certificates.authority_path),
+    }
+
+    async def copy(node: SecuredServer, *flags: str) -> str:
+        words = ["copy", f"{node.url}/Vault", str(target), *flags]
+        return (await asyncio.to_thread(CliRunner(env=client).invoke, Verbs(), words)).output
+
+    async def run() -> None:
+        async with secured_server(certificates, **settings) as node, secured_server(certificates, **unsecured) as plain:
+            await plain.server.databases.create({"DatabaseName": "Open"}, 1)
+            await create(
+                node, RavenConnectionStrings={"open": {"Database": "Open", "TopologyDiscoveryUrls": [plain.url]}},
+                ExternalReplications=[{"ConnectionStringName": "open"}],
+            )  # fmt: skip
+            async with asyncio.timeout(120):
+                while "over https only" not in str(await ok(node, "GET", "/databases/Vault/tasks")):
+                    assert plain.server.databases.find("Open").database.get("notes/1") is None
+                    await asyncio.sleep(0.02)
+            assert "--target-key-file or --in-the-clear" in await copy(node) and not target.exists()
+            assert "Documents: 1" in await copy(node, "--in-the-clear")
+
+    asyncio.run(run())
 
 
 def test_keys_in_a_cluster(certificates: Certificates, settings: dict[str, Any]) -> None:

@@ -49,7 +49,7 @@ class DatabaseRecords:
         return self._replica.record(name)
 
     def is_encrypted(self, name: str) -> bool:
-        return bool(self._replica.record(name).get("Encrypted"))
+        return records.is_encrypted(self._replica.record(name))
 
     def is_disabled(self, name: str) -> bool:
         return bool(self._replica.record(name)["Disabled"])

@@ -156,7 +156,7 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
     info: dict[str, Any] = {
         "Name": name,
         "Disabled": bool(found["Disabled"]),
-        "IsEncrypted": bool(found["Encrypted"]),
+        "IsEncrypted": state.records.is_encrypted(name),
         "LockMode": found["LockMode"],
         "NodesTopology": nodes_topology(request, found["Topology"]),
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),

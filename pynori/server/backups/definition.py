@@ -11,6 +11,7 @@ from typing import Any, Final
 from pynori.backup.destinations import Bucket
 from pynori.backup.retention import Retention
 from pynori.backup.schedule import LONG_AGO, Schedule
+from pynori.cluster.records import is_encrypted
 from pynori.errors import InvalidArgument
 from pynori.queries.timespan import timespan_text
 from pynori.security.keys import Key
@@ -115,7 +116,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
         **{name: task.get(name) for name in told},
         "BackupType": task.get("BackupType") or "Backup",
         "BackupDestinations": kinds,
-        "IsEncrypted": mode != "None" if mode else bool(record["Encrypted"]),
+        "IsEncrypted": mode != "None" if mode else is_encrypted(record),
         "BackupUploadMode": "DirectUpload" if S3 in kinds else "Default",
         "HasCloudBackup": S3 in kinds,
     }
