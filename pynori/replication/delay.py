@@ -1,4 +1,4 @@
-"""Delayed replication: which items are old enough to be sent, and the tombstones that wait for that.
+"""Delayed replication: which items are old enough to be sent.
 
 An item's age is that of its last change. Imports and wrong clocks can put that in the future, so an item is also old
 enough when the link has known of it for as long as the delay.
@@ -6,14 +6,9 @@ enough when the link has known of it for as long as the delay.
 
 from __future__ import annotations
 
-import asyncio
-
-from pynori import limits
-from pynori.documents.database import Database
 from pynori.runtime.clock import Clock, wire_ticks
 
 TICKS_PER_MS = 10_000
-OWNER = "delayed replication"  # of tombstones
 
 
 class Delay:
@@ -44,29 +39,3 @@ class Delay:
     def wait_ms(self) -> float:
         """How long the link has to wait before it reads again."""
         return max(0.0, self._due_ms - self._clock.monotonic_ms()) if self._delay_ms else 0.0
-
-
-class YoungTombstones:
-    """Keeps the tombstones that a delayed task has yet to send, since this instance may have to take the task over."""
-
-    def __init__(self, database: Database) -> None:
-        self._database = database
-        self._delay_ms = 0
-        self._timer: asyncio.TimerHandle | None = None
-
-    def keep_for(self, delay_ms: int) -> None:
-        """delay_ms: the longest delay of the database's tasks; 0: none is delayed."""
-        if delay_ms == self._delay_ms:
-            return
-        self._delay_ms = delay_ms
-        if self._timer is not None:
-            self._timer.cancel()
-        if delay_ms:
-            self._hold(0)
-        else:
-            self._database.tombstones.release(OWNER)
-
-    def _hold(self, etag: int) -> None:
-        self._database.tombstones.hold(OWNER, etag)
-        period_s = (self._delay_ms + limits.REPLICATION_TAKEOVER_MS) / 1_000
-        self._timer = asyncio.get_running_loop().call_later(period_s, self._hold, self._database.last_etag)

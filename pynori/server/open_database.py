@@ -27,6 +27,7 @@ from pynori.server.operations import Operations
 from pynori.server.part import Part
 from pynori.server.record_checks import why_failed
 from pynori.server.replication import DatabaseReplication
+from pynori.server.replication_standby import ReplicationStandby
 from pynori.server.revisions import DatabaseRevisions
 from pynori.server.series_policies import SeriesPolicies
 from pynori.server.tenants.part import DatabaseLimits, Tenants
@@ -68,6 +69,7 @@ class OpenDatabase:
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
+        self._part(ReplicationStandby(database, record, state, self.replication))
         self.time_rules = self._part(TimeRules(database, state, clock))
         self._part(SeriesPolicies(database, clock))
         self.changes = self._part(ChangeFeed(database, self.indexes, state))

@@ -15,7 +15,6 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Forbidden
 from pynori.replication.conflicts import ConflictRules
-from pynori.replication.delay import YoungTombstones
 from pynori.replication.outgoing import INTERNAL, Destination, owner_of
 from pynori.replication.replication import Replication
 from pynori.runtime.channel import Channel
@@ -42,11 +41,6 @@ class DatabaseReplication(Replication, Part):
         )  # fmt: skip
         self._state = state
         self._group = group_id(record)
-        self._young_tombstones = YoungTombstones(database)
-
-    async def close(self) -> None:
-        self._young_tombstones.keep_for(0)
-        await super().close()
 
     def _introduce(self) -> Mapping[str, Any]:
         return {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
@@ -61,9 +55,7 @@ class DatabaseReplication(Replication, Part):
         ]
         siblings = [tag for tag in instances(record) if tag != node]
         receivers = [owner_of(tag) for tag in siblings]
-        tasks = record[external_replication.LIST_NAME]
-        self._young_tombstones.keep_for(max(map(external_replication.delay_ms, tasks), default=0))
-        for task in tasks:
+        for task in record[external_replication.LIST_NAME]:
             if responsible_node(record, task["TaskId"]) == node:
                 target = external_replication.destination_of(record, task)
                 receivers.append(target.owner)

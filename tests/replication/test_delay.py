@@ -51,24 +51,6 @@ def test_a_change_arrives_after_the_delay(tmp_path: Path, behind: timedelta) -> 
     run(tmp_path, steps)
 
 
-def test_every_instance_keeps_what_a_delayed_task_has_yet_to_send(tmp_path: Path) -> None:
-    """The node that may take the task over keeps tombstones, although its sibling has them."""
-
-    async def steps(cluster: Cluster) -> None:
-        nodes = await cluster.of(2)
-        await nodes[0].server.databases.create(DELAYED, 2)
-        other = nodes[1].server.databases.find("db")
-        await other.database.put("a", b"{}")
-        await other.database.delete("a")
-        await other.database.put("b", b"{}")
-        await until(lambda: other.replication.outgoing[0].accepted == 3)
-        assert await other.database.tombstones.purge() == 0
-        await nodes[1].state.records.update("db", lambda record: record["ExternalReplications"].clear())
-        assert await other.database.tombstones.purge() == 1
-
-    run(tmp_path, steps)
-
-
 def test_a_node_of_the_first_release_would_not_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """A delayed task is refused while a node's hello has no level."""
     hello = ClusterState._hello

@@ -1,4 +1,4 @@
-"""Commands about backup tasks: their status, and the server-wide ones, of which each database's record has a copy."""
+"""Commands about server-wide backup tasks, of which each database's record has a copy."""
 
 from __future__ import annotations
 
@@ -9,14 +9,12 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import Record, all_tasks, group_id
+from pynori.cluster.records import Record, all_tasks
 from pynori.errors import InvalidArgument, LimitExceeded
 
-STATUSES = "backups"  # a table
 SERVER_WIDE = "backups"  # a key of the table `cluster`
 LIST_NAME = "PeriodicBackups"  # the field of a record that holds the tasks
 ORIGIN = "ServerWideTaskId"  # the field of a copy that names its original
-ONE_TIME = 0  # in the place of a task's id
 
 
 def backup_tasks(record: Mapping[str, Any]) -> list[dict[str, Any]]:
@@ -24,16 +22,6 @@ def backup_tasks(record: Mapping[str, Any]) -> list[dict[str, Any]]:
     listed = record.get(LIST_NAME)
     tasks = [each for each in listed if isinstance(each, dict)] if isinstance(listed, list) else []
     return [each for each in tasks if isinstance(each.get("TaskId"), int) and each["TaskId"] and each.get("Name")]
-
-
-def put_status(view: View, fields: Fields, index: int) -> None:
-    """fields: name and group of the database, task, status. The statuses of tasks that have ended go."""
-    key = fields["name"].lower()
-    record = view.get("records", key)
-    if record is not None and group_id(record) == fields["group"]:
-        ids = {ONE_TIME, *(task["TaskId"] for task in all_tasks(record))}
-        statuses = {**(view.get(STATUSES, key) or {}), str(fields["task"]): fields["status"]}
-        view.put(STATUSES, key, {id: status for id, status in statuses.items() if int(id) in ids})
 
 
 def put_server_wide(view: View, fields: Fields, index: int) -> str:

@@ -7,7 +7,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster import database_topology, topology
-from pynori.cluster.commands import backups, certificates, indexes, instance_files, purge, transactions
+from pynori.cluster.commands import backups, certificates, indexes, instance_files, purge, task_statuses, transactions
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.records import Record, instances
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
@@ -166,7 +166,7 @@ def _forget_database(view: View, record: Record, keeps_permissions: bool = False
         certificates.forget_database(view, key)
     view.delete("records", key)
     view.delete("creating", key)
-    view.delete(backups.STATUSES, key)
+    view.delete(task_statuses.STATUSES, key)
     for identity in view.keys("identities", f"{key}/"):
         view.delete("identities", identity)
     purge.forget_database(view, record)

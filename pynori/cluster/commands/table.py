@@ -23,6 +23,7 @@ from pynori.cluster.commands import (
     purge,
     requests,
     supervisor,
+    task_statuses,
     transactions,
 )
 from pynori.cluster.commands.view import Fields, View
@@ -62,7 +63,6 @@ COMMANDS: dict[tuple[str, int], Command] = {
     for command in (
         Command("backup.delete_server_wide", 1, backups.delete_server_wide),
         Command("backup.put_server_wide", 1, backups.put_server_wide),
-        Command("backup.status", 1, backups.put_status),
         Command("certificate.put", 1, certificates.put),
         Command("certificate.renewed", 1, certificates.renewed),
         Command("certificate.edit", 1, certificates.edit),
@@ -106,5 +106,6 @@ COMMANDS: dict[tuple[str, int], Command] = {
         Command("once", 1, once),
         Command("supervisor.change", 1, supervisor.change),
         Command("supervisor.suspend", 1, supervisor.suspend),
+        Command("task.status", 1, task_statuses.put),
     )
 }

@@ -158,6 +158,10 @@ class ClusterState(Replica):
         if older:
             raise OperationFailed(f"Upgrade node {', '.join(older)} first: its version does not know {feature}")
 
+    def knows_all_levels(self) -> bool:
+        """Whether each other node has told its level since this one started."""
+        return all(tag == self.node_tag or tag in self._levels for tag in topology.nodes(self.topology))
+
     def _name_peers(self) -> None:
         nodes = topology.nodes(self.topology)
         others = {tag: node for tag, node in nodes.items() if node["id"] != self.driver.node_id and node["url"]}

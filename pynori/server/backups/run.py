@@ -12,7 +12,7 @@ from pynori import limits
 from pynori.backup.destinations import Destination
 from pynori.backup.retention import delete_expired, mark_name
 from pynori.backup.working import in_own_thread
-from pynori.cluster.commands.backups import ONE_TIME
+from pynori.cluster.commands.task_statuses import ONE_TIME
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationCanceled, PynoriError, StorageFailed
 from pynori.runtime import log
@@ -23,8 +23,9 @@ from pynori.server.backups import shapes
 from pynori.server.backups.definition import Configuration, Plan
 from pynori.server.backups.delivery import Delivery
 from pynori.server.backups.places import Places
-from pynori.server.backups.status import DestinationStatus, Made, Progress, Statuses, TaskKey
+from pynori.server.backups.status import DestinationStatus, Made, Progress, Statuses
 from pynori.server.open_database import OpenDatabase
+from pynori.server.task_statuses import TaskKey
 
 T = TypeVar("T")
 

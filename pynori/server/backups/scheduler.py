@@ -14,7 +14,8 @@ from typing import Any
 
 from pynori import limits
 from pynori.backup.schedule import Due
-from pynori.cluster.commands.backups import STATUSES, backup_tasks
+from pynori.cluster.commands.backups import backup_tasks
+from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.state import ClusterState
 from pynori.cluster.store import Changed
 from pynori.config import Settings
@@ -26,10 +27,11 @@ from pynori.server.backups import shapes
 from pynori.server.backups.definition import Configuration, Plan, plan_of
 from pynori.server.backups.places import Places
 from pynori.server.backups.run import Node, Run, note_failure
-from pynori.server.backups.status import Status, Statuses, TaskKey
+from pynori.server.backups.status import Status, Statuses
 from pynori.server.databases import Databases
 from pynori.server.open_database import OpenDatabase
 from pynori.server.responsible import responsible_node
+from pynori.server.task_statuses import TaskKey
 
 
 class Backups:

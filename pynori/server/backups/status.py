@@ -10,24 +10,17 @@ import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from datetime import datetime, timedelta
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from pynori import limits
 from pynori.backup.schedule import LONG_AGO, Due
-from pynori.cluster.commands.backups import STATUSES
 from pynori.cluster.state import ClusterState
-from pynori.errors import PynoriError
 from pynori.server.backups.definition import Plan
+from pynori.server.task_statuses import TaskKey, publish_status, read_status
 
 FEATURE = "backup tasks"  # as nodes of an earlier level lack it
-
-
-class TaskKey(NamedTuple):
-    database: str
-    group_id: str
-    task_id: int
 
 
 class Made(msgspec.Struct, frozen=True):
@@ -113,7 +106,7 @@ class Status(msgspec.Struct, omit_defaults=True):
 
 
 def agreed_status(state: ClusterState, database: str, task_id: int) -> Status:
-    return msgspec.convert(state.tables[STATUSES].get(database.lower(), {}).get(str(task_id), {}), Status)
+    return msgspec.convert(read_status(state, database, task_id), Status)
 
 
 class Statuses:
@@ -123,12 +116,12 @@ class Statuses:
         """on_change gets the name of a database when this node has changed one of its statuses."""
         self._state = state
         self._on_change = on_change
-        self._unpublished: dict[TaskKey, dict[str, Any]] = {}  # the fields of commands
+        self._unpublished: dict[TaskKey, dict[str, Any]] = {}
         self._changed = asyncio.Event()
 
     def get(self, key: TaskKey) -> Status:
-        if fields := self._unpublished.get(key):
-            return msgspec.convert(fields["status"], Status)
+        if key in self._unpublished:
+            return msgspec.convert(self._unpublished[key], Status)
         return agreed_status(self._state, key.database, key.task_id)
 
     @contextmanager
@@ -136,8 +129,7 @@ class Statuses:
         """The status, for a block that changes it and does not wait."""
         status = self.get(key)
         yield status
-        fields = {"name": key.database, "group": key.group_id, "task": key.task_id}
-        self._unpublished[key] = fields | {"status": msgspec.to_builtins(status)}
+        self._unpublished[key] = msgspec.to_builtins(status)
         self._on_change(key.database)
         self._changed.set()
 
@@ -151,12 +143,9 @@ class Statuses:
     async def publish(self) -> bool:
         """Returns whether the cluster has taken the changes."""
         for key in list(self._unpublished):
-            if fields := self._unpublished.get(key):
-                try:
-                    self._state.require_upgraded(FEATURE)
-                    await self._state.driver.propose("backup.status", fields)
-                except PynoriError:
-                    return False
-                if self._unpublished.get(key) is fields:
-                    del self._unpublished[key]
+            status = self._unpublished[key]
+            if not await publish_status(self._state, key, status):
+                return False
+            if self._unpublished[key] is status:
+                del self._unpublished[key]
         return True

@@ -1,0 +1,19 @@
+"""The command with which a node tells the others how far an ongoing task has come."""
+
+from __future__ import annotations
+
+from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.records import all_tasks, group_id
+
+STATUSES = "task_statuses"  # a table
+ONE_TIME = 0  # in the place of a task's id: the last backup by hand
+
+
+def put(view: View, fields: Fields, index: int) -> None:
+    """fields: name and group of the database, task, status. The statuses of tasks that have ended go."""
+    key = fields["name"].lower()
+    record = view.get("records", key)
+    if record is not None and group_id(record) == fields["group"]:
+        ids = {str(ONE_TIME), *(str(task["TaskId"]) for task in all_tasks(record))}
+        statuses = {**(view.get(STATUSES, key) or {}), str(fields["task"]): fields["status"]}
+        view.put(STATUSES, key, {id: status for id, status in statuses.items() if id in ids})

@@ -1,0 +1,36 @@
+"""How far ongoing tasks have come, as the cluster has agreed. Each type of tasks gives its status its own fields."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from pynori.cluster.commands.task_statuses import STATUSES
+from pynori.cluster.state import ClusterState
+from pynori.errors import PynoriError
+
+
+class TaskKey(NamedTuple):
+    database: str
+    group_id: str
+    task_id: int
+
+
+def read_status(state: ClusterState, database: str, task_id: int) -> Mapping[str, Any]:
+    """Empty when no node has published one."""
+    found: Mapping[str, Any] = state.tables[STATUSES].get(database.lower(), {}).get(str(task_id), {})
+    return found
+
+
+async def publish_status(state: ClusterState, key: TaskKey, status: Mapping[str, Any]) -> bool:
+    """Returns whether the cluster has taken it."""
+    # The command would stop a node of version 0.1. So a cluster's first one also waits for nodes that are down.
+    if not state.tables[STATUSES] and not state.knows_all_levels():
+        return False
+    try:
+        state.require_upgraded("the statuses of tasks")
+        fields = {"name": key.database, "group": key.group_id, "task": key.task_id, "status": status}
+        await state.driver.propose("task.status", fields)
+    except PynoriError:
+        return False
+    return True
