@@ -3,19 +3,27 @@
 A task marks the folder of each chain that it begins with an empty file, and deletes only backups in folders with its
 mark. So tasks, databases and people can share a destination. A chain goes from its end: what a crash leaves of it can
 still be restored.
+
+A chain is doubtful if its full backup is cut off, or if its node may have lacked changes when it began. The rules do
+not count such a chain, so it never pushes a sound one out.
 """
 
 from __future__ import annotations
 
 import hashlib
+from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from itertools import pairwise
+from typing import Final
 
 from pynori import limits
 from pynori.backup import names
+from pynori.backup.chains import read_summary
 from pynori.backup.destinations import Destination
+from pynori.errors import Corrupt, StorageFailed
+
+BEHIND: Final = "-behind"  # ends the mark of a node that may lack changes
 
 
 @dataclass(frozen=True, slots=True)
@@ -25,12 +33,25 @@ class Retention:
     age: timedelta = timedelta(0)  # the state as of every time since then can be restored
     count: int = 0  # of the newest chains
 
-    def expired(self, chains: Sequence[names.Chain], now: datetime) -> list[names.Chain]:
-        """Those that may go, of chains in the order of their beginnings. The newest always stays."""
-        if not self.age and not self.count:
+    @property
+    def has_rule(self) -> bool:
+        return bool(self.age or self.count)
+
+    def expired(
+        self, chains: Sequence[names.Chain], now: datetime, doubtful: Sequence[names.Chain] = ()
+    ) -> list[names.Chain]:
+        """Those that may go. chains: the sound ones, in the order of their beginnings; the newest always stays."""
+        if not self.has_rule:
             return []
-        pairs = list(pairwise(chains))[: max(0, len(chains) - self.count)]
-        return [chain for chain, later in pairs if max(chain.files[-1].time, later.files[0].time) <= now - self.age]
+        needed = max(1, self.count)
+
+        def is_expired(chain: names.Chain) -> bool:
+            later = bisect_right(chains, chain.files[0].time, key=lambda each: each.files[0].time)
+            if len(chains) - later < needed:
+                return False
+            return max(chain.files[-1].time, chains[later].files[0].time) <= now - self.age
+
+        return list(filter(is_expired, (*chains, *doubtful)))
 
 
 def mark_name(group_id: str, task_id: int) -> str:
@@ -39,24 +60,37 @@ def mark_name(group_id: str, task_id: int) -> str:
 
 
 def delete_expired(destination: Destination, mark: str, current: str, retention: Retention, now: datetime) -> None:
-    """current: the folder of the chain that the task has just begun. Also deletes what killed backups have left."""
+    """current: the folder of the task's newest chain. Also deletes what killed backups have left."""
     database, node_tag = names.owner_of(current)
-    whole = []
+    sound: list[names.Chain] = []
+    doubtful: list[names.Chain] = []
     for entry in destination.list():
         folder = entry.name
         files = destination.files(folder, 0) if entry.is_folder and names.owner_of(folder)[0] == database else {}
-        if f"{folder}/{mark}" not in files or folder > current:
+        is_behind = f"{folder}/{mark}{BEHIND}" in files
+        if not (is_behind or f"{folder}/{mark}" in files) or folder > current:
             continue
-        whole += [chain for chain in names.chains(files) if chain.files[0].kind != "incremental"]
+        for chain in names.chains(files):
+            if retention.has_rule and chain.files[0].kind != "incremental":
+                (doubtful if is_behind or _is_cut_off(destination, chain.files[0]) else sound).append(chain)
         is_old = now - names.time_of(folder) > timedelta(milliseconds=limits.BACKUP_ABANDONED_MS)
         if len(files) == 1 and (names.owner_of(folder)[1] == node_tag or is_old):  # another node may still be writing
             _delete_rest(destination, folder, mark)
-    for chain in retention.expired(whole, now):
+    for chain in retention.expired(sound, now, doubtful):
         for file in reversed(chain.files):
             destination.delete(file.path)
         _delete_rest(destination, chain.folder, mark)
 
 
+def _is_cut_off(destination: Destination, file: names.BackupFile) -> bool:
+    try:
+        read_summary(destination, file.path)
+    except StorageFailed as error:
+        return isinstance(error, Corrupt)  # a bucket may have archived the file, or the keys may not allow reading
+    return False
+
+
 def _delete_rest(destination: Destination, folder: str, mark: str) -> None:
     destination.delete_unfinished(folder)
-    destination.delete(f"{folder}/{mark}")
+    for name in (mark, mark + BEHIND):
+        destination.delete(f"{folder}/{name}")

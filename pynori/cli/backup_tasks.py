@@ -10,13 +10,12 @@ from typing import Any
 import click
 
 from pynori.cli import exit_codes
-from pynori.cli.backup_places import KEY_FILE, place_of, result_of
+from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, database_path, with_query
 from pynori.queries.timespan import timespan_text
-from pynori.runtime.address import parse_database_address
 from pynori.security.keys import key_in
 
 SERVER_WIDE = "/admin/configuration/server-wide"
@@ -91,11 +90,16 @@ def schedule(
         earlier = next((each for each in _tasks(client, database) if each["TaskName"] == name), {})
         if database == ALL:
             client.call("PUT", f"{SERVER_WIDE}/backup", task | {"ExcludedDatabases": earlier.get("ExcludedDatabases")})
+            was_encrypted, is_encrypted = earlier.get("BackupEncryptionSettings"), key is not None
         else:
             path = database_path(database, "/admin/periodic-backup")
             made = client.call("POST", path, task | {"TaskId": earlier.get("TaskId")})
-            show(*_lines(database, _task(client, database, str(made["TaskId"]))))
+            stored = _task(client, database, str(made["TaskId"]))
+            was_encrypted, is_encrypted = earlier.get("IsEncrypted"), stored["IsEncrypted"]
+            show(*_lines(database, stored))
     say(f"The task '{name}' was {'replaced' if earlier else 'defined'}")
+    if was_encrypted and not is_encrypted:
+        say("Its backups were encrypted, and the next ones will not be: --backup-key-file is missing")
 
 
 @verbs.command()
@@ -180,12 +184,7 @@ def unschedule(url: str, database: str, name: str | None) -> None:
 
 def _located(url: str, database: str, one: bool = False) -> tuple[str, str]:
     """The server and the name, also when the database is given by its address."""
-    if "://" in database:
-        try:
-            address, database = parse_database_address(database)
-        except ValueError as error:
-            raise click.UsageError(str(error)) from None
-        url = str(address)
+    url, database = served_at(database) or (url, database)
     if not database or (one and database == ALL):
         raise click.UsageError("Name one database")
     return url, database

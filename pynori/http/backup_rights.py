@@ -14,6 +14,7 @@ from pynori.cluster import records
 from pynori.cluster.commands.backups import ORIGIN
 from pynori.http.access import Permission
 from pynori.http.request import Request
+from pynori.runtime import log
 from pynori.runtime.extras import require_extra
 from pynori.server.backups.definition import Configuration
 from pynori.server.backups.delivery import check_key
@@ -31,6 +32,8 @@ async def admit_backup(request: Request, configuration: Configuration, record: M
     check_key(configuration, is_encrypted)
     found = [await asyncio.to_thread(places.destination, configuration, kind) for kind in configuration.destinations]
     request.note(destination=", ".join(map(str, found)))
+    for note in configuration.notes:
+        log.warn("backup", note, db=request.database_name)
 
 
 def admit_steering(request: Request, task: Mapping[str, Any]) -> None:

@@ -117,6 +117,7 @@ class Route:
     by_id: bool = False  # `?id=X` alone reads or writes one document: the native half of a connection may run it
     multipart: Handler | None = None  # takes the place of `handler` for a body in parts, which it reads as a stream
     is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
+    loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
 
     def __post_init__(self) -> None:
         if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":
@@ -138,7 +139,7 @@ class Route:
 
     def _run(self, request: Request) -> Reply:
         unloaded = request.listener.unloaded
-        if unloaded and request.database_name.lower() in unloaded:
+        if unloaded and self.loads and request.database_name.lower() in unloaded:
             return self._watch(request, self._call_loaded(request, request.database_name))
         try:
             reply = self.handler(request)

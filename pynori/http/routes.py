@@ -254,7 +254,7 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/streams/timeseries", series.stream, READ, operation="stream"),
     Route("POST", "/databases/{db}/studio/sample-data", sample_data.post, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/task", tasks.get, READ),
-    Route("GET", "/databases/{db}/tasks", tasks.list_all, READ),
+    Route("GET", "/databases/{db}/tasks", tasks.list_all, READ, loads=False),
     Route("GET", "/databases/{db}/timeseries", series.get, READ, operation="timeseries"),
     whole("POST", "/databases/{db}/timeseries", series.post, WRITE, "timeseries"),
     Route("GET", "/databases/{db}/timeseries/config", series_configuration.get, READ),

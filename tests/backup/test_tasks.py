@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import socket
 from collections.abc import Callable
 from datetime import UTC, datetime, timedelta
+from functools import partial
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -137,6 +140,87 @@ def test_retention_deletes_only_the_task_s_own(tmp_path: Path, folder: Path, lat
     run(tmp_path, steps)
 
 
+def test_a_damaged_chain_pushes_no_sound_one_out(tmp_path: Path, folder: Path, later: Later) -> None:
+    """It does not count, and goes when enough sound ones have followed."""
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(folder, RetentionPolicy={"MinimumBackupCountToKeep": 2}))
+        for day, count in enumerate((1, 2, 3, 2)):
+            later(days=1)
+            await settled(node, id)
+            assert len(chains(folder)) == count
+            if day == 1:
+                os.truncate(max(folder.glob("*/*full-backup")), 100)
+
+    run(tmp_path, steps)
+
+
+def test_retention_follows_the_task_as_it_is_now(tmp_path: Path, folder: Path) -> None:
+    """A rule that changes while a backup runs counts at once, and a task that is switched off deletes nothing."""
+
+    async def steps(cluster: Cluster) -> None:
+        task = task_to(folder, RetentionPolicy={"MinimumBackupCountToKeep": 1})
+        node, id = await begin(cluster, task)
+        start = partial(ask, node, "POST", f"{ONCE}/database?taskId={id}")
+        await ended(node, await start())
+        async with node.server.databases.find("db").backups.turn:
+            started = await start()
+            await ask(node, "POST", DEFINE, task_to(folder, TaskId=id))
+        await ended(node, started)
+        await ask(node, "POST", DEFINE, task | {"TaskId": id, "Disabled": True})
+        await ended(node, await start())
+        assert chains(folder) == ["Af"] * 3
+
+    run(tmp_path, steps)
+
+
+def test_a_failed_deletion_stays_a_failure(tmp_path: Path, folder: Path, later: Later) -> None:
+    """The next incremental backup does not hide it, and deletes the chain once that is possible."""
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(folder, RetentionPolicy={"MinimumBackupCountToKeep": 1}))
+        later(hours=1)
+        await settled(node, id)
+        (obstacle := next(folder.iterdir()) / "folder.in-progress").mkdir()
+        for hours in (24, 1):
+            later(hours=hours)
+            assert "older ones stay" in (await settled(node, id))["Error"]
+        obstacle.rmdir()
+        later(hours=1)
+        assert (await settled(node, id))["Error"] is None and not obstacle.parent.exists()
+
+    run(tmp_path, steps)
+
+
+def test_a_task_that_moves_tries_its_new_place(tmp_path: Path, folder: Path, later: Later) -> None:
+    """The backups of the old place do not vouch for the new one."""
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(folder))
+        later(hours=1)
+        await settled(node, id)
+        (moved := tmp_path / "moved").touch()
+        await ask(node, "POST", DEFINE, task_to(moved, TaskId=id))
+        assert "is in the way" in (await settled(node, id))["Error"]
+        moved.unlink()
+        later(minutes=11)
+        assert (await settled(node, id))["Error"] is None and chains(moved) == chains(folder) == ["Af"]
+
+    run(tmp_path, steps)
+
+
+def test_snapshot_settings(tmp_path: Path, folder: Path) -> None:
+    """A snapshot without indexes is a full backup, and the result names the setting that has no effect."""
+    settings = {"ExcludeIndexes": True, "CompressionLevel": "SmallestSize"}
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(folder, BackupType="Snapshot", SnapshotSettings=settings))
+        state = await ended(node, await ask(node, "POST", f"{ONCE}/database?taskId={id}"))
+        assert chains(folder) == ["Af"] and "'CompressionLevel'" in state["Result"]["Messages"][-1]
+
+    run(tmp_path, steps)
+
+
 def test_a_failure_is_told_and_tried_again(tmp_path: Path, folder: Path, later: Later, s3_settings, caplog) -> None:
     """A bucket that refuses leaves no gap in the folder. Health and metrics tell it, and nothing tells a secret."""
 
@@ -162,7 +246,7 @@ def test_a_failure_is_told_and_tried_again(tmp_path: Path, folder: Path, later: 
 
 
 def test_a_backup_that_hangs_can_be_delayed_and_killed(tmp_path: Path, later: Later, s3_settings) -> None:
-    """A delayed backup comes again, a killed one is left out, and the server stops while one waits for its bucket."""
+    """A delayed backup comes again, and a killed one alone is left out. Health tells of it, and the server stops."""
 
     async def steps(cluster: Cluster) -> None:
         bucket = {**s3_settings, "CustomServerUrl": f"http://127.0.0.1:{silent.getsockname()[1]}"}
@@ -179,14 +263,20 @@ def test_a_backup_that_hangs_can_be_delayed_and_killed(tmp_path: Path, later: La
         assert (await settled(node, id))["NextBackup"]["DateTime"][11:15] == "01:3"
         node.server.databases.find("db").operations.kill(await running(minutes=30))
         assert (await settled(node, id))["NextBackup"]["DateTime"][11:16] == "02:00"
-        await running(hours=1)
+        stuck = await running(hours=1)
+        assert not node.server.backups.problems()
+        later(days=1)
+        assert "has written nothing since" in (await ask(node, "GET", "/health"))["problems"][0]
+        node.server.databases.find("db").operations.kill(stuck)
+        await ended(node, {"OperationId": stuck})
+        assert await running() != stuck
 
     with socket.create_server(("127.0.0.1", 0)) as silent:
         run(tmp_path, steps)
 
 
 def test_another_member_stands_in(tmp_path: Path, folder: Path, later: Later) -> None:
-    """Both members keep tombstones for the backup. Alone, the other one begins a chain, and deletes none."""
+    """Both members keep tombstones for the backup. Alone, the other one begins a chain that pushes none out."""
 
     async def steps(cluster: Cluster) -> None:
         first, id = await begin(cluster, task_to(folder, RetentionPolicy={"MinimumBackupCountToKeep": 1}), 2)
@@ -208,8 +298,15 @@ def test_another_member_stands_in(tmp_path: Path, folder: Path, later: Later) ->
             later(hours=1)
             await settled(second, id)
         assert chains(folder) == ["Af", "Bfi"]
+        first.settings["rotate_after_seconds"] = WAIT_S  # so it begins no backup by itself
+        cluster.nodes.append(await first.start())
+        await until(lambda: first.server.backups.status("db", id).node == "B", WAIT_S)
+        await ask(first, "POST", DEFINE, task_to(folder, TaskId=id, RetentionPolicy={"MinimumBackupCountToKeep": 2}))
+        for kept in (["Af", "Bfi", "Af"], ["Af", "Af"]):
+            await ended(first, await ask(first, "POST", f"{ONCE}/database?taskId={id}"))
+            assert chains(folder) == kept
 
-    run(tmp_path, steps, rotate_after_seconds=1)
+    run(tmp_path, steps, rotate_after_seconds=1, rehab_after_seconds=WAIT_S)
 
 
 def test_a_task_for_all_databases(tmp_path: Path, folder: Path, later: Later) -> None:
@@ -223,6 +320,7 @@ def test_a_task_for_all_databases(tmp_path: Path, folder: Path, later: Later) ->
         for name in ("later", "skipped"):
             await node.server.databases.create({"DatabaseName": name, "PeriodicBackups": [copy]}, 1)
         await node.server.databases.loading.look()
+        assert (await ask(node, "GET", "/databases/db/tasks"))["OngoingTasks"]
         assert "db" in node.server.databases.unloaded
         later(hours=1)
         await until(lambda: chains(folder / "db") == chains(folder / "later") == ["Af"], WAIT_S)
@@ -284,6 +382,32 @@ def test_tasks_that_were_stored_unchecked(tmp_path: Path) -> None:
         assert [task["TaskName"] for task in tasks] == ["late", "old"]
         (problem,) = (await ask(node, "GET", "/health"))["problems"]
         assert "'old' cannot run: 'LocalSettings' must be an object" in problem
+        assert b'name="old",task="3"} 0.0' in (await Api(node.server, node.listener).call("GET", "/metrics")).body
+
+    run(tmp_path, steps)
+
+
+def test_no_stored_value_harms_the_server(tmp_path: Path, folder: Path, later: Later) -> None:
+    """Whatever a field of a stored task holds, the database serves, tells of its tasks, and the sound one runs."""
+    fields = (
+        "TaskId", "Name", "Disabled", "MentorNode", "PinToMentorNode", "CreatedAt", "BackupType", "TimeZone",
+        "FullBackupFrequency", "RetentionPolicy", "SnapshotSettings", "BackupEncryptionSettings", "LocalSettings",
+    )  # fmt: skip
+    values = (True, -1, "\0", "*/0 ² * * *", [{}], {"Key": 1, "FolderPath": [], "MinimumBackupAgeToKeep": {"a": 1}})
+    odd = task_to(folder / "odd", Name="odd", CreatedAt=datetime.now(UTC).isoformat(), IncrementalBackupFrequency="")
+    stored = [odd | {"TaskId": id, field: value} for id, (field, value) in enumerate(product(fields, values), 100)]
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(folder))
+        await node.state.records.update("db", lambda record: record["PeriodicBackups"].extend(stored))
+        await node.stop()
+        later(hours=1)
+        assert (await settled(await node.start(), id))["LastFullBackup"]
+        await write(node)
+        for path in ("/metrics", "/health", "/databases/db/tasks"):
+            assert (await Api(node.server, node.listener).call("GET", path)).status == 200
+        await ask(node, "DELETE", f"/databases/db/admin/tasks?type=Backup&id={stored[-1]['TaskId']}")
+        assert not node.server.databases.problems()
 
     run(tmp_path, steps)
 

@@ -115,6 +115,39 @@ def test_no_file_shows_anything(certificates: Certificates, settings: dict[str, 
     assert b"Again" in logged and not any(each in logged for each in SECRETS)
 
 
+def test_backup_tasks(certificates: Certificates, settings: dict[str, Any], tmp_path: Path) -> None:
+    """A task's chains have the database's key unless it says otherwise. A task for all cannot lay them open."""
+    plain = {"EncryptionMode": "None"}
+    cases = {"own": (None, KEY), "other": ({"Key": OTHER.text()}, OTHER), "plain": (plain, None), "all": (plain, KEY)}
+
+    async def run() -> None:
+        async with secured_server(certificates, **settings) as node:
+            await create(node)
+            await ok(node, "PUT", "/databases/Vault/admin/indexes", {"Indexes": [INDEX]})
+            for notes, (name, (encryption, key)) in enumerate(cases.items(), 2):
+                task = {
+                    "BackupType": "Snapshot", "FullBackupFrequency": "0 0 29 2 *",
+                    "BackupEncryptionSettings": encryption, "LocalSettings": {"FolderPath": str(tmp_path / name)},
+                    "RetentionPolicy": {"MinimumBackupCountToKeep": 1},
+                }  # fmt: skip
+                if name == "all":
+                    await ok(node, "PUT", "/admin/configuration/server-wide/backup", task)
+                else:
+                    await ok(node, "POST", "/databases/Vault/admin/periodic-backup", task)
+                told = (await ok(node, "GET", "/databases/Vault/tasks"))["OngoingTasks"][-1]
+                start = f"/databases/Vault/admin/backup/database?taskId={told['TaskId']}"
+                for is_full in ("true", "true", "false"):
+                    await ok(node, "PUT", f"/databases/Vault/docs?id=notes/{name}", NOTE)
+                    await operate(node, f"{start}&isFullBackup={is_full}", None)
+                files = filter(Path.is_file, (tmp_path / name).rglob("*.pynori-*"))
+                assert [told["IsEncrypted"], *("encrypted" in each.name for each in files)] == [key is not None] * 3
+                restore = {"BackupLocation": str(tmp_path / name), "EncryptionKey": key and key.text()}
+                await operate(node, "/admin/restore/database", {"DatabaseName": name, **restore})
+                assert await found_by_index(node, name) == notes
+
+    asyncio.run(run())
+
+
 def test_life_of_a_key(certificates: Certificates, settings: dict[str, Any]) -> None:
     """No request locks files out. A lost key can be given again, and goes with the last files."""
     secret, other = "/admin/secrets?name=vault", OTHER.text().encode()

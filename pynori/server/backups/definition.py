@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
@@ -29,6 +29,7 @@ _DESTINATIONS: Final = {
     "Glacier": ("AwsAccessKey", "AwsSecretKey", "AwsSessionToken", "AwsRegionName", "RemoteFolderName", "VaultName"),
     "GoogleCloud": ("BucketName", "RemoteFolderName", "GoogleCredentialsJson"),
 }
+_PLACE: Final = ("FolderPath", "CustomServerUrl", "BucketName", "RemoteFolderName")
 _MODES: Final = ("None", "UseDatabaseKey", "UseProvidedKey")
 
 
@@ -40,6 +41,12 @@ class Configuration:
     destinations: Mapping[str, Mapping[str, Any]] = field(repr=False)  # their settings, by kind
     encryption: str  # of _MODES; "": as the database is
     key: Key | None
+    has_indexes: bool  # a full backup holds their files
+    notes: tuple[str, ...]  # a sentence for each setting that has no effect
+
+    def place(self, kind: str) -> str:
+        """A text that changes when a destination moves."""
+        return " ".join(filter(None, (str(self.destinations[kind].get(name) or "") for name in _PLACE)))
 
 
 @dataclass(frozen=True, slots=True)
@@ -72,7 +79,10 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
         Bucket(destinations[S3])
     encryption = given["BackupEncryptionSettings"] or {}
     key = Key(encryption["Key"]) if encryption.get("Key") else None
-    return Configuration(given["BackupType"], destinations, encryption.get("EncryptionMode", ""), key)
+    snapshot = given["SnapshotSettings"] or {}
+    has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
+    mode = encryption.get("EncryptionMode", "")
+    return Configuration(given["BackupType"], destinations, mode, key, has_indexes, tuple(_notes(given, snapshot)))
 
 
 def plan_of(task: Mapping[str, Any]) -> Plan:
@@ -128,10 +138,19 @@ def _completed(given: Mapping[str, Any]) -> dict[str, Any]:
         settings = typed(_object(given, f"{kind}Settings"), FolderPath=TEXT, RemoteFolderName=TEXT)
         whole = dict.fromkeys((SCRIPT, *fields)) | settings | {"Disabled": bool(settings.get("Disabled"))}
         found[f"{kind}Settings"] = whole if settings else None
-    snapshot = _object(given, "SnapshotSettings")
+    snapshot = typed(_object(given, "SnapshotSettings"), ExcludeIndexes=SWITCH)
     found["SnapshotSettings"] = {"CompressionLevel": "Fastest", **snapshot} if snapshot else None
     found["BackupEncryptionSettings"] = _encryption(_object(given, "BackupEncryptionSettings"))
     return found
+
+
+def _notes(given: Mapping[str, Any], snapshot: Mapping[str, Any]) -> Iterator[str]:
+    """Clients fill in some of these by themselves, and none changes what a backup holds. So they are not refused."""
+    for name, ours in (("CompressionLevel", "Fastest"), ("CompressionAlgorithm", "Zstd")):
+        if snapshot.get(name) not in (None, ours):
+            yield f"'{name}' of 'SnapshotSettings' has no effect: it is always {ours}"
+    if given.get("MaxReadOpsPerSecond"):
+        yield "'MaxReadOpsPerSecond' has no effect"
 
 
 def _encryption(given: Mapping[str, Any]) -> dict[str, Any] | None:

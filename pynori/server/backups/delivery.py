@@ -9,6 +9,7 @@ from pynori.backup import names
 from pynori.backup.chains import newest_summary, read_summary
 from pynori.backup.destinations import Destination
 from pynori.backup.files import Summary
+from pynori.backup.retention import BEHIND
 from pynori.backup.source import Source
 from pynori.backup.writing import Backup
 from pynori.errors import Corrupt, InvalidArgument, PynoriError
@@ -28,7 +29,7 @@ class Delivery:
         self._mark = mark
         self._clock = clock
 
-    def make(self, destination: Destination, is_full: bool, last: Made | None) -> Made | None:
+    def make(self, destination: Destination, is_full: bool, last: Made | None, may_be_behind: bool) -> Made | None:
         """last: the task's last file there. A task gets None when nothing has changed since."""
         source, configuration, clock = self._source, self._configuration, self._clock
         check_key(configuration, source.key is not None)
@@ -36,14 +37,14 @@ class Delivery:
         previous, size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
         is_snapshot = configuration.backup_type == "Snapshot"
         self.backup = backup = Backup(
-            source, began_at, previous=previous, snapshot=is_snapshot, key=configuration.key,
+            source, began_at, previous=previous, snapshot=configuration.has_indexes, key=configuration.key,
             in_the_clear=configuration.encryption == "None",
         )  # fmt: skip
         if self._mark and not backup.is_needed():
             return None
         if self._mark:
             destination.delete_unfinished(backup.folder)
-        with self._marked(destination, backup), destination.write(backup.path) as file:
+        with self._marked(destination, backup, may_be_behind), destination.write(backup.path) as file:
             summary = backup.write_here(file.write, jobs.check)
         return Made(
             began_at=began_at, duration_ms=round(clock.monotonic_ms() - began_ms), node=source.node_tag,
@@ -68,12 +69,12 @@ class Delivery:
         return None, 0
 
     @contextlib.contextmanager
-    def _marked(self, destination: Destination, backup: Backup) -> Iterator[None]:
+    def _marked(self, destination: Destination, backup: Backup, may_be_behind: bool) -> Iterator[None]:
         """The mark comes first, so that the task finds what a kill leaves behind."""
         if not (self._mark and backup.is_full):
             yield
             return
-        path = f"{backup.folder}/{self._mark}"
+        path = f"{backup.folder}/{self._mark}{BEHIND if may_be_behind else ''}"
         with destination.write(path):
             pass
         try:

@@ -46,4 +46,6 @@ def backup_families(backups: Backups, now: datetime) -> Iterable[Metric]:
             }
             for name, value in values.items():
                 families[name].add_metric([database, str(plan.id), plan.name, kind], value)
+    for database, task, _ in backups.unusable():  # an alert needs a sample
+        families["success_timestamp_seconds"].add_metric([database, str(task["TaskId"]), str(task["Name"]), ""], 0)
     return families.values()

@@ -39,6 +39,7 @@ class Node:
     places: Places
     clock: Clock
     slots: asyncio.Semaphore  # one for each backup that may run
+    current_plan: Callable[[TaskKey], Plan | None]  # None: the task is switched off, or gone
 
 
 class Run:
@@ -57,11 +58,11 @@ class Run:
         self._opened = opened
         self._configuration = configuration
         self._wanted = wanted
-        self._plan = plan
         self._key = TaskKey(opened.name, opened.group_id, plan.id if plan else ONE_TIME)
         self._mark = mark_name(opened.group_id, plan.id) if plan else ""
         self._delivery = Delivery(source_of(opened, node.state, node.clock), configuration, self._mark, node.clock)
-        self._began_at = node.clock.now()
+        self._began_at = self._advanced_at = node.clock.now()
+        self._size_bytes = 0  # at `_advanced_at`
         self._told_ms = node.clock.monotonic_ms()
         self._made: dict[str, Made] = {}
 
@@ -75,7 +76,7 @@ class Run:
     def progress(self) -> Progress:
         backup = self._delivery.backup
         so_far = (backup.is_full, backup.items, backup.size_bytes) if backup else (any(self._wanted.values()), 0, 0)
-        return Progress(self.operation.id, self._began_at, self._node.clock.now(), *so_far)
+        return Progress(self.operation.id, self._began_at, self._advanced_at, self._node.clock.now(), *so_far)
 
     async def _run(self) -> None:
         errors = []
@@ -91,7 +92,7 @@ class Run:
         if errors:
             self.operation.fail(errors[0])
         else:
-            self.operation.complete(shapes.result(self._made))
+            self.operation.complete(shapes.result(self._made, self._configuration.notes))
 
     def _end(self) -> None:
         is_killed = self.operation.killed.is_set()
@@ -101,34 +102,44 @@ class Run:
             kinds = self._configuration.destinations
             status.destinations = {kind: each for kind, each in status.destinations.items() if kind in kinds}
             if is_killed and self.is_scheduled:
-                status.skipped_at = self._node.clock.now()
+                status.skipped_at = self._began_at
         self.ended.set()
 
     async def _deliver(self, kind: str, is_full: bool) -> None:
         node, began_at = self._node, self._node.clock.now()
         known = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
         destination = await self._watched(partial(node.places.destination, self._configuration, kind))
-        made = await self._watched(partial(self._delivery.make, destination, is_full, known.last))
-        files = (known.full, known.incremental)
+        made = await self._watched(partial(self._delivery.make, destination, is_full, known.last, self._may_be_behind))
+        full, incremental = known.full, known.incremental
         if made is not None:
             self._made[kind] = made
-            files = (made, None) if made.is_full else (known.full, made)
+            full, incremental = (made, None) if made.is_full else (full, made)
             written = f"{made.size_bytes:,} bytes to {made.directory}/{made.name} in {made.duration_ms} ms"
             log.info("backup", f"'{self.name}' wrote {written}", db=self._opened.name)
+        place, is_retention_due = self._configuration.place(kind), known.is_retention_due or full is not known.full
         with node.statuses.changing(self._key) as status:
-            status.destinations[kind] = DestinationStatus(*files, began_at)
-        if made is not None and made.is_full:
-            await self._delete_expired(destination, made)
+            status.destinations[kind] = DestinationStatus(full, incremental, began_at, place, is_retention_due)
+        if is_retention_due and full is not None:
+            await self._delete_expired(kind, destination, full)
 
-    async def _delete_expired(self, destination: Destination, made: Made) -> None:
-        # The backups of a node that is cut off or behind may lack changes, and must not push better ones out.
+    @property
+    def _may_be_behind(self) -> bool:
+        """Such a node's backups may lack changes, and must not push better ones out."""
         state = self._node.state
-        if self._plan and not state.driver.is_cut_off and state.node_tag in self._opened.record["Topology"]["Members"]:
-            retention, now = self._plan.retention, self._node.clock.now()
-            try:
-                await self._watched(partial(delete_expired, destination, self._mark, made.folder, retention, now))
-            except StorageFailed as error:
-                raise StorageFailed(f"The backup is made, but older ones stay. {error}") from error
+        return state.driver.is_cut_off or state.node_tag not in self._opened.record["Topology"]["Members"]
+
+    async def _delete_expired(self, kind: str, destination: Destination, full: Made) -> None:
+        # Somebody who needs an old chain may have changed the task since the run began.
+        plan = self._node.current_plan(self._key)
+        if plan is None or self._may_be_behind:
+            return
+        now = self._node.clock.now()
+        try:
+            await self._watched(partial(delete_expired, destination, self._mark, full.folder, plan.retention, now))
+        except StorageFailed as error:
+            raise StorageFailed(f"The backup is made, but older ones stay. {error}") from error
+        with self._node.statuses.changing(self._key) as status:
+            status.destinations.get(kind, DestinationStatus()).is_retention_due = False
 
     async def _watched(self, work: Callable[[], T]) -> T:
         """Do blocking work and tell its progress. It has ended when this returns, also after a kill."""
@@ -146,6 +157,8 @@ class Run:
         return running.result()
 
     def _tell_progress(self) -> None:
+        if (size_bytes := self.progress.size_bytes) != self._size_bytes:
+            self._size_bytes, self._advanced_at = size_bytes, self._node.clock.now()
         self.operation.progress = shapes.progress(self.progress)
         if (now_ms := self._node.clock.monotonic_ms()) - self._told_ms >= limits.BACKUP_PROGRESS_MS:
             self._told_ms = now_ms

@@ -19,7 +19,7 @@ from pynori.cluster.commands.task_statuses import STATUSES
 from pynori.cluster.state import ClusterState
 from pynori.cluster.store import Changed
 from pynori.config import Settings
-from pynori.errors import InvalidArgument, OperationFailed
+from pynori.errors import OperationFailed
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.tasks import Tasks
@@ -43,7 +43,8 @@ class Backups:
         self._due_at: dict[str, datetime] = {}
         self._looked_at = clock.now()
         self._statuses = Statuses(state, lambda database: self._due_at.pop(database.lower(), None))
-        self._node = Node(state, self._statuses, self.places, clock, asyncio.Semaphore(settings.backups_running_max))
+        slots = asyncio.Semaphore(settings.backups_running_max)
+        self._node = Node(state, self._statuses, self.places, clock, slots, self._current_plan)
         self._databases = databases
         self._state = state
         self._settings = settings
@@ -126,19 +127,34 @@ class Backups:
         name = self._state.records.shared(database)["DatabaseName"]
         return [(name, plan) for plan in self._plans[database].values() if isinstance(plan, Plan)]
 
+    def _current_plan(self, key: TaskKey) -> Plan | None:
+        plan = self._plans.get(key.database.lower(), {}).get(key.task_id)
+        return plan if isinstance(plan, Plan) else None
+
+    def unusable(self) -> Iterator[tuple[str, dict[str, Any], str]]:
+        """The tasks that are switched on and cannot run: the name of the database, the task, and why."""
+        for key, plans in self._plans.items():
+            record = self._state.records.shared(key)
+            for task in backup_tasks(record):
+                if isinstance(why := plans.get(task["TaskId"]), str):
+                    yield record["DatabaseName"], task, why
+
     def problems(self) -> list[str]:
         """A line for each task that has failed or is late, on whichever node."""
-        found = [(key, each) for key, plans in self._plans.items() for each in plans.values() if isinstance(each, str)]
+        found = [(name, why) for name, _, why in self.unusable()]
         for name, plan in self.plans():
             if error := self._error(plan, self.status(name, plan.id)):
                 found.append((name, f"the backup '{plan.name}' has failed: {error}"))
         return [f"database {name}: {problem}" for name, problem in found]
 
     def _error(self, plan: Plan, status: Status) -> str:
-        due, late = self.next_backup(plan, status).at, timedelta(milliseconds=limits.BACKUP_LATE_MS)
-        if not status.error and status.progress is None and due + late < self._clock.now():
-            return "It is overdue, and no node has begun it"
-        return status.error and f"Node {status.node}: {status.error}"
+        long_ago = self._clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)
+        if status.error:
+            return f"Node {status.node}: {status.error}"
+        if status.progress is not None:
+            since = status.progress.advanced_at
+            return f"It has written nothing since {since:%Y-%m-%d %H:%M} UTC" if since < long_ago else ""
+        return "It is overdue, and no node has begun it" if self.next_backup(plan, status).at < long_ago else ""
 
     # ---- following the cluster
 
@@ -162,7 +178,7 @@ class Backups:
                 plans = self._plans.setdefault(key, {})
                 try:
                     plans[task["TaskId"]] = plan_of(task)
-                except InvalidArgument as error:
+                except Exception as error:  # whatever version 0.1 has stored, the server and the other tasks go on
                     plans[task["TaskId"]] = f"the backup '{task['Name']}' cannot run: {error}"
                 self._changed.set()
         for task_id in before.keys() - self._plans.get(key, {}).keys() if records.has(key) else ():
@@ -212,8 +228,7 @@ class Backups:
 
     def _wanted(self, key: TaskKey, plan: Plan) -> dict[str, bool]:
         """The destinations to which this node has to write now, each with whether its backup is a full one."""
-        is_current = self._plans.get(key.database.lower(), {}).get(plan.id) == plan
-        if not is_current or key in self._runs or not self._is_mine(key.database, plan):
+        if self._current_plan(key) != plan or key in self._runs or not self._is_mine(key.database, plan):
             return {}
         now = self._clock.now()
         return {kind: each.is_full for kind, each in self._statuses.get(key).due(plan, now).items() if each.at <= now}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import datetime, timedelta
 from typing import Any
 
@@ -72,10 +72,11 @@ def progress(running: Progress) -> dict[str, Any]:
     }
 
 
-def result(made: Mapping[str, Made]) -> dict[str, Any]:
+def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
     """A BackupResult. Here, as in RavenDB's, the directory is the name of the chain's folder alone."""
+    written = [f"Wrote {each.directory}/{each.name}" for each in made.values()] or ["Nothing has changed"]
     found: dict[str, Any] = {
-        "Messages": [f"Wrote {each.directory}/{each.name}" for each in made.values()] or ["Nothing has changed"],
+        "Messages": [*written, *notes],
         "Elapsed": timespan_text(sum(each.duration_ms for each in made.values())),
         "Documents": {"Processed": True, "ReadCount": max((each.documents for each in made.values()), default=0)},
     }

@@ -50,6 +50,8 @@ class DestinationStatus(msgspec.Struct, omit_defaults=True):
     full: Made | None = None
     incremental: Made | None = None  # the last of the same chain
     current_at: datetime | None = None  # when the last run began that succeeded, even if nothing had changed
+    place: str = ""  # where that run wrote
+    is_retention_due: bool = False  # from a full backup until the chains that it replaces are deleted
     error: str = ""  # of the last run
     failed_at: datetime | None = None
     failures: int = 0  # in a row
@@ -64,6 +66,7 @@ class Progress(msgspec.Struct, frozen=True):
 
     operation_id: int
     began_at: datetime
+    advanced_at: datetime  # when it last wrote something
     told_at: datetime
     is_full: bool
     items: int
@@ -78,7 +81,7 @@ class Status(msgspec.Struct, omit_defaults=True):
     destinations: dict[str, DestinationStatus] = {}
     progress: Progress | None = None
     delayed_until: datetime | None = None
-    skipped_at: datetime | None = None  # when somebody killed a run: what was due by then is left out
+    skipped_at: datetime | None = None  # when a run began that somebody killed: what was due by then is left out
 
     @property
     def error(self) -> str:
@@ -98,6 +101,9 @@ class Status(msgspec.Struct, omit_defaults=True):
             known = self.destinations.get(kind, DestinationStatus())
             last_full = since(known.full.began_at if known.full else None)
             at, is_full = plan.schedule.due(last_full, since(known.current_at), now)
+            has_moved = known.place not in ("", plan.configuration.place(kind))
+            if has_moved and since(known.current_at) != self.skipped_at:
+                at = min(at, now)  # until then, the status would tell of backups that the new place does not have
             if known.failures and known.failed_at and known.failed_at <= latest:
                 pause_ms = min(limits.BACKUP_RETRY_MS_MIN * known.failures**2, limits.BACKUP_RETRY_MS_MAX)
                 at = max(at, known.failed_at + timedelta(milliseconds=pause_ms))
