@@ -2,14 +2,16 @@
 
 User transactions wait in a bounded queue. The writer, a thread that is started when it is needed and ends when idle,
 takes all that wait, executes them into one write transaction (each under its own number, a failing one alone undone),
-and commits: in its own thread when nothing else waits and the journal is idle, else by sealing, so that the next
-transaction is executed while this one is written. Nobody is answered before durability. Nothing from the hand-over to
-the completion takes the GIL. A completed one goes to its Sink, a lock-free list with a descriptor that an event loop
-watches and that is written to once per commit; or it wakes the thread that waits for it.
+and commits. It seals a large transaction, and one of many commands behind which more waits, so that the next one is
+executed while this one is written. Any other it commits in its own thread.
+
+Nobody is answered before durability. Nothing from the hand-over to the completion takes the GIL. A completed one goes
+to its Sink, a lock-free list with a descriptor that an event loop watches and that is written to once per commit; or it
+wakes the thread that waits for it.
 
 Dead rows are cleaned by the writer in bounded steps, as `cleaner` wants: in idle time, or on top of the work at hand.
 
-`merger_execute` is the synchronous face: when the writer is idle the caller's own thread takes its place.
+`merger_execute` is the synchronous face: when the writer is idle, the caller's own thread writes a small batch.
 """
 
 from libc.stddef cimport size_t

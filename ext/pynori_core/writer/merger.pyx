@@ -25,9 +25,16 @@ from pynori_core.trees cimport prefetch
 cdef extern from "<unistd.h>":
     long write_bytes "write"(int fd, const void* bytes, size_t size) noexcept nogil
 
+cdef extern from "<sched.h>":
+    int sched_yield() noexcept nogil
+
 
 cdef enum:
     RESULT_BYTES_EXPECTED = 192        # of one command: header, id, collection's name, change vector
+    # Commands of this size are always sealed: a hand-over costs little beside them, and the next caller need not wait.
+    SEALED_BYTES_MIN = 262144
+    SEALED_COMMANDS_MIN = 32           # fewer are executed sooner than they are handed to the journal's thread
+    CROWD_MIN = 8                      # user transactions a commit, from which the writer lets them gather
 
 
 cdef struct Waiter:
@@ -63,6 +70,7 @@ cdef struct Merger:
     Writer* writer
     uint64_t next_user_txn
     Cleaner cleaner
+    uint64_t crowd                     # about how many user transactions waited for each of the last commits
     MergerCounters counters            # atomic
 
 
@@ -355,6 +363,9 @@ cdef int run_transaction(Merger* merger, Txn* txn, UserList* users, bint may_sea
     while code == OK and may_seal and not env_journal_idle(merger.env):
         # The journal is still at the one before: what has come meanwhile need not wait for a transaction of its own.
         if not run_more(merger, txn, users, broke, &code):
+            if users.bytes < SEALED_BYTES_MIN:
+                run_wait(merger)
+                run_more(merger, txn, users, broke, &code)
             break
     if code != OK:
         merger.next_user_txn = first
@@ -397,6 +408,14 @@ cdef bint run_more(Merger* merger, Txn* txn, UserList* users, UserTxn** broke, i
     return True
 
 
+cdef void run_wait(Merger* merger) noexcept nogil:
+    """Wait until the journal has written all that is sealed. The open transaction could not be written sooner."""
+    mutex_lock(&merger.lock)
+    while merger.sealed:
+        condition_wait(&merger.settled, &merger.lock)
+    mutex_unlock(&merger.lock)
+
+
 cdef void run_end(Merger* merger, Txn* txn, UserList* users, bint may_seal) noexcept nogil:
     """Commit here when that is the fastest, else seal and let the next transaction begin."""
     cdef ErrorDetail error
@@ -408,7 +427,8 @@ cdef void run_end(Merger* merger, Txn* txn, UserList* users, bint may_seal) noex
     mutex_lock(&merger.lock)
     more_waits = merger.queue.first != NULL
     mutex_unlock(&merger.lock)
-    if may_seal and (more_waits or not env_journal_idle(merger.env)):
+    if may_seal and (users.bytes >= SEALED_BYTES_MIN or (
+            users.commands >= SEALED_COMMANDS_MIN and (more_waits or not env_journal_idle(merger.env)))):
         merged = <MergedTxn*>calloc(1, sizeof(MergedTxn))
     if merged == NULL:
         atomic_add64(&merger.counters.commits_inline, 1)
@@ -508,9 +528,10 @@ cdef void* writer_main(void* argument) noexcept nogil:
     while True:
         if merger.queue.first != NULL and not merger.writing:
             idle = False
+            merger.writing = True
+            writer_gather(merger)
             list_clear(&users)
             queue_take(merger, &users)
-            merger.writing = True
             mutex_unlock(&merger.lock)
             merger_run(merger, &users, True)
             mutex_lock(&merger.lock)
@@ -531,6 +552,18 @@ cdef void* writer_main(void* argument) noexcept nogil:
     condition_broadcast(&merger.settled)
     mutex_unlock(&merger.lock)
     return NULL
+
+
+cdef void writer_gather(Merger* merger) noexcept nogil:
+    """Let the event loop hand over the rest of a crowd, if waking this thread has taken its processor.
+
+    A commit for the first few would cost as much as one for all. The lock is held before and after, not between.
+    """
+    if merger.crowd >= CROWD_MIN and merger.queue_count * 2 < merger.crowd:
+        mutex_unlock(&merger.lock)
+        sched_yield()
+        mutex_lock(&merger.lock)
+    merger.crowd = max64(merger.queue_count, merger.crowd * 3 // 4)
 
 
 cdef bint writer_cleans(Merger* merger) noexcept nogil:
@@ -598,7 +631,7 @@ cdef int merger_execute(Merger* merger, UserTxn* user) noexcept nogil:
     waiter.done = False
     mutex_lock(&merger.lock)
     code = queue_refusal(merger, user)
-    if code == OK and not merger.writing and merger.queue.first == NULL:
+    if code == OK and not merger.writing and merger.queue.first == NULL and user.commands_size < SEALED_BYTES_MIN:
         merger.writing = True
         atomic_add64(&merger.counters.transactions, 1)
         execute_inline(merger, user)
