@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from pynori.errors import OperationCanceled
+from pynori.runtime.threads import stand_back
 
 T = TypeVar("T")
 Check = Callable[[], object]  # called between two steps; it raises to end the work
@@ -18,7 +19,7 @@ def go_on() -> None:
     """The check that never ends the work."""
 
 
-async def in_own_thread(work: Callable[[Check], T], check: Check = go_on) -> T:
+async def in_own_thread(work: Callable[[Check], T], check: Check = go_on, nice: int = 0) -> T:
     """When this call is cancelled, it ends the work at its next check, and waits for that."""
     is_cancelled = threading.Event()
 
@@ -27,7 +28,7 @@ async def in_own_thread(work: Callable[[Check], T], check: Check = go_on) -> T:
             raise OperationCanceled("Nobody waits for the work any more")
         check()
 
-    executor = ThreadPoolExecutor(1, "pynori-backup")
+    executor = ThreadPoolExecutor(1, "pynori-backup", stand_back, (nice,))
     running = asyncio.get_running_loop().run_in_executor(executor, work, checked)
     executor.shutdown(wait=False)
     try:

@@ -13,8 +13,6 @@ import asyncio
 import functools
 import heapq
 import itertools
-import os
-import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -33,6 +31,7 @@ from pynori.indexes.settings import WorkSettings
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.jobs import Job
+from pynori.runtime.threads import stand_back
 
 RANKS = {"High": 0, "Normal": 1, "Low": 2}
 STOPS = "the index stops"
@@ -94,12 +93,7 @@ class IndexThreads:
 
 
 def _stand_back() -> None:
-    """Lower the priority of the calling thread, where the platform can."""
-    try:
-        serving = os.getpriority(os.PRIO_PROCESS, os.getpid())
-        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), serving + limits.INDEX_THREAD_NICE)
-    except (AttributeError, OSError):
-        return
+    stand_back(limits.INDEX_THREAD_NICE)
 
 
 class IndexWorker:

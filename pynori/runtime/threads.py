@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import threading
 from collections.abc import Callable
 from typing import Any
@@ -28,3 +30,10 @@ def run_aside(call: Callable[..., object], *arguments: Any) -> None:
 
 def sleep(ms: float) -> None:
     threading.Event().wait(ms / 1_000)
+
+
+def stand_back(nice: int) -> None:
+    """Lower the priority of the calling thread for good, and so of those that it starts, where the platform can."""
+    with contextlib.suppress(AttributeError, OSError):
+        serving = os.getpriority(os.PRIO_PROCESS, os.getpid())
+        os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), serving + nice)

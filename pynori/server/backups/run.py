@@ -145,7 +145,7 @@ class Run:
         """Do blocking work and tell its progress. It has ended when this returns, also after a kill."""
         self.operation.check_killed()
         job = Job(self._opened.name)
-        running = asyncio.ensure_future(in_own_thread(lambda _: job.step(work)))
+        running = asyncio.ensure_future(in_own_thread(lambda _: job.step(work), nice=limits.BACKUP_THREAD_NICE))
         try:
             while not self.operation.killed.is_set():
                 if (await asyncio.wait({running}, timeout=limits.BACKUP_LOOK_MS / 1_000))[0]:
