@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final
 
 from pynori_core.base import EngineError
+from pynori_core.storage import Env
 
 from pynori import limits
 from pynori.backup.source import Source
@@ -25,6 +26,7 @@ from pynori.runtime import log
 from pynori.runtime.folders import sync_directory
 from pynori.security.keys import Key
 
+_LAST_TXN: Final = 2**63  # none comes after it, so none is lost
 _PATH: Final = re.compile(rb"([\w-][\w.-]*/\w[\w.]*)\0")  # begins a piece
 
 
@@ -45,6 +47,8 @@ def _copied(source: Source, index: Path, target: Path) -> bool:
     try:
         if not source.while_still(index, partial(_copy, index, target)):
             return False
+        for each in target.iterdir():  # drops the used journals, which can be larger than the index
+            Env.open(str(each), accept_loss_after=_LAST_TXN, key=source.key).close()
         store, owner = IndexFolders(target, source.database_id, source.key).open(target / index.name)
         store.close()
     except (EngineError, OSError) as error:

@@ -141,7 +141,7 @@ def _list(points: list[RestorePoint], as_json: bool) -> None:
 def _to_folder(directory: Path, order: RestoreOrder) -> dict[str, Any]:
     from pynori.embed.restores import restore_folder
 
-    with using(directory):
+    with using(directory), ending_on_errors():
         return restore_folder(order, directory)
 
 

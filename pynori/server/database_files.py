@@ -21,7 +21,7 @@ from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
 from pynori.indexes.folders import remove_indexes
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
-from pynori.runtime.folders import finish_removal, leftovers, remove_folder
+from pynori.runtime.folders import finish_removal, leftovers, remove_folder, sync_directory
 from pynori.runtime.rand import Rand
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
@@ -72,10 +72,14 @@ class DatabaseFiles:
             raise DatabaseLoadFailure(f"The files of database '{name}' are missing: there is no folder {path}")
         return await Database.open(path, name, self._options_now(name), clock=self._clock)
 
-    async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]]) -> Database:
-        """Make the files of a database, with the content that `fill` gives them."""
+    async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None) -> Database:
+        """Make the files of a database that is being restored, with the content that `fill` gives them."""
+        if (path := self.path(name)) is not None:
+            # The engine builds inside a folder that is there. So its deletion takes all that a crash leaves.
+            path.mkdir(0o700)
+            await asyncio.to_thread(sync_directory, path.parent)
         options = self._options_now(name)
-        return await Database.create(self.path(name), name, options, clock=self._clock, rand=self._rand, fill=fill)
+        return await Database.create(path, name, options, clock=self._clock, rand=self._rand, fill=fill)
 
     def _options_now(self, name: str) -> DatabaseOptions:
         """The options with the node's present tag, which changes when the node joins a cluster."""

@@ -103,7 +103,7 @@ class Restore:
         imports = await in_own_thread(partial(verified_imports, self._order, files), self._check)
         async with databases.restoring(self._name, self._operation):
             await self._reserve(self._order.key)
-            opened = await databases.assemble(self._name, await databases.files.open(self._name, may_make=True))
+            opened = await databases.assemble(self._name, await databases.files.make(self._name))
             try:
                 for path, options in imports.items():
                     self._check()

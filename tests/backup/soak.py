@@ -147,9 +147,10 @@ class Soak:
         deadline = time.monotonic() + WAIT_SECONDS_MAX
         while True:
             there = {each["Name"]: each["Disabled"] for each in client.get_json("/databases")["Databases"]}
-            if not any(there.values()) and {each.name for each in self.folder.glob("data/Databases/*")} == set(there):
+            folders = {each.name for each in self.folder.glob("data/Databases/*")}
+            if not any(there.values()) and folders == set(there):
                 break
-            assert time.monotonic() < deadline, f"half a database stays: {there}"
+            assert time.monotonic() < deadline, f"half a database stays: {there}, {folders}"
             time.sleep(0.02)
         assert self.completed <= set(there)
         for name in there.keys() - {"db"}:

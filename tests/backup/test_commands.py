@@ -78,6 +78,7 @@ def test_a_snapshot_of_a_folder_that_a_program_uses(command_line, tmp_path: Path
     (tmp_path / ".restoring-again/again").mkdir(parents=True)  # of a restore that was killed
     run("restore", tmp_path / "b", tmp_path / "again")
     assert len(list(tmp_path.glob("again/Indexes/ByAge*"))) == 2 and not list(tmp_path.glob(".*"))
+    assert all(each.name > f"journal.{1:016}" for each in tmp_path.glob("again/Indexes/*/journal.*"))  # no used ones
     run("check", tmp_path / "again")
     with pynori.open(tmp_path / "again") as again:
         assert [each["Age"] for each in again.query("from index ByAge")] == [1]

@@ -61,6 +61,7 @@ cdef class Environment:
         """An existing environment, by directory or DiskHandle; recovers what the journals hold.
 
         accept_loss_after: cut the journals behind this transaction although later ones are there (rule D10).
+        One new, empty journal then replaces all others, also when nothing was cut.
         Raises: NotFound, Busy (open elsewhere), CorruptError, VersionError, UnsafeFilesystem, DiskError, WrongKey.
         """
         cdef EnvOptions options

@@ -64,7 +64,7 @@ cdef int recovery_run(Env* env, uint64_t accept_loss_after, ErrorDetail* error) 
     if result == OK:
         result = judge_tail(&recovery, error)
     if result == OK and not env.read_only:
-        if recovery.last_txn == env.header.checkpoint_txn and recovery.tail_clean:
+        if recovery.last_txn == env.header.checkpoint_txn and recovery.tail_clean and not accept_loss_after:
             result = journal_resume(&env.journal, recovery.reader.number, recovery.offset, recovery.chain, error)
             keep_spares(&recovery, recovery.reader.number)
         else:
