@@ -290,7 +290,7 @@ def test_creation_leaves_nothing_half_done(tmp_path: Path) -> None:
     Env.create(directory).close()
     with pytest.raises(DiskError):
         Env.create(directory)
-    leftover = tmp_path / "other.creating"
+    leftover = tmp_path / ".creating-other"
     leftover.mkdir()
     (leftover / "data.pynori").write_bytes(b"half")
     (leftover / "journal.0000000000000001").write_bytes(b"")
@@ -298,6 +298,13 @@ def test_creation_leaves_nothing_half_done(tmp_path: Path) -> None:
     assert not leftover.exists()
     with pytest.raises(NotFound):
         Env.open(tmp_path / "missing")
+
+
+def test_creation_spares_a_neighbour_with_a_similar_name(tmp_path: Path) -> None:
+    """`shop.creating` is a name that a database may have."""
+    Env.create(tmp_path / "shop.creating").close()
+    Env.create(tmp_path / "shop").close()
+    Env.open(tmp_path / "shop.creating").close()
 
 
 def test_creation_within_a_directory_that_is_there(tmp_path: Path) -> None:

@@ -364,7 +364,10 @@ cdef int path_list(int start, const char* path, DiskListCallback callback, void*
 
 
 cdef int temporary_path(const char* path, char* target) noexcept nogil:
-    cdef int size = snprintf(target, PATH_MAX_BYTES, "%s.creating", path)
+    """A hidden name beside the path. Whatever has that name is removed, and no database can have it."""
+    cdef const char* slash = strrchr(path, c"/")
+    cdef int start = 0 if slash == NULL else <int>(slash + 1 - path)
+    cdef int size = snprintf(target, PATH_MAX_BYTES, "%.*s.creating-%s", start, path, path + start)
     return 0 if 0 < size < PATH_MAX_BYTES else EINVAL
 
 
