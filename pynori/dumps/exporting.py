@@ -25,6 +25,10 @@ from pynori.runtime.zstd import zstd
 from pynori.security.sealed import SealedWriter
 
 BUILD_VERSION = 72000
+_DELETIONS_LEFT_OUT = {
+    "Tombstones": "attachments, revisions, counters and time series",
+    "CompareExchangeTombstones": "compare-exchange values",
+}
 _ZSTD: dict[int, int] = {zstd.CompressionParameter.compression_level: 1, zstd.CompressionParameter.checksum_flag: 1}
 
 
@@ -63,6 +67,9 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
             yield element({"Key": key, "Value": value})
 
     yield b'{"BuildVersion":%d' % BUILD_VERSION
+    for kind, what in _DELETIONS_LEFT_OUT.items():
+        if kind in options.types:
+            result.leave_out(kind, f"any deletions of {what}", "an export holds only those of documents")
     sections = {
         "Docs": items.documents(),
         "RevisionDocuments": items.revisions(),

@@ -104,6 +104,8 @@ def test_deletions(new) -> None:
     copy.load(source.export(OperateOnTypes="Tombstones"))
     assert "gone" in copy.documents()
     copy.load(source.export(OperateOnTypes=WITH_DELETIONS), OperateOnTypes=WITH_DELETIONS)
+    carried, values = source.export_result()["LeftOut"]
+    assert "deletions of attachments" in carried and "deletions of compare-exchange values" in values
     assert "gone" not in copy.documents() and len(copy.revisions("gone")) == 2
     old, vector = Upload.of(b"old").content.hash, copy.revisions("kept")[0]["@metadata"]["@change-vector"]
     keys = {"moved": "Document", f"has|d|old|{old}|a/b": "Attachment", f"has|d|replaced|{old}|a/b": "Attachment",
