@@ -13,7 +13,9 @@ from pynori_core.bulk import object_end
 
 from pynori import limits
 from pynori.documents.contents import Content, new_hasher
+from pynori.documents.series.times import time_of
 from pynori.dumps.elements import CONTENT_MARK, ListedAttachment, Malformed, SegmentHead, decoded, metadata_of
+from pynori.dumps.segments import read_segment
 from pynori.errors import Corrupt, InvalidArgument, WrongKey
 from pynori.importer.other_kinds import refuse_binary
 from pynori.importer.rows import BrokenFile
@@ -69,7 +71,7 @@ def _decrypted(file: IO[bytes], key: Key | None) -> IO[bytes]:
 
 
 def check_dump(file: IO[bytes], key: Key | None = None, check: Callable[[], object] = lambda: None) -> Counter[str]:
-    """Verify a dump's compression, its JSON and the hashes of its attachments. Raises: as `open_dump`.
+    """Verify a dump's compression, its JSON, its time series and the hashes of its attachments. Raises: as `open_dump`.
 
     Returns the number of elements in each section. check: is called for each element, and may raise.
     """
@@ -81,6 +83,8 @@ def check_dump(file: IO[bytes], key: Key | None = None, check: Callable[[], obje
                 counts[section if reader.content is None else "Attachments"] += 1
                 with suppress(InvalidArgument):  # an import leaves that element out
                     metadata_of(text)
+                    if section == "TimeSeries":
+                        read_segment(b"".join(reader.raw), time_of(decoded(text, SegmentHead).place.baseline))
     return counts
 
 

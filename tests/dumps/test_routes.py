@@ -2,6 +2,7 @@
 
 import base64
 import gzip
+import io
 import json
 import random
 from concurrent.futures import ThreadPoolExecutor
@@ -12,6 +13,8 @@ from ravendb import DatabaseSmugglerExportOptions, DatabaseSmugglerImportOptions
 
 from pynori.backup.files import MAGIC
 from pynori.documents.uploads import Upload
+from pynori.dumps.reader import check_dump
+from pynori.errors import InvalidArgument
 from pynori.runtime.zstd import zstd
 from tests.access.conftest import eventually
 from tests.dumps.every_kind import conflict, counters, everything, moment, put
@@ -282,3 +285,13 @@ def test_what_is_imported_is_replicated(filled, new) -> None:
     found, wanted = replica.content(), db.content()
     assert {kind for kind in wanted if found[kind] != wanted[kind]} == {"identities", "compareExchange"}
     assert replica.revisions("people/1") == db.revisions("people/1")
+
+
+def test_a_check_finds_a_damaged_segment(filled) -> None:
+    """A dry run must not call a file whole that an import refuses."""
+    dump = bytearray(zstd.decompress(filled.export(OperateOnTypes="TimeSeries")))
+    assert check_dump(io.BytesIO(dump))["TimeSeries"]
+    _, segment = json.JSONDecoder().raw_decode(dump.decode("latin-1"), dump.index(b"[") + 1)
+    dump[segment + 8] ^= 1  # the number of its entries
+    with pytest.raises(InvalidArgument, match="a segment of a time series cannot be read"):
+        check_dump(io.BytesIO(dump))
