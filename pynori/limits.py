@@ -42,6 +42,7 @@ BACKUP_PIECE_SIZE_BYTES: Final = 1 * MIB  # read from one snapshot and compresse
 BACKUP_PIECE_SIZE_BYTES_MAX: Final = 128 * MIB  # twice the largest document; a larger piece is damage
 BACKUP_COMPRESSION_LEVEL: Final = 1  # of Zstandard; higher levels take the processor from the writers
 BACKUP_THREAD_NICE: Final = 10  # a backup takes the time that requests leave, and a tenth of a busy processor
+BACKUP_PAUSE_MS_MAX: Final = 3  # after a piece, while others write; a slow destination makes pauses enough
 BACKUP_BLOCK_ENTRIES: Final = 1_024  # keys in an average block, which an incremental backup writes whole or not at all
 BACKUP_ROUNDS_MAX: Final = 16  # in which a backup catches up with the writers before it takes its last snapshot
 BACKUP_SEARCH_DEPTH: Final = 2  # levels of folders in which a restore looks for backups

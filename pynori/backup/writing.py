@@ -22,8 +22,12 @@ from pynori.backup.index_images import image_pieces
 from pynori.backup.source import Moment, Source
 from pynori.backup.working import Check, go_on
 from pynori.errors import with_our_errors
+from pynori.runtime import threads
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand
 from pynori.security.keys import Key
+
+_now_ms = SystemClock().monotonic_ms
 
 
 class Backup:
@@ -100,17 +104,21 @@ class Backup:
     def _catch_up(self, file: FileWriter, buffer: bytearray) -> None:
         """Each round writes what came during the one before. They end when the writers are as fast as the backup."""
         behind_before = float("inf")
-        for _ in range(limits.BACKUP_ROUNDS_MAX):
-            goal = self._last_etag()
+        for round_index in range(limits.BACKUP_ROUNDS_MAX):
+            goal = seen = self._last_etag()
             if not 0 < goal - self._etag < behind_before:
                 return
             behind_before = goal - self._etag
             while self._etag < goal:
+                began_ms = _now_ms()
                 with closing(self._source.snapshot()) as snapshot:
-                    rows = self._next_rows(snapshot, buffer)
+                    rows, newest = self._next_rows(snapshot, buffer), snapshot.counts()[2]
                 if not rows:
                     return
                 file.add(Piece.ROWS, rows)
+                if round_index == 0 and newest > seen:  # leave the processor to the writers for as long
+                    threads.sleep(min(_now_ms() - began_ms, limits.BACKUP_PAUSE_MS_MAX))
+                seen = newest
 
     def _next_rows(self, snapshot: DocumentSnapshot, buffer: bytearray) -> memoryview:
         size_bytes, count, self._etag, ticks = backup_rows(snapshot, self._etag, buffer)
