@@ -77,7 +77,7 @@ cdef struct Disk:
 # An existing directory. `allow_filesystem`: NULL, or a file system type to accept although it is unsafe (rule D16).
 cdef int disk_open_real(const char* directory, const char* allow_filesystem, Disk** disk,
                         ErrorDetail* error) noexcept nogil
-# A new directory, built under the name `<directory>.creating` until `settle`; leftovers of a crash there are removed.
+# A new directory, built under the name `.creating-<name>` until `settle`; leftovers of a crash there are removed.
 cdef int disk_create_real(const char* directory, const char* allow_filesystem, Disk** disk,
                           ErrorDetail* error) noexcept nogil
 cdef int disk_open_memory(Disk** disk, ErrorDetail* error) noexcept nogil

@@ -56,7 +56,7 @@ cdef struct Merger:
     DocumentTables tables              # a pattern for tables_bind
     Mutex lock
     Condition work                     # the writer's thread waits here
-    Condition settled                  # merger_close waits here
+    Condition settled                  # merger_close and run_wait wait here
     UserList queue
     uint64_t queue_count
     bint writing                       # the role is taken
