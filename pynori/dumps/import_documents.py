@@ -20,6 +20,7 @@ from pynori.dumps.reader import ShortCut
 from pynori.dumps.selection import Selection
 from pynori.dumps.writes import Write, Writes
 from pynori.errors import InvalidArgument
+from pynori.text.filters import lower
 
 KIND = "Documents"
 
@@ -73,7 +74,15 @@ class DocumentImport:
             self._waiting.append((metadata, json))
             self._waiting_bytes += len(json)
         else:
-            self._writes.result.skip(KIND)
+            self._skip(metadata)
+
+    def _skip(self, metadata: Metadata) -> None:
+        """Its counters and time series come later, and must not reach a stored document of the same id."""
+        self._writes.result.skip(KIND)
+        if metadata.has_flag("HasCounters") or metadata.has_flag("HasTimeSeries"):
+            with closing(self._writes.database.snapshot()) as snapshot:
+                if snapshot.head(metadata.id) is not None:
+                    self._writes.spared.add(lower(metadata.id))
 
     def _takes(self, metadata: Metadata, json: bytes) -> bool:
         if metadata.collection == "@hilo" and metadata.id.lower().startswith(ID_PREFIX.lower()):
@@ -94,7 +103,7 @@ class DocumentImport:
         waiting, self._waiting, self._waiting_bytes = self._waiting, [], 0
         for metadata, json in self._selection.transformed(waiting):
             if json is None:
-                self._writes.result.skip(KIND)
+                self._skip(metadata)
                 continue
             with self._writes.item(KIND, f"document '{metadata.id}'"):
                 self._writes.add(self._write(metadata, json))

@@ -35,7 +35,7 @@ class ExtensionImport:
         is_filtered = options.looks_at_documents or options.collections or not options.include_archived
         if owner is None and not is_deletion and not is_filtered:
             raise InvalidArgument("its document is missing")
-        if owner is None or not options.has_collection(owner.collection):
+        if owner is None or not options.has_collection(owner.collection) or lower(id) in self._writes.spared:
             result.skip(kind, count)
             return False
         return True

@@ -38,6 +38,7 @@ class Writes:
         self.on_loop = on_loop
         self.options = options
         self.result = result
+        self.spared: set[str] = set()  # lower-case ids of stored documents whose version in the dump was skipped
         self.batch = Batch()
         self._writes: list[Write] = []
         self._sender = ThreadPoolExecutor(1, "dump-writes")

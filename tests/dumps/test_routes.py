@@ -59,6 +59,14 @@ def test_filters(filled, new, is_on_export: bool) -> None:
     assert record["Expiration"] and not record["Revisions"]
 
 
+def test_a_skipped_document_leaves_a_stored_one_of_its_id_alone(filled, new) -> None:
+    """The counters and time series of the dump stay out too."""
+    copy = new()
+    copy.load(filled.export(OperateOnTypes="Documents"))
+    copy.load(filled.export(), TransformScript="throw 'skip'", OperateOnTypes="Documents, Counters, TimeSeries")
+    assert not copy.content()["counters"] and not copy.content()["timeSeries"]
+
+
 def test_expired_archived_and_artificial_documents(new) -> None:
     """Each has its switch, and an archived one stays archived."""
     db, other = new(), new()
