@@ -39,6 +39,14 @@ class Piece(IntEnum):
     END = 9
 
 
+class Sample(msgspec.Struct, frozen=True, array_like=True):
+    """The first live row behind the etag `after`."""
+
+    after: int
+    etag: int  # one more than the last etag if there is no such row
+    digest: bytes
+
+
 class Summary(msgspec.Struct, frozen=True, kw_only=True):
     """What a file says of itself, also without its key."""
 
@@ -61,6 +69,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     key_mark: str  # of the key of this file
     database_key_mark: str  # of the key of the database
     blocks: bytes  # the digests of all blocks that count, in this file or in earlier ones
+    samples: tuple[Sample, ...] = ()
 
     @property
     def path(self) -> str:

@@ -19,6 +19,7 @@ from pynori.backup import names
 from pynori.backup.blocks import blocks_of, digest_of, digests_in
 from pynori.backup.files import FileWriter, Piece, Summary, mark_of
 from pynori.backup.index_images import image_pieces
+from pynori.backup.samples import fits_samples, take_samples
 from pynori.backup.source import Moment, Source
 from pynori.backup.working import Check, go_on
 from pynori.errors import with_our_errors
@@ -64,7 +65,9 @@ class Backup:
         # Files that somebody has put back from an older copy give the same etags to other rows.
         with closing(source.snapshot()) as snapshot:
             _, ticks = backup_standing(snapshot, previous.last_etag)
-            return snapshot.counts()[2] >= previous.last_etag and ticks <= previous.latest_ticks
+            if snapshot.counts()[2] < previous.last_etag or ticks > previous.latest_ticks:
+                return False
+            return fits_samples(snapshot, previous, self._key)
 
     @with_our_errors
     def is_needed(self) -> bool:
@@ -132,6 +135,7 @@ class Backup:
         source, previous = self._source, self._previous
         documents, _, last_etag = moment.snapshot.counts()
         change_vector, _ = backup_standing(moment.snapshot, last_etag)
+        samples = take_samples(moment.snapshot, last_etag, self._key)
         known, digests = digests_in(previous.blocks if previous else b""), []
         for piece, plain in blocks_of(moment):
             digests.append(digest_of(piece, plain, self._key))
@@ -143,5 +147,5 @@ class Backup:
             database=source.name, database_id=source.database_id, node_tag=source.node_tag, made_at=moment.time,
             last_etag=last_etag, latest_ticks=self._latest_ticks, change_vector=change_vector,
             raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
-            database_key_mark=mark_of(source.key), blocks=b"".join(digests),
+            database_key_mark=mark_of(source.key), blocks=b"".join(digests), samples=samples,
         )  # fmt: skip

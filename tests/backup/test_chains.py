@@ -70,6 +70,24 @@ def test_files_from_an_older_copy_begin_a_new_chain(tmp_path: Path, written_sinc
     assert write_and_back_up(tmp_path, *written_since).name.endswith("full-backup")
 
 
+@pytest.mark.parametrize("is_replicated", [False, True], ids=["a dead row is back", "an older row takes the etag"])
+def test_an_older_copy_is_noticed_where_times_do_not_tell(tmp_path: Path, is_replicated: bool) -> None:
+    with pynori.open(tmp_path / "shop") as shop, pynori.open(tmp_path / "other") as other:
+        shop.put("a", {})
+        other.put("x", {})
+        parcel = other.backend.parcel_after(0)
+    shutil.copytree(tmp_path / "shop", tmp_path / "copy")
+    write_and_back_up(tmp_path, "b" if is_replicated else "a")
+    shutil.rmtree(tmp_path / "shop")
+    with pynori.open((tmp_path / "copy").rename(tmp_path / "shop")) as shop:
+        if is_replicated:
+            shop.backend.put_parcel(parcel)
+    last = write_and_back_up(tmp_path, *("" if is_replicated else "xx"))
+    restore_folder(RestoreOrder(Folder(last.parent)), tmp_path / "new")
+    with pynori.open(tmp_path / "new") as restored:
+        assert [id for id in "abx" if restored.get(id) is not None] == ["a", "x"]
+
+
 def test_a_chain_has_one_key(tmp_path: Path) -> None:
     plain = write_and_back_up(tmp_path, "a")
     assert write_and_back_up(tmp_path, "b", key=KEY).name.endswith("encrypted-full-backup")
