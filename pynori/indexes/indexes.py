@@ -140,10 +140,19 @@ class Indexes:
             if definition.output_collection is not None:
                 self._check_output(definition, feeder, writers)
                 writers.append((definition, feeder))
+        self._check_size(definitions)
         self._check_room([each.name for each in definitions])
         raft_index = await self._record.put(definitions, source)
         await self.reconcile()
         return raft_index
+
+    def _check_size(self, definitions: list[IndexDefinition]) -> None:
+        """Raises: DiskFull when a full database would build one. Applications deploy equal ones at each start."""
+        if self._database.size_refused:
+            known = self._record.wanted()
+            for each in definitions:
+                if (before := known.get(each.name.lower())) is None or not _same_content(before, each):
+                    self._database.check_size()
 
     def _check_room(self, names: list[str]) -> None:
         """Called before indexes are defined; a server refuses those for which it has no room."""

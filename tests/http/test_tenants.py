@@ -230,6 +230,7 @@ def test_size(run, open_api, tmp_path: Path) -> None:
                 ("POST", f"{DB}/bulk_insert", commands),
                 ("PUT", f"{DB}/attachments?id=a&name=x", b"x"),
                 ("PUT", f"{DB}/admin/indexes", {"Indexes": [index | {"Name": "New"}]}),
+                ("PUT", f"{DB}/admin/indexes", {"Indexes": [index | {"Fields": {"Age": {"Storage": "Yes"}}}]}),
             ):
                 assert refuses(await api.call(*request), 507, "MaxSizeInMb (4)"), request
             await done(api, "PUT", f"{DB}/admin/indexes", {"Indexes": [index]})

@@ -30,11 +30,7 @@ async def deploy(request: Request, *, scripts_only: bool) -> Response:
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
         raise InvalidArgument("the body must hold 'Indexes', a list of definitions")
     request.note(indexes=[each.get("Name") for each in given])
-    opened = request.open_database()
-    known = {name.lower() for name in opened.record["Indexes"]}
-    if any(str(each.get("Name")).lower() not in known for each in given):  # applications deploy theirs at each start
-        opened.database.check_size()
-    raft_index = await opened.indexes.put(*given, scripts_only=scripts_only)
+    raft_index = await request.open_database().indexes.put(*given, scripts_only=scripts_only)
     return json_response(
         {"Results": [{"Index": each["Name"], "RaftCommandIndex": raft_index} for each in given]}, status=201
     )
