@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from memory_cap import capped, kills
-from neighbours import NOISES, NOISY_CLIENTS, Request
+from neighbours import NOISES, NOISY_CLIENTS, Request, query
 from queries import Pynori
 from steps import measured, steps
 
@@ -55,8 +55,9 @@ def run(server: Pynori, documents: int) -> int:
     server.call("PUT", "/databases/Shop/docs?id=patched", document(10))
     loads = json.dumps({"Requests": [{"Url": "/databases/Shop/docs", "Query": "?id=huge"}] * 20}).encode()
     patch = ("PATCH", "docs?id=patched", json.dumps({"Patch": {"Script": "this.Lines.reverse()"}}).encode())
+    noises = NOISES | {"facets": query("where Age < 9 select facet(Age), facet(Mail)")}  # within the limit of terms
     heavy = steps(server, documents) | {
-        "all noises of `ci/load` at once": partial(at_once, server, [*NOISES.values()] * NOISY_CLIENTS),
+        "all noises of `ci/load` at once": partial(at_once, server, [*noises.values()] * NOISY_CLIENTS),
         "patches of 10 MB": partial(at_once, server, [patch] * NOISY_CLIENTS),
         f"{UPLOADS} uploads of 60 MB": partial(at_once, server, [("PUT", "docs?id=huge", document(60))] * UPLOADS),
         "a multi-get of 1.2 GB": partial(at_once, server, [("POST", "multi_get", loads)]),
