@@ -574,6 +574,8 @@ cdef class CommandResult:
 
     def __init__(self, bytes record not None):
         """For pickle and copy."""
+        if <size_t>len(record) < sizeof(ResultHeader) or (<const ResultHeader*><const char*>record).size != len(record):
+            raise ValueError("these bytes are no result of a command")
         self.owner = record
         self.record = <const ResultHeader*><const char*>record
 
