@@ -65,7 +65,7 @@ class OpenDatabase:
         self._parts: list[Part] = []  # in the order in which they open
         self.revisions = self._part(DatabaseRevisions(database, clock))
         self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
-        self.limits = self._part(DatabaseLimits(database, record, self.indexes, tenants or Tenants(), clock))
+        self.limits = self._part(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = self._part(ClusterTransactions(database, record, state))
         self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))

@@ -263,3 +263,23 @@ def test_replication_from_outside_waits_for_room(run, open_api) -> None:
             await until_status(api, 200, "GET", "/databases/copy/docs?id=a")
 
     run(main())
+
+
+def test_compare_exchange_values_count_for_the_size(run, open_api, monkeypatch) -> None:
+    """Also when they are added up in several steps. Deleting one makes room."""
+    monkeypatch.setattr("pynori.server.tenants.size.LIMIT_VALUES_STEP", 2)
+
+    async def main() -> None:
+        async with open_api() as api:
+            for key in "abc":
+                last = await api.json("PUT", f"{DB}/cmpxchg?key={key}&index=0", {"Object": "x" * 1_500_000})
+            await limit(api, MaxSizeInMb=4)
+            put = ("PUT", f"{DB}/cmpxchg?key=d&index=0", {"Object": 1})
+            await until_status(api, 507, *put)
+            command = {"Type": "CompareExchangePUT", "Id": "e", "Index": 0, "Document": {"Object": 1}}
+            batch = {"Commands": [command], "TransactionMode": "ClusterWide"}
+            assert refuses(await api.call("POST", f"{DB}/bulk_docs", batch), 507, "MaxSizeInMb (4)")
+            await done(api, "DELETE", f"{DB}/cmpxchg?key=c&index={last['Index']}")
+            await until_status(api, 200, *put)
+
+    run(main())

@@ -8,7 +8,7 @@ from typing import Any
 
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
-from pynori.http.commands import AnyCommand, Delete, Put, ValueCommand
+from pynori.http.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
 from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.http.proposal import Proposal
 from pynori.http.request import Request
@@ -19,7 +19,7 @@ from pynori.server.cluster_transactions import Seen
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
     found = request.open_database()
-    if any(isinstance(command, Put) for command in commands):
+    if any(isinstance(command, Put | PutValue) for command in commands):
         found.database.check_size()  # what the cluster has agreed on cannot be refused
     server = request.server
     transactions_id = found.record["Topology"]["ClusterTransactionIdBase64"]

@@ -58,7 +58,7 @@ def listed(read: Callable[[int, int, str], list[StoredValue]], skip: int, size: 
 
 async def put(request: Request) -> Response:
     """Write a compare-exchange value if its index is still `index`; 0 means that there is none."""
-    request.open_database()
+    request.open_database().database.check_size()
     text, expires = value_of(request.body)
     outcome = await request.server.state.compare_exchange.put(
         request.database_name, request.required("key"), request.number("index", 0), text, expires,

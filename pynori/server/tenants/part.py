@@ -11,7 +11,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 from pynori_core.base import EngineError
 
-from pynori.cluster.records import Record
+from pynori.cluster.records import Record, group_id
+from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.documents.database import Database
 from pynori.documents.patch import patch_realm
@@ -23,7 +24,7 @@ from pynori.runtime.tasks import Tasks
 from pynori.server.part import Part
 from pynori.server.tenants.gates import Gate, Gates
 from pynori.server.tenants.settings import Limit, Limits, default_limits, limits_of
-from pynori.server.tenants.size import used_bytes
+from pynori.server.tenants.size import ValuesSize, used_bytes
 
 
 @dataclass(slots=True)
@@ -37,11 +38,14 @@ class Tenants:
 class DatabaseLimits(Part):
     """Does nothing while the database has no limit."""
 
-    def __init__(self, database: Database, record: Record, indexes: Indexes, tenants: Tenants, clock: Clock) -> None:
+    def __init__(
+        self, database: Database, record: Record, state: ClusterState, indexes: Indexes, tenants: Tenants, clock: Clock
+    ) -> None:
         self.name = database.name
         self.limits = limits_of(record["Settings"], tenants.defaults)
         self._database = database
         self._indexes = indexes
+        self._values = ValuesSize(state, group_id(record))
         self._tenants = tenants
         self._clock = clock
         self._tasks = Tasks()
@@ -68,7 +72,9 @@ class DatabaseLimits(Part):
         """Measure the size, and note what has been refused since the last look."""
         if limit_bytes := self.limits[Limit.SIZE] * MIB:
             with contextlib.suppress(EngineError, OSError):  # the last size holds; a broken database reports itself
-                self._size_bytes = await asyncio.to_thread(used_bytes, self._database, self._indexes.all(), limit_bytes)
+                self._values.step()
+                own_bytes = await asyncio.to_thread(used_bytes, self._database, self._indexes.all(), limit_bytes)
+                self._size_bytes = own_bytes + self._values.size_bytes
             self._judge_size()
         before, self._refusals = self._refusals, self.refusals()
         for limit, count in self._refusals.items():

@@ -1,4 +1,4 @@
-"""Measures the room that a database takes with its journals and indexes.
+"""Measures the room that a database takes with its journals, indexes and compare-exchange values.
 
 Files never shrink, yet deleting has to make room. So free pages do not count, and journals count with at most a
 quarter of the limit: an empty database keeps those of its busiest moment.
@@ -12,11 +12,39 @@ from pathlib import Path
 
 from pynori_core.base import EngineError
 
+from pynori.cluster.compare_exchange import VALUES
+from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.indexes.index import Index
+from pynori.limits import LIMIT_VALUES_STEP, LIMIT_VALUES_STEP_SIZE_BYTES
 
 JOURNAL_SHARE = 4
 PAGE_SIZE_BYTES = 8192  # ext/FORMAT.md
+
+
+class ValuesSize:
+    """Adds up the compare-exchange values of a database, a few at each step. Belongs to the event loop."""
+
+    def __init__(self, state: ClusterState, group_id: str) -> None:
+        self.size_bytes = 0
+        self._state = state
+        self._prefix = f"{group_id}/"
+        self._raft_index = -1  # when the last pass began
+        self._next_key = ""  # of the pass under way
+        self._passed_bytes = 0
+
+    def step(self) -> None:
+        if not self._next_key:
+            if self._raft_index == self._state.raft_index:
+                return
+            self._raft_index, self._passed_bytes = self._state.raft_index, 0
+        until_bytes = self._passed_bytes + LIMIT_VALUES_STEP_SIZE_BYTES
+        for count, (key, value) in enumerate(self._state.store.scan(VALUES, self._prefix, start=self._next_key)):
+            if count == LIMIT_VALUES_STEP or self._passed_bytes >= until_bytes:
+                self._next_key, self.size_bytes = key, max(self.size_bytes, self._passed_bytes)
+                return
+            self._passed_bytes += len(key) + len(value)
+        self._next_key, self.size_bytes = "", self._passed_bytes
 
 
 def used_bytes(database: Database, indexes: Iterable[Index], limit_bytes: int) -> int:
