@@ -55,7 +55,7 @@ async def run_writes(
 class _ClusterTarget(CatalogTarget):
     def __init__(self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult) -> None:
         super().__init__(opened.indexes)
-        self._state, self._name = server.state, opened.name
+        self._state, self._name, self._database = server.state, opened.name, opened.database
         self._record = RecordImport(server, opened.name, options, result)
 
     async def put_record_part(self, name: str, value: Any) -> None:
@@ -73,6 +73,7 @@ class _ClusterTarget(CatalogTarget):
             if json is None:
                 outcome = await values.delete(self._name, key, index)
             else:
+                self._database.check_size()
                 outcome = await values.put(self._name, key, index, *value_of(json.encode()))
             if outcome.successful:
                 return
