@@ -2,6 +2,7 @@
 
 import ctypes
 import gc
+import os
 import random
 import shutil
 import signal
@@ -256,6 +257,7 @@ def test_faults_of_others_stay_theirs(folder: Path, first: str, later: str, repo
         print(read(), flush=True)
         ctypes.string_at(0)
     """
-    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, check=False)
+    env = os.environ | {name: os.environ.get(name, "") + ":handle_segv=0" for name in ("ASAN_OPTIONS", "TSAN_OPTIONS")}
+    done = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, timeout=120, env=env)
     assert (done.stdout, done.returncode) == (f"{MIB}\n", -signal.SIGSEGV), done.stderr
     assert done.stderr.count("Segmentation fault") == reports
