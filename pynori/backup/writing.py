@@ -119,8 +119,8 @@ class Backup:
                 if not rows:
                     return
                 file.add(Piece.ROWS, rows)
-                if round_index == 0 and newest > seen:  # leave the processor to the writers for as long
-                    threads.sleep(min(_now_ms() - began_ms, limits.BACKUP_PAUSE_MS_MAX))
+                if round_index == 0 and newest > seen:  # leave the processor to the writers for twice as long
+                    threads.sleep(min(2 * (_now_ms() - began_ms), limits.BACKUP_PAUSE_MS_MAX))
                 seen = newest
 
     def _next_rows(self, snapshot: DocumentSnapshot, buffer: bytearray) -> memoryview:
