@@ -143,7 +143,7 @@ def test_renewal_by_another_authority(node: Node) -> None:
 
 
 def test_a_holder_cannot_extend_its_own_certificate(node: Node) -> None:
-    """A self-signed renewal counts once an operator has registered it. The earlier one works on, but no longer."""
+    """A self-signed renewal counts once an operator has registered it. The earlier one cannot outlast it."""
     first = node.user(credential=issue("self", None), own="Read").credential
     longer, shorter = (
         issue("self", None, key=first.key, not_after=first.certificate.not_after + timedelta(days)) for days in (9, -9)
