@@ -130,6 +130,8 @@ MULTI_GET_REQUESTS_MAX: Final = 1_024  # requests within one request
 MULTI_GET_STREAM_SIZE_BYTES_MAX: Final = 4 * MIB  # of a streamed answer within another one; then it is passed on
 LISTED_DOCUMENTS_MAX: Final = 1_024  # documents in one piece of a streamed load or listing
 BULK_INSERT_TURN_MS: Final = 1  # after which a bulk insert lets the event loop do other work
+BULK_INSERT_SHARED_STEP_BYTES: Final = 32 * KIB  # parsed at a time, while several databases are in use
+BULK_INSERT_SHARED_COMMIT_BYTES: Final = 256 * KIB  # then it commits after so many
 BULK_INSERT_END_WAIT_MS: Final = 25  # after the closing bracket, until the body has to end
 
 # ---- clients that watch a database
@@ -157,6 +159,7 @@ QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one 
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
 GIL_STEP_ITEMS: Final = 1_024  # of a long list, for one native call that keeps the GIL
 GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # the same of long bytes
+SERVING_SLICE_US: Final = 300  # of the threads that requests wait for; the kernel gives others 700 or more
 SWITCH_INTERVAL_MS: Final = 0.2  # the event loop waits so long for a thread that runs Python, several times a request
 LEFT_CLIENT_WAIT_MS: Final = 25  # between two looks for the client of a query, once it has stopped sending
 QUERY_SHORT_MS: Final = 1.0  # a query with a shorter mean time is answered without a thread
@@ -279,6 +282,7 @@ INDEX_TERMS_ANSWER_MAX: Final = 262_144  # terms of a field that one request lis
 INDEX_IDLE_MS: Final = 30 * 60_000  # without a query, after which an automatic index is idle
 INDEX_IDLE_KEPT_MS: Final = 72 * 3_600_000  # after which an idle index is deleted
 INDEX_WAKE_MS: Final = 1  # from a commit to the indexes' look at it, which covers all commits until then
+INDEX_REST_MS: Final = 10  # from a look that has found nothing to index to the next one
 INDEX_HOUSEKEEPING_MS: Final = 60_000  # between two looks for idle indexes and for tombstones that none needs
 
 # ---- patches; scripts run first, then one transaction writes the results of a group
@@ -315,6 +319,7 @@ SCRIPT_INCLUDES_MAX: Final = 10_000  # documents and values that one call includ
 SCRIPT_OUTPUT_SIZE_MAX: Final = 1 * MIB  # characters
 SCRIPT_WORKERS_MAX: Final = 2  # child processes for the queries of one database; as many for its indexes and patches
 SCRIPT_PROCESSES_MAX: Final = 8  # child processes of all databases
+SCRIPT_WORKER_NICE: Final = 5  # lowers their priority below that of the threads that serve
 SCRIPT_THREADS_MAX: Final = 32  # threads in which patches wait for children; as many for indexes
 SCRIPT_TURN_MS: Final = 250  # after which a child begins no further call, and may go to another database
 SCRIPT_POLL_MS: Final = 10  # a thread that waits for a child looks at its job

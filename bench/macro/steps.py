@@ -12,13 +12,14 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import multiprocessing
 import random
 import re
 import tempfile
-import threading
 import time
 from collections.abc import Callable
 from functools import partial
+from multiprocessing.connection import Connection
 from pathlib import Path
 
 from queries import BULK_DOCUMENTS, Pynori
@@ -27,6 +28,7 @@ from pynori.client.http import HttpClient
 from pynori.runtime.resources import private_bytes
 
 SAVED = 100_000
+WATCHED = "/databases/Shop/docs?id=watched"
 NAMES = ["ada", "bernd", "chiara", "dmitri", "elif", "femi", "grace", "hiro", "ingrid", "jose"]
 PATTERNS = " ".join(f"*{number}@*" for number in range(10_000, 10_500))
 QUERIES = {
@@ -68,7 +70,7 @@ def stream(server: Pynori, clauses: str) -> None:
 
 
 def send(server: Pynori, path: str, body: bytes) -> None:
-    """The answer is not parsed, which would hold up the watcher's thread."""
+    """The answer is read and dropped."""
     server.connection.request("POST", f"/databases/Shop/{path}", body)
     answer = server.connection.getresponse()
     assert answer.status < 300, answer.read(500)
@@ -106,36 +108,40 @@ def private_megabytes(pid: int) -> int:
     return size_bytes >> 20
 
 
+def watch(url: str, pid: int, parent: Connection) -> None:
+    """Read until the parent says so. A process of its own never waits for the threads of a step."""
+    waits, sizes = [0.0], [0]
+    with HttpClient(url) as client:
+        client.request("GET", WATCHED)
+        parent.send("ready")
+        while not parent.poll(0.002):
+            asked = time.perf_counter()
+            client.request("GET", WATCHED)
+            waits.append(time.perf_counter() - asked)
+            if len(waits) % 8 == 2:
+                sizes.append(private_megabytes(pid))
+    parent.send((max(sizes), max(waits) * 1_000))
+
+
 def measured(server: Pynori, step: Callable[[], object]) -> tuple[float, int, float]:
     """Seconds, megabytes, and milliseconds of the longest read."""
-    done = threading.Event()
-    waits, sizes = [0.0], [0]
-
-    def watch() -> None:
-        with HttpClient(server.url) as client:
-            while not done.wait(0.002):
-                asked = time.perf_counter()
-                client.request("GET", "/databases/Shop/docs?id=watched")
-                waits.append(time.perf_counter() - asked)
-                if len(waits) % 8 == 2:
-                    sizes.append(private_megabytes(server.process.pid))
-
-    watcher = threading.Thread(target=watch)
-    watcher.start()
-    began = time.perf_counter()
-    try:
+    watcher, other_end = multiprocessing.Pipe()
+    with watcher:
+        with other_end:
+            arguments = server.url, server.process.pid, other_end
+            multiprocessing.get_context("forkserver").Process(target=watch, args=arguments, daemon=True).start()
+        watcher.recv()
+        began = time.perf_counter()
         step()
         seconds = time.perf_counter() - began
-    finally:
-        done.set()
-        watcher.join()
-    return seconds, max(sizes), max(waits) * 1_000
+        watcher.send("done")
+        return seconds, *watcher.recv()
 
 
 def column(count: int, folder: Path) -> dict[str, str]:
     server = Pynori(folder)
     try:
-        server.call("PUT", "/databases/Shop/docs?id=watched", {})
+        server.call("PUT", WATCHED, {})
         cells = {"step": f"{count:,}", "---": "---"}
         for name, step in steps(server, count).items():
             if name in QUERIES and name not in BUILDING:

@@ -77,6 +77,7 @@ def command(arguments: tuple[str, ...]) -> None:
 
 
 async def _serve(loaded: Loaded) -> None:
+    from pynori_core.base import use_short_slices
     from pynori_core.storage import share_disk
 
     from pynori.http import listen
@@ -99,6 +100,7 @@ async def _serve(loaded: Loaded) -> None:
     stopping = _watch_signals()
     memory = MemoryBudget(settings)
     resources.raise_open_files_max()
+    use_short_slices(limits.SERVING_SLICE_US)
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
     server.tasks.start("watch over pressure", server.pressure.run())

@@ -12,7 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
-from pynori_core.base import EngineError
+from pynori_core.base import EngineError, bytes_of
 from pynori_core.documents import Batch, CommandResult, guid
 
 from pynori.documents.kinds import ExtensionCommand
@@ -124,7 +124,7 @@ class Patcher:
         reads = ScriptReads(self._database, view)
         if isinstance(script, PatchScript):
             outcome = await self._call(script, before, command.id, view, reads.load, request.job)
-            result.document = bytes(outcome.document)
+            result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
             result.writes = outcome.writes
             result.loads = [id for id, _ in outcome.references]

@@ -10,6 +10,7 @@ from collections.abc import Sequence
 from typing import Any, ClassVar, get_args
 
 import msgspec
+from pynori_core.base import bytes_of
 
 from pynori.documents.database import Batch, CommandResult
 from pynori.documents.json_patch import JsonPatch
@@ -47,7 +48,7 @@ class Put(BatchCommand, tag="PUT"):
 
     def body(self) -> bytes:
         """The document as it was sent."""
-        found = bytes(self.document)
+        found = bytes_of(self.document)
         if not found:
             raise InvalidArgument(f"the PUT command for '{self.id}' has no 'Document'")
         return found

@@ -46,11 +46,12 @@ from pynori.indexes.entries import Field
 from pynori.indexes.feeding import MapItem
 from pynori.indexes.fields import FieldOptions
 from pynori.indexes.references import ABSENT
-from pynori.js.bridge import QUESTION, Load, encode, members
+from pynori.js.bridge import QUESTION, Load, encode
 from pynori.js.engine import ProgramRunner
 from pynori.js.index_scripts import EntryField, JavaScriptMap, entry_fields
 from pynori.limits import SCRIPT_LOAD_ROUNDS_MAX
 from pynori.linq.lower import MapDefinition, MapSource, parse_map
+from pynori.runtime import gil
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -299,7 +300,7 @@ def _run_once(
     """What the maps give with these compare-exchange values, and the references that they report."""
     mapped = Mapped()
     references: list[tuple[str, str | None]] = []
-    parameters = Document.from_json(b"{%b}" % members(values)) if values else None
+    parameters = Document.from_json(gil.joined_object(values)) if values else None
     keywords: dict[str, Any] = {
         "id": id, "snapshot": snapshot, "references": references, "parameters": parameters
     }  # fmt: skip

@@ -26,7 +26,7 @@ from pynori.limits import (
     SCRIPT_PART_SIZE_BYTES,
     SCRIPT_REPEATS,
 )
-from pynori.runtime import jobs
+from pynori.runtime import gil, jobs
 
 # The JSON of a document with its metadata by its id, or None when there is none.
 Load = Callable[[str], bytes | None]
@@ -89,18 +89,13 @@ class Input:
 
     def call(self) -> ProgramCall:
         """The call with the documents that are loaded so far."""
-        parts = [b'"%b":%b' % (name.encode(), text) for name, text in self._fields.items()]
+        fields = dict(self._fields)
         if self.loaded:
-            parts.append(b'"loaded":{%b}' % members(self.loaded))
+            fields["loaded"] = gil.joined_object(self.loaded)
         if self.values:
-            parts.append(b'"values":{%b}' % members(self.values))
-        text = b"{%b}" % b",".join(parts)
-        return ProgramCall(RUN_EXACT if has_fragile_number(text) else RUN, text.decode())
-
-
-def members(named: Mapping[str, bytes]) -> bytes:
-    """The inside of an object from the JSON of its values."""
-    return b",".join(b"%b:%b" % (encode(name), text) for name, text in named.items())
+            fields["values"] = gil.joined_object(self.values)
+        text = gil.joined_object(fields)
+        return ProgramCall(RUN_EXACT if has_fragile_number(text) else RUN, text)
 
 
 def document_input(

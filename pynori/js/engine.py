@@ -128,10 +128,16 @@ class ScriptTooSlow(JavaScriptError):
 
 
 class ProgramCall(msgspec.Struct, array_like=True):
-    """One call of a program: the operation, and the text that goes in."""
+    """One call of a program: the operation, and the text that goes in, which may be UTF-8."""
 
     operation: str
-    text: str
+    text: str | bytes
+
+    def decoded(self) -> str:
+        return self.text if isinstance(self.text, str) else self.text.decode()
+
+    def encoded(self) -> bytes:
+        return self.text.encode() if isinstance(self.text, str) else self.text
 
 
 class ProgramRunner(Protocol):
@@ -148,7 +154,7 @@ class ProgramRunner(Protocol):
 class FetchingRunner(Protocol):
     """A runner that can hand documents to a call while it runs."""
 
-    def run_fetching(self, program: Program, text: str, fetch: Fetch) -> bytes | JavaScriptError:
+    def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
         """The text that one call gives, or how it failed. A JavaScriptError of `fetch` ends the call."""
 
 
@@ -320,10 +326,10 @@ class ScriptEngine:
     def _call(self, script: ScriptContext, call: ProgramCall) -> str:
         limits = self.limits.for_input(len(call.text))
         if limits is self.limits:
-            return script.call(call.operation, call.text)
+            return script.call(call.operation, call.decoded())
         script.allow(limits)
         try:
-            return script.call(call.operation, call.text)
+            return script.call(call.operation, call.decoded())
         finally:
             script.allow(self.limits)
 

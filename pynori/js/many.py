@@ -101,7 +101,7 @@ class PlainCalls:
         if has_fragile_number(text):
             always = has_fragile_number(self._arguments)
             exact = b"".join(b"x" if always or has_fragile_number(each) else b"-" for each in documents)
-        return ProgramCall(RUN_MANY, (b"%b\n%b" % (exact, text)).decode())
+        return ProgramCall(RUN_MANY, b"\n".join((exact, text)))
 
 
 def _parts(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

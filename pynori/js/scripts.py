@@ -92,7 +92,7 @@ class Scripts:
         ]
         return self.workers.run(program, calls[:share]) + [answer for each in others for answer in each.result()]
 
-    def run_fetching(self, program: Program, text: str, fetch: Fetch) -> bytes | JavaScriptError:
+    def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
         """As in FetchingRunner. Raises ScriptWouldBlock on the event loop."""
         if asyncio._get_running_loop() is not None:
             raise ScriptWouldBlock

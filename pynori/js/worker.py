@@ -8,7 +8,8 @@ has not answered are repeated one by one, so that a bad call costs no other call
 An order is one turn (shares.py): a child leaves the calls that it has not begun by then to the next order. Every wait
 of the parent looks at the job of its thread, and a job that ends takes its child with it.
 
-Frames: four bytes of size, little-endian, then msgpack. Run as a program, this file is the child.
+Frames: four bytes of size, little-endian, then msgpack. The texts of calls and answers follow their frame as they are,
+since packing a large one would hold the GIL. Run as a program, this file is the child.
 """
 
 from __future__ import annotations
@@ -26,6 +27,7 @@ from pathlib import Path
 from typing import IO, Any
 
 import msgspec
+from pynori_core.base import bytes_of
 
 from pynori.errors import JavaScriptError, OperationCanceled
 from pynori.js.engine import (
@@ -49,6 +51,7 @@ from pynori.limits import (
     SCRIPT_TURN_MS,
     SCRIPT_WORKER_BATCH_CALLS,
     SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX,
+    SCRIPT_WORKER_NICE,
     SCRIPT_WORKER_WAIT_MS,
     SCRIPT_WORKERS_MAX,
 )
@@ -66,14 +69,14 @@ class WorkOrder(msgspec.Struct, array_like=True):
     sources: tuple[str, ...]
     names: tuple[str, ...]
     realm: str
-    calls: list[ProgramCall]
+    calls: list[tuple[str, int]]  # the operation, and the size of the text
     memory_size_bytes_max: int = 0
 
 
 class Answer(msgspec.Struct, array_like=True):
     """The outcome of one call."""
 
-    text: bytes | None
+    text: bytes | None  # empty within a frame
     error: str = ""
     line: int = 0
     column: int = 0
@@ -101,6 +104,7 @@ class Answers(msgspec.Struct, array_like=True):
     failure: Answer | None = None
     ends_turn: bool = False  # the remaining calls are not run
     wanted: tuple[str, str] | None = None  # arguments of a Fetch; the child waits for a frame with its result
+    sizes: list[int] = []  # of the text of each answer
 
 
 clock = SystemClock()
@@ -121,6 +125,7 @@ class ScriptWorker:
 
     def __init__(self, limits: ScriptLimits, check: Callable[[], None] = jobs.check) -> None:
         self._check = check
+        self._unread = b""  # what has come behind the last frame
         self.used_ms = clock.monotonic_ms()
         self.is_grown = False  # it had large documents, and may keep their memory
         words = [limits.time_ms, limits.memory_size_bytes, limits.stack_size_bytes]
@@ -148,13 +153,15 @@ class ScriptWorker:
     ) -> Any:
         """Append the answers of one turn. Raises WorkerDied, JavaScriptError when the program does not compile."""
         compiled = program.kind, program.sources, program.names, program.realm
-        frame = framed(encode(WorkOrder(*compiled, list(calls), program.memory_size_bytes_max)))
-        size = max((len(call.text) for call in calls), default=0)
+        texts = [call.encoded() for call in calls]
+        sized = [(call.operation, len(text)) for call, text in zip(calls, texts, strict=True)]
+        frame = framed(encode(WorkOrder(*compiled, sized, program.memory_size_bytes_max)), *texts)
+        size = max(map(len, texts), default=0)
         wanted = len(answers) + len(calls)
         try:
             self._write(frame)
             while True:
-                said = decode_answers(self._read_frame(SCRIPT_WORKER_WAIT_MS * (1 + size // MIB)))
+                said = self._read_answers(SCRIPT_WORKER_WAIT_MS * (1 + size // MIB))
                 if said.wanted is not None and fetch is not None:
                     found = fetch(*said.wanted)
                     size += len(found)
@@ -179,21 +186,28 @@ class ScriptWorker:
         while frame := frame[self._input.write(frame) or 0 :]:
             self._wait(self._input, select.POLLOUT, SCRIPT_WORKER_WAIT_MS)
 
-    def _read_frame(self, wait_ms: int) -> bytearray:
-        size = int.from_bytes(self._read(4, wait_ms), "little")
+    def _read_answers(self, wait_ms: int) -> Answers:
+        said = decode_answers(self._read(int.from_bytes(self._read(4, wait_ms), "little"), wait_ms))
+        texts = memoryview(self._read(sum(said.sizes), wait_ms))
+        for answer, size in zip(said.answers, said.sizes, strict=True):
+            if size:
+                answer.text, texts = bytes_of(texts[:size]), texts[size:]
+        return said
+
+    def _read(self, size: int, wait_ms: int) -> bytes:
         if size > SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX:
             raise EOFError
-        return self._read(size, wait_ms)
-
-    def _read(self, size: int, wait_ms: int) -> bytearray:
-        parts = bytearray()
-        while len(parts) < size:
-            self._wait(self.output, select.POLLIN, wait_ms)
-            piece = self.output.read(min(size - len(parts), PIPE_SIZE_BYTES))
-            if not piece:
+        pieces = []
+        while size:
+            if not self._unread:
+                self._wait(self.output, select.POLLIN, wait_ms)
+                self._unread = self.output.read(PIPE_SIZE_BYTES)
+            if not self._unread:
                 raise EOFError
-            parts += piece
-        return parts
+            pieces.append(self._unread[:size])
+            self._unread = self._unread[size:]
+            size -= len(pieces[-1])
+        return b"".join(pieces)
 
     def _wait(self, pipe: IO[bytes], event: int, wait_ms: int) -> None:
         deadline_ms = clock.monotonic_ms() + wait_ms
@@ -262,7 +276,7 @@ class ScriptWorkers:
                 alone = True
         return [answer.outcome() for answer in answers]
 
-    def run_fetching(self, program: Program, text: str, fetch: Fetch) -> bytes | JavaScriptError:
+    def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
         """As in FetchingRunner."""
         answers: list[Answer] = []
         try:
@@ -273,7 +287,7 @@ class ScriptWorkers:
             return error
         return answers[0].outcome()
 
-    def _killed(self, text: str) -> JavaScriptError:
+    def _killed(self, text: str | bytes) -> JavaScriptError:
         return JavaScriptError(
             f"the script did not end within SCRIPT_TIME_MS_MAX ({self.limits.for_input(len(text)).time_ms}), or the "
             "machine had no memory for it; its process was killed"
@@ -348,22 +362,32 @@ class ScriptWorkers:
                 self._idle.pop().kill()
 
 
-def framed(frame: bytes) -> memoryview:
-    """A frame with its size in front. Raises JavaScriptError."""
-    if len(frame) > SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX:
+def framed(frame: bytes, *texts: bytes) -> memoryview:
+    """A frame with its size in front, and its texts behind. Raises JavaScriptError."""
+    if len(frame) + sum(map(len, texts)) > SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX:
         name = f"SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX ({SCRIPT_WORKER_FRAME_SIZE_BYTES_MAX})"
         raise JavaScriptError(f"the documents of a script are larger than {name}")
-    return memoryview(len(frame).to_bytes(4, "little") + frame)
+    return memoryview(b"".join((len(frame).to_bytes(4, "little"), frame, *texts)))
 
 
 # ---- the child
 
 
-def write_all(target: IO[bytes], frame: bytes) -> None:
-    """Write a frame with its size in front."""
-    view = framed(frame)
+def write_all(target: IO[bytes], frame: bytes, *texts: bytes) -> None:
+    """Write a frame and its texts."""
+    view = framed(frame, *texts)
     while view:
         view = view[target.write(view) :]
+
+
+def write_answers(target: IO[bytes], said: Answers) -> None:
+    """Write answers, which give up their texts."""
+    texts = [answer.text or b"" for answer in said.answers]
+    said.sizes = [len(text) for text in texts]
+    for answer in said.answers:
+        if answer.text:
+            answer.text = b""
+    write_all(target, encode(said), *texts)
 
 
 def read_frame(source: IO[bytes]) -> bytes:
@@ -376,6 +400,7 @@ def serve(source: IO[bytes], target: IO[bytes], engine: ScriptEngine) -> None:
     fetching = FetchingCalls(source, target, engine.limits)
     while frame := read_frame(source):
         order = decode_order(frame)
+        calls = [ProgramCall(operation, source.read(size)) for operation, size in order.calls]
         program = Program(order.kind, order.sources, order.names, order.realm, order.memory_size_bytes_max)
         die_after(engine.limits)
         try:
@@ -385,18 +410,18 @@ def serve(source: IO[bytes], target: IO[bytes], engine: ScriptEngine) -> None:
             continue
         began_ms = flushed_ms = clock.monotonic_ms()
         answers: list[Answer] = []
-        for count, call in enumerate(order.calls, 1):
+        for count, call in enumerate(calls, 1):
             die_after(engine.limits.for_input(len(call.text)))
             outcome = fetching.run(program, call) if call.operation == RUN_FETCHING else engine.run(program, (call,))[0]
             answers.append(Answer.of(outcome))
             now_ms = clock.monotonic_ms()
-            if count == len(order.calls) or now_ms - began_ms > SCRIPT_TURN_MS:
+            if count == len(calls) or now_ms - began_ms > SCRIPT_TURN_MS:
                 break
             if now_ms - flushed_ms > FLUSH_MS:
-                write_all(target, encode(Answers(answers)))
+                write_answers(target, Answers(answers))
                 answers = []
                 flushed_ms = now_ms
-        write_all(target, encode(Answers(answers, described, ends_turn=True)))
+        write_answers(target, Answers(answers, described, ends_turn=True))
 
 
 def die_after(limits: ScriptLimits) -> None:
@@ -422,7 +447,7 @@ class FetchingCalls:
                 self._program, self._script = program, ScriptContext(program, self._limits, self._fetch)
             self._size = len(call.text)
             self._script.allow(self._limits.for_input(self._size))
-            return self._script.call(call.operation, call.text).encode()
+            return self._script.call(call.operation, call.decoded()).encode()
         except JavaScriptError as error:
             return error
 
@@ -441,6 +466,8 @@ class FetchingCalls:
 
 def main() -> None:
     signal.signal(signal.SIGINT, signal.SIG_IGN)  # the parent decides when to end
+    with contextlib.suppress(OSError):
+        os.setpriority(os.PRIO_PROCESS, 0, os.getpriority(os.PRIO_PROCESS, os.getppid()) + SCRIPT_WORKER_NICE)
     with contextlib.suppress(OSError):
         Path("/proc/self/oom_score_adj").write_text("1000")  # a kernel without memory ends a child, not the server
     time_ms, memory_size_bytes, stack_size_bytes = map(int, sys.argv[1:4])

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from itertools import islice
 from typing import Any, TypeVar
 
@@ -31,10 +31,18 @@ def in_slices(data: bytes, start: int = 0) -> Iterator[bytes]:
     return (data[offset : offset + GIL_STEP_SIZE_BYTES] for offset in range(start, len(data), GIL_STEP_SIZE_BYTES))
 
 
-def encoded(items: Iterable[Any]) -> msgspec.Raw:
+def encoded(items: Iterable[Any]) -> bytes:
     """The JSON of an array."""
     inside = b",".join(msgspec.json.encode(step)[1:-1] for step in in_steps(items))
-    return msgspec.Raw(b"".join((b"[", inside, b"]")))
+    return b"".join((b"[", inside, b"]"))
+
+
+def joined_object(members: Mapping[str, bytes]) -> bytes:
+    """The JSON of an object from that of its values. Python joins large bytes without the GIL, and formats with it."""
+    pieces: list[bytes] = []
+    for name, text in members.items():
+        pieces += b",", msgspec.json.encode(name), b":", text
+    return b"".join([b"{", *pieces[1:], b"}"])
 
 
 def drop(items: list[Any]) -> None:

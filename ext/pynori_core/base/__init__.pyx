@@ -4,9 +4,11 @@ One extension module, its parts from the bottom up: a part uses those above it i
 """
 
 include "errors.pyx"
+include "slices.pyx"
 include "forks.pyx"
 include "handles.pyx"
 include "output.pyx"
+include "copies.pyx"
 include "arena.pyx"
 include "checksum.pyx"
 include "codec.pyx"

@@ -2,10 +2,10 @@
 
 from libc.string cimport strlen
 
-from pynori_core.base cimport Output, output_append, output_byte, output_init, output_release
+from pynori_core.base cimport Output, copied_bytes, output_append, output_byte, output_init, output_release
 from pynori_core.documents cimport (
-    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, CommandResult, ResultHeader, VectorEntry, copied_bytes, flags_words,
-    timestamp_format, vector_format,
+    TIMESTAMP_TEXT_SIZE, VECTOR_TEXT_MAX, CommandResult, ResultHeader, VectorEntry, flags_words, timestamp_format,
+    vector_format,
 )
 from pynori_core.encoding cimport json_write_string
 

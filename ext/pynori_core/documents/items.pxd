@@ -60,7 +60,6 @@ cdef void store_leave(DocumentStore store) noexcept
 cdef int store_enter_or_raise(DocumentStore store) except -1
 cdef Output* store_take_output(DocumentStore store) except NULL
 cdef void store_keep_output(DocumentStore store, Output* output) noexcept
-cdef bytes copied_bytes(const uint8_t* data, size_t size)      # lets other threads run while it copies many
 cdef str store_collection_name(DocumentStore store, Snapshot* snapshot, uint32_t number)
 
 cdef int snapshot_begin(DocumentStore store, Snapshot* snapshot) noexcept nogil

@@ -1,16 +1,17 @@
 """Open a database's environment, take snapshots of it, turn rows into JSON and into small Python objects."""
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_AS_STRING
 from cpython.unicode cimport PyUnicode_DecodeASCII
 from libc.stddef cimport ptrdiff_t
 from libc.stdlib cimport calloc, free
-from libc.string cimport memcmp, memcpy, memset
+from libc.string cimport memcmp, memset
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, OUTPUT_BYTES_MAX, atomic_add32,
-    atomic_load32, atomic_load_pointer, atomic_store32, compare_swap_pointer, error_clear, error_exception, error_set,
-    fork_forget, fork_watch, hash64, output_clear, output_init, output_release, raise_error, unlikely,
+    COPY_NOGIL_BYTES, E_BUSY, E_CLOSED, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK,
+    OUTPUT_BYTES_MAX, atomic_add32, atomic_load32, atomic_load_pointer, atomic_store32, compare_swap_pointer,
+    copied_bytes, error_clear, error_exception, error_set, fork_forget, fork_watch, hash64, output_clear, output_init,
+    output_release, raise_error, unlikely,
 )
 from pynori_core.encoding cimport MetadataOverlay, document_wrap, json_write_document
 from pynori_core.storage cimport (
@@ -23,7 +24,6 @@ from pynori_core.trees cimport (
 
 cdef enum:
     KEPT_OUTPUT_BYTES_MAX = 1048576    # a larger buffer is given back after use
-    COPY_NOGIL_BYTES = 1048576         # so many are copied, or written as JSON, without the GIL
 
 
 # ---- the environment
@@ -596,16 +596,6 @@ cdef class StreamItem:
 
     def __repr__(self):
         return f"StreamItem({self.kind} {self.etag} {self.id!r})"
-
-
-cdef bytes copied_bytes(const uint8_t* data, size_t size):
-    if size < COPY_NOGIL_BYTES:
-        return PyBytes_FromStringAndSize(<const char*>data, <Py_ssize_t>size)
-    cdef bytes made = PyBytes_FromStringAndSize(NULL, <Py_ssize_t>size)
-    cdef char* target = PyBytes_AS_STRING(made)
-    with nogil:
-        memcpy(target, data, size)
-    return made
 
 
 cdef bytes item_json(DocumentStore store, const DocumentTables* tables, const Item* item, ItemForm form,

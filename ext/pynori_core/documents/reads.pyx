@@ -12,7 +12,7 @@ from libc.string cimport memcpy
 
 from pynori_core.base cimport (
     E_CONFLICT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, ErrorDetail, Output, atomic_store64, compare_swap64,
-    error_clear, error_set, hash64, output_append, output_byte, raise_error,
+    copied_bytes, error_clear, error_set, hash64, output_append, output_byte, raise_error,
 )
 from pynori_core.encoding cimport json_write_string
 

@@ -11,7 +11,10 @@ from libc.math cimport isinf
 from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.string cimport memcpy
 
-from pynori_core.base cimport OK, ErrorDetail, Output, error_clear, error_set, output_init, output_release, raise_error
+from pynori_core.base cimport (
+    COPY_NOGIL_BYTES, OK, ErrorDetail, Output, copied_bytes, error_clear, error_set, output_init, output_release,
+    raise_error,
+)
 
 cdef extern from "pynori_number.h":
     size_t put_integer "pyn_put_integer"(int64_t value, uint8_t* target) noexcept nogil
@@ -149,7 +152,7 @@ cdef bytes copy_bytes(const BlittableValue* value, uint32_t flags):
     try:
         if builder_copy(&builder, value, flags, &error) != OK:
             raise_error(&error)
-        return PyBytes_FromStringAndSize(<const char*>builder.data, <Py_ssize_t>builder.size)
+        return copied_bytes(builder.data, builder.size)
     finally:
         builder_release(&builder)
 
@@ -175,11 +178,18 @@ cdef bytes parse_bytes(object text, uint32_t flags):
                 code = json_parse(&builder, <const uint8_t*>buffer.buf, <size_t>buffer.len, flags, NULL, &error)
             if code != OK:
                 raise_error(&error)
-            return PyBytes_FromStringAndSize(<const char*>builder.data, <Py_ssize_t>builder.size)
+            return copied_bytes(builder.data, builder.size)
         finally:
             builder_release(&builder)
     finally:
         PyBuffer_Release(&buffer)
+
+
+cdef bint values_equal(const BlittableValue* left, const BlittableValue* right) noexcept:
+    if left.offset < COPY_NOGIL_BYTES:     # a container lies behind all that it holds
+        return blittable_equal(left, right)
+    with nogil:
+        return blittable_equal(left, right)
 
 
 cdef void build_number(Builder* builder, object number):
@@ -247,7 +257,7 @@ cdef bytes built_bytes(object value):
         build_value(&builder, value)
         if builder_finish(&builder, &error) != OK:
             raise_error(&error)
-        return PyBytes_FromStringAndSize(<const char*>builder.data, <Py_ssize_t>builder.size)
+        return copied_bytes(builder.data, builder.size)
     finally:
         builder_release(&builder)
 
@@ -292,7 +302,7 @@ cdef class Value:
 
     def __eq__(self, other):
         if isinstance(other, Value):
-            return blittable_equal(&self.value, &(<Value>other).value)
+            return values_equal(&self.value, &(<Value>other).value)
         if isinstance(other, (dict, list, tuple)):
             return self.to_python() == (list(other) if isinstance(other, tuple) else other)
         return NotImplemented

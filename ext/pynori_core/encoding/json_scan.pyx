@@ -9,6 +9,8 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
 from libc.string cimport memchr
 
+from pynori_core.base cimport COPY_NOGIL_BYTES
+
 cdef enum:
     SAFE_DIGITS_MAX = 15               # every number of so many digits is spelt by its double
     SMALL_ZEROS = 6                    # behind the point; smaller numbers are spelt with an exponent
@@ -79,4 +81,9 @@ cdef bint has_fragile(const uint8_t* text, size_t size) noexcept nogil:
 def has_fragile_number(const uint8_t[::1] text not None) -> bool:
     """Whether a number in this JSON may come back from JavaScript with another text or another value."""
     cdef size_t size = <size_t>text.shape[0]
-    return size > 0 and has_fragile(&text[0], size)
+    cdef bint found
+    if size < COPY_NOGIL_BYTES:
+        return size > 0 and has_fragile(&text[0], size)
+    with nogil:
+        found = has_fragile(&text[0], size)
+    return found

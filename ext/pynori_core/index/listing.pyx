@@ -12,12 +12,16 @@ from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_v
 cdef enum:
     COUNTS_STEP = 1024
 
+# Its call hands the GIL to a thread that has asked for it. A short `with nogil` would starve that thread: it wakes too
+# late to take the lock, and begins its wait anew each time.
+cdef object INTERPRETED_NOTHING = eval("lambda: None", {})
 
-cdef inline void let_others_run(size_t step) noexcept:
+
+cdef inline int let_others_run(size_t step) except -1:
     """Offer the interpreter's lock to other threads now and then, as a loop in Python does."""
     if step % STEPS_UNTIMED == STEPS_UNTIMED - 1:
-        with nogil:
-            pass
+        INTERPRETED_NOTHING()
+    return 0
 
 
 # ---- terms

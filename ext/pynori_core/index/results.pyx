@@ -3,10 +3,10 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, output_append
+from pynori_core.base cimport E_NOT_FOUND, OK, Output, copied_bytes, output_append
 from pynori_core.documents cimport (
-    FORM_FULL, ID_KEY_SIZE_MAX, DocumentSnapshot, Item, Snapshot, copied_bytes, identifier_key, item_write,
-    snapshot_exception, snapshot_find, snapshot_view, store_keep_output, store_take_output,
+    FORM_FULL, ID_KEY_SIZE_MAX, DocumentSnapshot, Item, Snapshot, identifier_key, item_write, snapshot_exception,
+    snapshot_find, snapshot_view, store_keep_output, store_take_output,
 )
 from pynori_core.trees cimport Cursor, cursor_init
 

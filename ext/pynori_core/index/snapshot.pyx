@@ -15,7 +15,7 @@ from pynori_core.base cimport (
 from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, identifier_key, monotonic_ns
 from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_seek, cursor_value
 
-from itertools import compress
+from itertools import chain, compress
 
 from pynori_core.base import CorruptError
 
@@ -237,15 +237,15 @@ cdef class IndexSnapshot:
     def terms_chosen(self, uint32_t field, choose not None, size_t step, *, Matches within=None):
         """Terms other than null whose text a function chooses. It gets up to `step` texts at a time."""
         cdef TermTest test
-        cdef list terms = []
+        cdef list chosen = []          # of tuples, which a garbage collection walks only once
         self.field_flags(field)
         test_begin(&test, field)
         interval_field(&test.interval)
         test.interval.low[0] = TERM_FALSE
         while page := [term for term, _ in list_terms(self, field, &test.interval, step)]:
-            terms += compress(page, choose([term_str(<bytes>term, len(term)) for term in page]))
+            chosen.append(tuple(compress(page, choose([term_str(<bytes>term, len(term)) for term in page]))))
             next_interval(&test.interval, page[len(page) - 1])
-        return run_list(self, &test, terms, within)
+        return run_list(self, &test, list(chain.from_iterable(chosen)), within)
 
     def documents_in(self, ids not None):
         """Entries of these documents; ids that are not there are passed over."""
@@ -688,6 +688,7 @@ cdef Matches run_list(IndexSnapshot snapshot, TermTest* test, list terms, Matche
         raise MemoryError()
     try:
         for term in terms:
+            let_others_run(index)
             offsets[index] = <uint32_t>len(joined)
             store32(size_bytes, <uint32_t>len(term))
             joined += size_bytes[:4]

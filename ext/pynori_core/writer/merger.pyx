@@ -10,7 +10,7 @@ from pynori_core.base cimport (
     E_BUSY, E_CLOSED, E_IO, E_NO_MEMORY, OK, Condition, ErrorDetail, Mutex, Thread, atomic_add64, atomic_load64,
     atomic_load_pointer, compare_swap_pointer, condition_broadcast, condition_destroy, condition_init, condition_wait,
     condition_wait_ms, error_clear, error_set, max64, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_clear,
-    output_expect, output_init, output_release, thread_join, thread_start,
+    output_expect, output_init, output_release, slice_shorten, thread_join, thread_start,
 )
 from pynori_core.documents cimport (
     COMMAND_EXTEND, INDEX_ID, Command, CommandHeader, ExtensionOrder, command_decode, command_failure_release,
@@ -524,6 +524,7 @@ cdef void* writer_main(void* argument) noexcept nogil:
     cdef uint64_t commits
     cdef bint idle = False             # nothing was written since a while
     cdef bint timely                   # something came to write, or was written by its caller
+    slice_shorten()
     mutex_lock(&merger.lock)
     while True:
         if merger.queue.first != NULL and not merger.writing:

@@ -24,6 +24,7 @@ from pynori.documents.view import is_large_document
 from pynori.errors import InvalidArgument, InvalidJson, from_engine
 from pynori.http.request import Request
 from pynori.http.response import Deferred, Reply, Response, encode_json
+from pynori.runtime import gil
 
 NULL = msgspec.Raw(b"null")
 
@@ -105,17 +106,17 @@ def patch_answer(results: Results, is_debug: bool) -> Response:
     assert isinstance(result, PatchResult)
     if result.status in (DOCUMENT_DOES_NOT_EXIST, SKIPPED):
         return Response(404 if result.status == DOCUMENT_DOES_NOT_EXIST else 304)
-    shape = {
-        "Status": result.status,
-        "ModifiedDocument": raw(result.modified_document()),
-        "OriginalDocument": raw(result.original) if is_debug else None,
-        "Debug": debug_shape(result) if is_debug else None,
+    members = {
+        "Status": encode_json(result.status),
+        "ModifiedDocument": result.modified_document() or b"null",
+        "OriginalDocument": (result.original if is_debug else None) or b"null",
+        "Debug": encode_json(debug_shape(result) if is_debug else None),
     }
     if result.change_vector:
-        shape["ChangeVector"] = result.change_vector
-        shape["LastModified"] = result.last_modified
-        shape["Collection"] = result.collection
-    return Response(201 if result.status == CREATED else 200, encode_json(shape))
+        members["ChangeVector"] = encode_json(result.change_vector)
+        members["LastModified"] = encode_json(result.last_modified)
+        members["Collection"] = encode_json(result.collection)
+    return Response(201 if result.status == CREATED else 200, gil.joined_object(members))
 
 
 def debug_shape(result: PatchResult) -> dict[str, Any]:

@@ -37,7 +37,9 @@ class Finished:
 
 
 def _answer_json(answered: Mapping[str, Any]) -> bytes:
-    return encode({name: gil.encoded(value) if isinstance(value, list) else value for name, value in answered.items()})
+    return gil.joined_object(
+        {name: gil.encoded(each) if isinstance(each, list) else encode(each) for name, each in answered.items()}
+    )
 
 
 def through_terms(reading: IndexedQuery) -> tuple[Found, Finished]:
