@@ -47,6 +47,7 @@ NOISES: dict[str, Request] = {
     "facets": query("where Age < 20 select facet(Age), facet(Mail)"),
     "slow queries": query("where regex(Mail, '1.*2.*3') order by Mail as alphaNumeric limit 10"),
     "writes in bulk": BATCH,
+    "bulk inserts": ("POST", "bulk_insert", f"[{','.join(people(30_000))}]".encode()),
     "large documents": ("PUT", "docs?id=large/1", json.dumps({"Lines": people(40_000)}).encode()),
 }
 

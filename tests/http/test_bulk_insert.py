@@ -9,6 +9,9 @@ import zlib
 
 import pytest
 
+from pynori.documents.database import Database
+from pynori.limits import BULK_INSERT_SHARED_COMMIT_BYTES
+
 
 def command(id: str, value: object) -> bytes:
     document = {"Value": value, "@metadata": {"@collection": "Items"}}
@@ -241,4 +244,21 @@ def test_gzip_that_grows_a_thousand_times(run, open_api) -> None:
             assert (answer.status, answer.body) == (201, b"")
             assert await count_of(api) == 200
 
+    run(main())
+
+
+def test_commits_are_small_while_another_database_is_in_use(run, open_api, monkeypatch) -> None:
+    """Two inserts at once take turns, and all their documents arrive."""
+    monkeypatch.setattr("pynori.runtime.turns.Turns.is_shared", True)
+
+    async def main() -> None:
+        async with open_api() as api:
+            body = chunk(body_of(8_000)) + chunk(b"")
+            sent = head("/databases/db/bulk_insert") + body
+            answers = await asyncio.gather(api.door.ask(sent), api.door.ask(sent.replace(b"items/", b"other/")))
+            assert [answer.status for (answer,) in answers] == [201, 201] and await count_of(api) == 16_000
+            assert max(sizes) < 2 * BULK_INSERT_SHARED_COMMIT_BYTES
+
+    sizes, submit = [], Database.submit
+    monkeypatch.setattr(Database, "submit", lambda self, batch: sizes.append(batch.size_bytes) or submit(self, batch))
     run(main())

@@ -44,6 +44,8 @@ from pynori.limits import (
     BULK_INSERT_COMMIT_COMMANDS,
     BULK_INSERT_COMMIT_SIZE_BYTES,
     BULK_INSERT_END_WAIT_MS,
+    BULK_INSERT_SHARED_COMMIT_BYTES,
+    BULK_INSERT_SHARED_STEP_BYTES,
     BULK_INSERT_TURN_MS,
     DOCUMENT_SIZE_BYTES_MAX,
     LOOP_BODY_SIZE_BYTES_MAX,
@@ -99,6 +101,7 @@ class Insert:
         self.request = request
         self.database = database
         self.operation = operation
+        self.turns = request.server.turns
         self.skip_unchanged = request.flag("skipoverwriteifunchanged")
         self.framer = ArrayFramer()
         self.pieces: list[bytes] = []  # of the command that is not complete yet
@@ -129,7 +132,10 @@ class Insert:
             self.operation.check_killed()
             if not data:
                 raise BulkInsertProtocolViolation("the body ended before the closing bracket of its array")
-            await self.take(data)
+            step_bytes = BULK_INSERT_SHARED_STEP_BYTES if self.turns.is_shared else len(data)
+            for offset in range(0, len(data), step_bytes):
+                if not self.framer.ended:
+                    await self.take(data[offset : offset + step_bytes])
             await self.keep_budget()
             # Whoever sends slowly does not wait for a full batch: what is there goes while the disk is free.
             if len(self.batch) and self.body.is_idle and (self.under_way is None or self.under_way.done()):
@@ -260,7 +266,8 @@ class Insert:
         self.batch_tallies[command.tally] += command.tally_count()
 
     async def commit_if_full(self) -> None:
-        if len(self.batch) >= BULK_INSERT_COMMIT_COMMANDS or self.batch.size_bytes >= BULK_INSERT_COMMIT_SIZE_BYTES:
+        full_bytes = BULK_INSERT_SHARED_COMMIT_BYTES if self.turns.is_shared else BULK_INSERT_COMMIT_SIZE_BYTES
+        if len(self.batch) >= BULK_INSERT_COMMIT_COMMANDS or self.batch.size_bytes >= full_bytes:
             await self.commit()
 
     async def identify(self, *commands: BulkCommand) -> None:
@@ -285,13 +292,15 @@ class Insert:
         return isinstance(command, Put) and stored is not None and same_content(command.body(), stored.json)
 
     async def commit(self) -> None:
-        """Submit the batch as soon as the one before is written."""
+        """Submit the batch as soon as the one before is written, in a turn of the database."""
         await self.confirm()
         if len(self.batch):
             self.under_way_count = len(self.batch) - self.batch_tallies.pop(EXTENDING, 0)
             self.under_way_tallies, self.batch_tallies = self.batch_tallies, Counter()
             self.under_way_bytes = self.batch.size_bytes
+            end_turn = await self.turns.take(self.database.id)
             self.under_way = self.database.submit(self.batch)
+            self.under_way.add_done_callback(lambda _: end_turn())
             self.under_way_ids = self.batch_ids
             self.batch = self.database.batch()
             self.batch_ids = set()
