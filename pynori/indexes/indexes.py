@@ -61,6 +61,7 @@ class Indexes:
         self._rebuilds: Counter[str] = Counter()  # of automatic indexes whose files were damaged, by lower-case name
         self._seen_etag = -1
         self._look: asyncio.TimerHandle | None = None
+        self._rests_until_s = 0.0  # of the loop; whoever waits for an index wakes it sooner
         self._closed = False
         self.is_paused = False  # all indexes together, those that will be made too
         self.watcher: Callable[[], None] | None = None  # called when an index comes, goes or changes
@@ -437,7 +438,9 @@ class Indexes:
     def _committed(self) -> None:
         """Called after each commit: wake the workers a moment later, once for many commits."""
         if self._look is None and self._workers:
-            self._look = asyncio.get_running_loop().call_later(limits.INDEX_WAKE_MS / 1_000, self._wake)
+            loop = asyncio.get_running_loop()
+            wait_s = max(limits.INDEX_WAKE_MS / 1_000, self._rests_until_s - loop.time())
+            self._look = loop.call_later(wait_s, self._wake)
 
     def _wake(self) -> None:
         self._look = None
@@ -451,6 +454,8 @@ class Indexes:
         for index, worker in self._workers.items():
             if worker.is_idle and index.has_work():
                 worker.wake()
+        if all(worker.is_idle for worker in self._workers.values()):
+            self._rests_until_s = asyncio.get_running_loop().time() + limits.INDEX_REST_MS / 1_000
 
     def values_changed(self) -> None:
         """Compare-exchange values of the database have changed: wake the indexes that read such."""
