@@ -21,12 +21,20 @@ from typing import NamedTuple
 
 from pynori_core.storage import MODES, SimDisk, limit_journals
 
-from tests.core.crash_history import DocumentWorld, EncryptedWorld, ExtensionWorld, State, TreeWorld, World
+from tests.core.crash_history import (
+    DocumentWorld,
+    EncryptedWorld,
+    ExtensionWorld,
+    LoadingWorld,
+    State,
+    TreeWorld,
+    World,
+)
 from tests.indexes.crash_world import IndexWorld
 
 PROFILES: dict[str, type[World]] = {
     "trees": TreeWorld, "documents": DocumentWorld, "extensions": ExtensionWorld, "indexes": IndexWorld,
-    "encrypted": EncryptedWorld,
+    "encrypted": EncryptedWorld, "loads": LoadingWorld,
 }  # fmt: skip
 SECTORS = (4096, 512)
 ALL, SOME = -1, -2  # changes of names
@@ -365,7 +373,7 @@ def hunt(images_max: int, totals: Totals) -> None:
     seed = 0
     while totals.images < images_max and not totals.findings:
         seed += 1
-        explore_seed("documents" if seed % 4 == 0 else "trees", f"hunt{seed}", HUNT_IMAGES, totals)
+        explore_seed(("documents", "trees", "trees", "loads")[seed % 4], f"hunt{seed}", HUNT_IMAGES, totals)
 
 
 def main() -> None:

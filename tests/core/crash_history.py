@@ -7,6 +7,7 @@ transaction t. Everything follows from the seed.
 
 import json
 import random
+import struct
 from collections.abc import Callable
 from contextlib import suppress
 from typing import Any
@@ -372,6 +373,31 @@ class EncryptedWorld(TreeWorld):
     """The same in encrypted files."""
 
     secret = KEY
+
+
+class LoadingWorld(TreeWorld):
+    """The same with transactions whose new pages go to the data file before their record."""
+
+    kinds = (*TreeWorld.kinds, "load")
+    weights = (*TreeWorld.weights, 25)
+    life_share = 48
+
+    def step_load(self, dice: random.Random) -> None:
+        def change(txn: WriteTxn, state: State) -> None:
+            for number in range(90):
+                size = dice.choice((1900, 1900, 7000, 20000))
+                self.put(txn, state, TREES[0], b"load/%d/%d" % (txn.id, number), self.value(dice, size))
+
+        if self.env.statistics()["file_pages"] < 600:
+            self.commit(change)
+
+    @classmethod
+    def read(cls, disk: SimDisk, deep: bool) -> tuple[int, State]:
+        number, state = super().read(disk, deep)
+        for page in range(9, disk.size("data.pynori") // 8192):
+            own_number, txn_id = struct.unpack("<8xQQ", disk.read("data.pynori", page * 8192, 24))
+            assert own_number != page or txn_id <= number, f"page {page} is an orphan of transaction {txn_id}"
+        return number, state
 
 
 class DocumentWorld(World):

@@ -29,6 +29,7 @@ def round_jobs(run: str, seed: int) -> list[list[str]]:
         ["seeds", "documents", str(seed + SEEDS_PER_JOB), str(SEEDS_PER_JOB), "1000"],
         ["seeds", "trees", str(seed + 2 * SEEDS_PER_JOB), str(SEEDS_PER_JOB), "700"],
         ["seeds", "encrypted", str(seed), str(SEEDS_PER_JOB), "500"],
+        ["seeds", "loads", str(seed), str(SEEDS_PER_JOB), "300"],
         ["seeds", "extensions", str(seed + 3 * SEEDS_PER_JOB), str(SEEDS_PER_JOB), "500"],
         ["sequences", "trees" if number % 2 else "documents", "3", part, str(SEQUENCE_PARTS)],
     ]

@@ -58,10 +58,11 @@ def test_a_load_does_not_keep_its_pages_in_memory(tmp_path: Path) -> None:
         assert env.statistics()["checkpoints"] == 0
         pages += grow(env, 10)
         for _ in range(3_000):
-            if env.statistics()["checkpoints"]:
+            env.write().abort()  # a writer takes back what a checkpoint has freed
+            if env.statistics()["scratch_bytes"] < 8 * MIB:
                 break
             time.sleep(0.01)
-        assert env.statistics()["checkpoint_pages"] >= 30 * 128
+        assert env.statistics()["scratch_bytes"] < 8 * MIB
         check_grown(env, pages)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 from pynori_core.base import Busy, EngineError
-from pynori_core.storage import Env, FaultHandle, share_disk
+from pynori_core.storage import Env, FaultHandle, SimDisk, share_disk
 
 from tests.core import crash_writer
 from tests.core.page_model import PLAIN, Model, check_model, random_txn
@@ -250,6 +250,26 @@ def test_a_shared_disk_gets_a_checkpoint_in_steps(tmp_path: Path) -> None:
             env.write()
     with Env.open(disk) as env, env.read() as txn:
         assert {txn.page(page)[64] for page in pages} == {ord("x")}
+
+
+def test_a_checkpoint_syncs_in_steps_beside_commits() -> None:
+    """So no commit waits behind all of its pages."""
+
+    def syncs(commits_beside: bool) -> int:
+        def commit(count: int) -> None:
+            with env.write() as txn:
+                for _ in range(count):
+                    txn.allocate(type=PLAIN)
+
+        with Env.create(disk := SimDisk()) as env:
+            commit(800)
+            first = disk.calls
+            disk.hook(lambda _: commit(1) if commits_beside else None)
+            env.checkpoint()
+            disk.hook(None)
+            return sum(disk.kind(call) == "sync" for call in range(first, disk.calls))
+
+    assert syncs(True) == syncs(False) + 3
 
 
 def test_failed_data_write_is_tried_again(tmp_path: Path) -> None:

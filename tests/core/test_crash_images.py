@@ -19,6 +19,7 @@ JOBS = [
     ["seeds", "documents", "2000", "20", "500"],
     ["seeds", "extensions", "3000", "8", "300"],
     ["seeds", "encrypted", "4000", "8", "400"],
+    ["seeds", "loads", "5000", "8", "200"],
 ]
 
 

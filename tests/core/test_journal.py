@@ -82,10 +82,13 @@ def test_values_of_runs_are_logged_without_the_slack(tmp_path: Path) -> None:
         assert plain < 2 * 8192 + 64 + 8192 * 0.2
 
 
-@pytest.mark.parametrize("kinds", ["w", "s", "n", "sn", "ns", "wnw", "s" + "n" * 9, "s" + "n" * 99, "swn" * 40, "b"])
-def test_a_record_that_is_compressed_in_pieces_is_replayed(tmp_path: Path, kinds: str) -> None:
-    """Ten megabytes in stretches of words, the same byte, noise, and noise that barely shrinks."""
-    dice, count = random.Random(kinds), 1_300
+@pytest.mark.parametrize(
+    "kinds", ["w", "s", "n", "sn", "ns", "wnw", "snss", "ssns", "s" + "n" * 9, "s" + "n" * 99, "swn" * 40, "b"]
+)
+@pytest.mark.parametrize("count", [1_300, 2_100])
+def test_a_record_that_is_compressed_in_pieces_is_replayed(tmp_path: Path, kinds: str, count: int) -> None:
+    """Stretches of words, the same byte, noise, and noise that barely shrinks; the larger record is made in halves."""
+    dice = random.Random(kinds)
     words = [dice.randbytes(dice.choice([8, 14, 15, 19, 270, 274])) for _ in range(300)]
     makers = {
         "w": lambda: b"".join(dice.choices(words, k=200)), "s": lambda: b"", "n": lambda: dice.randbytes(8128),

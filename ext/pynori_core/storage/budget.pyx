@@ -27,7 +27,9 @@ cdef struct Member:                # how every Env is allocated; other modules k
     Member* next                   # in the list of open environments
     Member** link                  # what points to it there; NULL: it is not listed
     bint trimming                  # a checkpoint has the writer's pools; guarded by env.mutex
-    uint64_t logged_bytes          # journal_plain_bytes at the last call of release_quiet_memory
+    uint64_t unused_from           # no transaction has used this page or one behind it, bitmaps aside (`placing.pyx`)
+    uint64_t placed_bytes          # that commits have written to such pages; atomic
+    uint64_t logged_bytes          # these and journal_plain_bytes at the last call of release_quiet_memory
     # Of the journal step, counted since the checkpoint that began behind the transaction `counted_since`:
     uint64_t counted_since
     uint64_t pages_new

@@ -12,13 +12,20 @@ from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_POISONED, OK, atomic_add64, atomic_load32, atomic_load_pointer, atomic_or32, atomic_store64,
-    compare_swap_pointer, condition_broadcast, condition_wait, error_set, mutex_lock, mutex_unlock, now_ms, sleep_us,
+    E_BUSY, E_CLOSED, E_POISONED, OK, atomic_add64, atomic_load32, atomic_load64, atomic_load_pointer, atomic_or32,
+    atomic_store64, compare_swap_pointer, condition_broadcast, condition_wait, error_set, mutex_lock, mutex_unlock,
+    now_ms, sleep_us,
 )
 
 cdef enum:
     READER_POLL_US = 500           # readers take no lock, so nobody tells when the last old one leaves
     BYTES_PER_CHECKPOINTED_BYTE = 4  # journal bytes before the next checkpoint, per byte that the last one wrote
+
+cdef struct PageBatch:             # versions on their way to the data file
+    PagerWrite writes[PAGER_WRITE_PAGES_MAX]
+    PageVersion* versions[PAGER_WRITE_PAGES_MAX]
+    int count
+    uint64_t written               # pages of the batches before
 
 
 cdef void journal_acquire(Env* env) noexcept nogil:
@@ -52,6 +59,11 @@ cdef void env_failure(Env* env, ErrorDetail* failure) noexcept nogil:
     mutex_unlock(&env.mutex)
 
 
+cdef inline uint64_t committed_bytes(Env* env) noexcept nogil:
+    """What commits have written, to the journal or in place. For the journal step."""
+    return env.journal.bytes_written + (<Member*>env).placed_bytes
+
+
 cdef PageVersion* version_at(Env* env, uint64_t page, uint64_t limit) noexcept nogil:
     """The newest version with txn_id <= limit, NULL when the page has none."""
     cdef PageVersion* version = <PageVersion*>atomic_load_pointer(scratch_slot(&env.scratch, page))
@@ -62,15 +74,30 @@ cdef PageVersion* version_at(Env* env, uint64_t page, uint64_t limit) noexcept n
     return version
 
 
-cdef int write_batch(Env* env, PagerWrite* writes, PageVersion** versions, int count, uint64_t* pages,
-                     ErrorDetail* error) noexcept nogil:
-    cdef int result = pager_write(&env.pager, writes, count, error)
+cdef bint batch_add(Env* env, PageBatch* batch, PageVersion* version) noexcept nogil:
+    """True: the batch is full."""
+    cdef const PageHeader* header = <const PageHeader*>version.data
+    cdef PagerWrite* write = &batch.writes[batch.count]
+    write.page = version.page
+    write.data = version.data
+    write.raw = atomic_load32(&version.flags) & VERSION_RAW != 0
+    if not write.raw:
+        write.hash = pager_hash(&env.pager, version.page, version.data,
+                                header.run_pages if page_traits(header.type).run else 1)
+    batch.versions[batch.count] = version
+    batch.count += 1
+    return batch.count == PAGER_WRITE_PAGES_MAX or (batch.count * PAGE_SIZE == SHARED_STEP_BYTES and disk_is_shared())
+
+
+cdef int batch_write(Env* env, PageBatch* batch, ErrorDetail* error) noexcept nogil:
+    cdef int result = pager_write(&env.pager, batch.writes, batch.count, error)
     cdef int i
     if result != OK:
         return result
-    for i in range(count):
-        atomic_or32(&versions[i].flags, VERSION_FLUSHED)
-    pages[0] += <uint64_t>count
+    for i in range(batch.count):
+        atomic_or32(&batch.versions[i].flags, VERSION_FLUSHED)
+    batch.written += <uint64_t>batch.count
+    batch.count = 0
     return OK
 
 
@@ -83,35 +110,24 @@ cdef int sync_step(Env* env, ErrorDetail* error) noexcept nogil:
 
 
 cdef int flush_versions(Env* env, uint64_t limit, uint64_t* pages, ErrorDetail* error) noexcept nogil:
-    cdef PagerWrite writes[PAGER_WRITE_PAGES_MAX]
-    cdef PageVersion* versions[PAGER_WRITE_PAGES_MAX]
+    cdef PageBatch batch
     cdef PageVersion* version
     cdef uint64_t page = scratch_next_dirty(&env.scratch, 0)
-    cdef bint is_step
-    cdef int count = 0
-    cdef int result
-    while page != UINT64_MAX:
+    cdef uint64_t commits = atomic_load64(&env.commits)
+    cdef int result = OK
+    batch.count = batch.written = 0
+    while page != UINT64_MAX and result == OK:
         version = version_at(env, page, limit)
-        if version != NULL and not atomic_load32(&version.flags) & (VERSION_FLUSHED | VERSION_FREED):
-            writes[count].page = page
-            writes[count].data = version.data
-            writes[count].raw = atomic_load32(&version.flags) & VERSION_RAW != 0
-            if not writes[count].raw:
-                writes[count].hash = pager_hash(
-                    &env.pager, page, version.data,
-                    (<PageHeader*>version.data).run_pages if page_traits((<PageHeader*>version.data).type).run else 1)
-            versions[count] = version
-            count += 1
-            is_step = count * PAGE_SIZE == SHARED_STEP_BYTES and disk_is_shared()
-            if is_step or count == PAGER_WRITE_PAGES_MAX:
-                result = write_batch(env, writes, versions, count, pages, error)
-                if result == OK and is_step:
-                    result = sync_step(env, error)
-                if result != OK:
-                    return result
-                count = 0
+        if version != NULL and not atomic_load32(&version.flags) & (VERSION_FLUSHED | VERSION_FREED) \
+                and batch_add(env, &batch, version):
+            result = batch_write(env, &batch, error)
+            # A commit would wait behind all that one large sync gives to the disk.
+            if result == OK and (disk_is_shared() or atomic_load64(&env.commits) != commits):
+                result = sync_step(env, error)
         page = scratch_next_dirty(&env.scratch, page + 1)
-    return write_batch(env, writes, versions, count, pages, error)
+    result = result or batch_write(env, &batch, error)
+    pages[0] += batch.written
+    return result
 
 
 cdef void release_flushed(Env* env, uint64_t limit) noexcept nogil:
@@ -154,7 +170,7 @@ cdef ReaderSlot* begin(Env* env, FileHeader* header, uint64_t* epoch) noexcept n
         header.journal_offset = env.journal.offset
         header.journal_chain = env.journal.chain
         env.whole_limit = env.published_txn
-        env.checkpoint_journal_bytes = env.journal.bytes_written
+        env.checkpoint_journal_bytes = committed_bytes(env)
     journal_give(env)
     return reader
 

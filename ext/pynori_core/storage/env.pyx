@@ -12,10 +12,11 @@ from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_CORRUPT, E_INVALID, E_NO_MEMORY, E_UNKNOWN_OUTCOME, E_VERSION, OK, atomic_add64, atomic_load64,
-    atomic_load_pointer, atomic_or32, atomic_store64, condition_broadcast, condition_destroy, condition_init,
-    condition_wait, condition_wait_ms, error_clear, error_set, fence, fork_forget, fork_watch, max64, mutex_destroy,
-    mutex_init, mutex_lock, mutex_unlock, now_ms, thread_join, thread_start,
+    E_ASSERTION, E_BUSY, E_CLOSED, E_CORRUPT, E_INVALID, E_NO_MEMORY, E_POISONED, E_UNKNOWN_OUTCOME, E_VERSION, OK,
+    atomic_add64, atomic_load64, atomic_load_pointer, atomic_or32, atomic_store64, condition_broadcast,
+    condition_destroy, condition_init, condition_wait, condition_wait_ms, error_clear, error_set, fence, fork_forget,
+    fork_watch, max64, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, now_ms, slice_shorten, thread_join,
+    thread_start,
 )
 
 cdef enum:
@@ -258,7 +259,7 @@ cdef int set_state(Env* env, ErrorDetail* error) noexcept nogil:
     env.checkpoint_txn = env.header.checkpoint_txn
     env.whole_limit = env.published_txn
     env.sealed_txn = env.published_txn
-    env.sealed.file_pages = env.published_file_pages
+    env.sealed.file_pages = (<Member*>env).unused_from = env.published_file_pages
     env.bitmap_count = (env.sealed.file_pages + BITMAP_PAGES - 1) // BITMAP_PAGES
     env.largest_free = <uint32_t*>calloc(env.bitmap_count, sizeof(uint32_t))
     if env.largest_free == NULL:
@@ -675,7 +676,16 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
         error_set(outcome, E_NO_MEMORY, "no memory for the journal record of transaction %llu",
                   <unsigned long long>sealed.txn_id)
         return E_NO_MEMORY
+    if place_new_pages(env, sealed, &cause) != OK:
+        error_set(outcome, E_POISONED, "transaction %llu is not written: %.160s", <unsigned long long>sealed.txn_id,
+                  cause.text)
+        outcome.errno_ = cause.errno_
+        return E_POISONED
     record = record_encode(&env.encoder, sealed.first, env.whole_limit, &header)
+    if record == NULL:
+        error_set(outcome, E_ASSERTION, "the record of transaction %llu cannot be compressed to its end",
+                  <unsigned long long>sealed.txn_id)
+        return E_ASSERTION
     header.txn_id = sealed.txn_id
     header.user_txn_first = sealed.user_txn_first
     header.user_txn_last = sealed.user_txn_last
@@ -713,8 +723,7 @@ cdef void step_locked(Env* env) noexcept nogil:
         if write_record(env, &sealed, &outcome) == OK:
             budget_count(env, sealed.first)
             publish(env, &sealed)
-            due = env.journal.bytes_written - env.checkpoint_journal_bytes \
-                >= atomic_load64(&env.checkpoint_threshold) \
+            due = committed_bytes(env) - env.checkpoint_journal_bytes >= atomic_load64(&env.checkpoint_threshold) \
                 or budget_is_tight(env, atomic_load64(&env.scratch.used_bytes)) or budget_has_grown(env)
         else:
             env_poison(env, &outcome)
@@ -733,6 +742,7 @@ cdef void step_locked(Env* env) noexcept nogil:
 
 cdef void* journal_thread_main(void* argument) noexcept nogil:
     cdef Env* env = <Env*>argument
+    slice_shorten()
     mutex_lock(&env.mutex)
     while True:
         if not env.journal_busy and env.queue_count != 0 and env.queue[env.queue_first].done == NULL:

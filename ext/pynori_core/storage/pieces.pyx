@@ -4,10 +4,11 @@ A block is a list of sequences, each some literals and a match; only the last ha
 gives up its last sequence, and the next piece begins with those literals.
 
 A piece is taken only if the block has saved more by then than any rest could add. So the rest always fits.
+Two finished blocks join too: the last literals of one go in front of the first literals of the other.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
-from libc.string cimport memmove
+from libc.string cimport memmove, memset
 
 from pynori_core.base cimport lz4_compress, max64
 
@@ -53,6 +54,32 @@ cdef uint8_t* pieces_take(Pieces* pieces, uint8_t* end) noexcept nogil:
     pieces.due_bytes = left + PIECE_BYTES
     memmove(pieces.plain, end - left, left)
     return pieces.plain + left
+
+
+cdef uint64_t pieces_end(const Pieces* pieces, uint64_t plain_size, uint64_t size_max) noexcept nogil:
+    """Compress the rest of `plain_size` bytes. Returns the size of the block; 0: it would be beyond `size_max`."""
+    cdef int size = lz4_compress(pieces.plain, <int>(plain_size - pieces.plain_bytes),
+                                 pieces.packed + pieces.packed_bytes, <int>(size_max - pieces.packed_bytes))
+    return pieces.packed_bytes + <uint64_t>size if size else 0
+
+
+cdef uint64_t pieces_join(const Pieces* front, uint64_t front_size, const uint8_t* back,
+                          uint64_t back_size) noexcept nogil:
+    """Append a block that lies further on in the same buffer. Returns the size of the whole, at most that of both."""
+    cdef uint8_t* front_end = front.packed + front_size
+    cdef uint64_t literals = 0
+    cdef uint8_t* token = <uint8_t*>last_sequence(front.packed + front.packed_bytes, front_end, &literals)
+    cdef const uint8_t* rest = back + 1
+    cdef uint64_t both = literals + sequence_length(back[0] >> 4, &rest)
+    cdef uint64_t length_size = 0 if both < LENGTH_GOES_ON else (both - LENGTH_GOES_ON) // 255 + 1
+    cdef uint8_t* target = token + 1 + length_size
+    token[0] = <uint8_t>(min(both, <uint64_t>LENGTH_GOES_ON) << 4 | (back[0] & 15))
+    memmove(target, front_end - literals, literals)
+    if length_size:
+        memset(token + 1, 255, length_size - 1)
+        token[length_size] = <uint8_t>((both - LENGTH_GOES_ON) % 255)
+    memmove(target + literals, rest, back + back_size - rest)
+    return (target + literals - front.packed) + (back + back_size - rest)
 
 
 cdef const uint8_t* last_sequence(const uint8_t* here, const uint8_t* end, uint64_t* literals) noexcept nogil:

@@ -46,7 +46,8 @@ def release_quiet_memory():
 cdef bint is_quiet(Member* member) noexcept nogil:
     """Whether it holds memory that its writes since the last look do not call for."""
     cdef uint64_t held = atomic_load64(&member.env.scratch.reserved_bytes)
-    cdef uint64_t logged = atomic_load64(&member.env.journal_plain_bytes) - member.logged_bytes
+    cdef uint64_t logged = atomic_load64(&member.env.journal_plain_bytes) + atomic_load64(&member.placed_bytes) \
+        - member.logged_bytes
     member.logged_bytes += logged
     if logged == 0:
         return held != 0

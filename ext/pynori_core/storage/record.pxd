@@ -32,9 +32,9 @@ cdef uint64_t record_bound(uint64_t pages) noexcept nogil
 # Makes sure that record_encode of so many pages will not need memory.
 cdef int record_reserve(RecordEncoder* encoder, uint64_t pages) noexcept nogil
 
-# Encodes the versions linked by `next`; sets logged_whole of each. Fills the header's flags, page_count, sizes and
-# payload hash; the rest is the journal's. Returns the buffer, its padding to SECTOR_SIZE zeroed; never fails after
-# record_reserve.
+# Encodes the versions linked by `next` that are not flushed; sets logged_whole of each. Fills the header's flags,
+# page_count, sizes and payload hash; the rest is the journal's. Returns the buffer, its padding to SECTOR_SIZE zeroed.
+# Needs no memory after record_reserve. NULL: the codec has failed in the middle of the payload.
 cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t whole_limit,
                             RecordHeader* header) noexcept nogil
 

@@ -5,8 +5,8 @@ from libc.stdlib cimport abort, free
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, HANDLE_RECORD_BUFFER, OK, atomic_load32, codec_check, error_set,
-    handle_closed, handle_opened, hash128, hash64, load64, lz4_bound, lz4_compress, lz4_decompress,
+    E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, HANDLE_RECORD_BUFFER, OK, Thread, atomic_load32, codec_check,
+    error_set, handle_closed, handle_opened, hash128, hash64, load64, lz4_decompress, thread_join, thread_start,
 )
 
 cdef extern from "<stdlib.h>" nogil:
@@ -20,6 +20,7 @@ cdef enum:
     # A record of so many bytes is stored plain: it takes a disk hardly longer than a sector, and packing it would take
     # as long as writing it.
     PLAIN_BYTES_MAX = 131072
+    HALVED_PAGES_MIN = 2048        # of a record that takes long enough for a second thread
 
 cdef extern from *:
     """
@@ -38,6 +39,16 @@ cdef struct PageWriter:            # the page that is being encoded
     PageEntry* entry
     PageRange* range               # the last one, or NULL
     const uint8_t* image
+
+cdef struct Share:                 # the versions that one thread encodes
+    PageVersion* first
+    PageVersion* end
+    uint64_t whole_limit
+    Pieces pieces
+    uint64_t plain_size
+    uint64_t packed_size           # 0: it is not compressed
+    uint64_t pages_whole
+    uint64_t pages_diff
 
 
 cdef void record_buffer_release(RecordBuffer* buffer) noexcept nogil:
@@ -192,72 +203,112 @@ cdef void encode_run_page(PageWriter* writer, PageVersion* version) noexcept nog
         range_add(writer, start, <uint32_t>(end - offset) if end - offset < PAGE_SIZE else PAGE_SIZE)
 
 
+cdef void encode_version(Share* share, PageWriter* writer, PageVersion* version) noexcept nogil:
+    cdef PageVersion* older = version.older
+    writer.entry = <PageEntry*>writer.position
+    writer.position += sizeof(PageEntry)
+    writer.range = NULL
+    writer.image = version.data
+    writer.entry.page = version.page
+    writer.entry.range_count = 0
+    writer.entry.flags = ENTRY_WHOLE
+    if version.run != NULL or version.flags & VERSION_RAW \
+            or not page_traits((<const PageHeader*>version.data).type).by_ranges:
+        if version.flags & VERSION_RAW:
+            writer.entry.flags |= ENTRY_RAW
+        encode_run_page(writer, version)
+    elif version.flags & VERSION_FRESH or older == NULL \
+            or atomic_load32(&older.flags) & VERSION_FREED \
+            or older.logged_whole <= share.whole_limit:
+        encode_page(writer, version, ZEROS)
+    else:
+        writer.entry.flags = 0
+        if version.note_count == NOTES_ALL:
+            encode_page(writer, version, older.data)
+        else:
+            encode_notes(writer, version, older.data)
+    if writer.entry.flags & ENTRY_WHOLE:
+        version.logged_whole = version.txn_id
+        share.pages_whole += 1
+    else:
+        version.logged_whole = older.logged_whole
+        share.pages_diff += 1
+
+
+cdef inline bint is_logged(PageVersion* version) noexcept nogil:
+    return not atomic_load32(&version.flags) & (VERSION_FREED | VERSION_FLUSHED)
+
+
+cdef Share share_begin(RecordEncoder* encoder, PageVersion* first, PageVersion* end, uint64_t whole_limit,
+                       uint64_t pages_before) noexcept nogil:
+    cdef uint64_t offset = sizeof(RecordHeader) + pages_before * RECORD_PAGE_BYTES_MAX
+    cdef Pieces pieces = pieces_begin(encoder.plain.data + offset, encoder.packed.data + offset, encoder.plain.capacity)
+    return Share(first, end, whole_limit, pieces, 0, 0, 0, 0)
+
+
+cdef void* share_encode(void* argument) noexcept nogil:
+    """Its entries, compressed when that saves what a disk notices: a sector."""
+    cdef Share* share = <Share*>argument
+    cdef PageVersion* version = share.first
+    cdef PageWriter writer
+    writer.position = share.pieces.plain
+    while version != share.end:
+        if is_logged(version):
+            encode_version(share, &writer, version)
+            writer.position = pieces_take(&share.pieces, writer.position)
+        version = version.next
+    share.plain_size = share.pieces.plain_bytes + <uint64_t>(writer.position - share.pieces.plain)
+    if record_size(share.plain_size) > PLAIN_BYTES_MAX:
+        share.packed_size = pieces_end(&share.pieces, share.plain_size,
+                                       record_size(share.plain_size) - SECTOR_SIZE - sizeof(RecordHeader))
+    return NULL
+
+
+cdef bint encode_halves(RecordEncoder* encoder, Share* whole) noexcept nogil:
+    """A large record on two processors. False: `whole` is as it was, and has to be encoded in one."""
+    cdef PageVersion* version = whole.first
+    cdef uint64_t pages = 0
+    cdef uint64_t front_pages = 0
+    cdef Share front, back
+    cdef Thread thread
+    while version != NULL:
+        pages += is_logged(version)
+        version = version.next
+    if pages < HALVED_PAGES_MIN or disk_is_shared():
+        return False
+    version = whole.first
+    while front_pages < pages // 2:
+        front_pages += is_logged(version)
+        version = version.next
+    front = share_begin(encoder, whole.first, version, whole.whole_limit, 0)
+    back = share_begin(encoder, version, NULL, whole.whole_limit, front_pages)
+    if thread_start(&thread, share_encode, &back) != 0:
+        return False
+    share_encode(&front)
+    thread_join(&thread)
+    if front.packed_size == 0 or back.packed_size == 0:
+        return False
+    whole.packed_size = pieces_join(&front.pieces, front.packed_size, back.pieces.packed, back.packed_size)
+    whole.plain_size = front.plain_size + back.plain_size
+    whole.pages_whole = front.pages_whole + back.pages_whole
+    whole.pages_diff = front.pages_diff + back.pages_diff
+    return True
+
+
 cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t whole_limit,
                             RecordHeader* header) noexcept nogil:
-    cdef PageVersion* version = first
-    cdef PageVersion* older
-    cdef PageWriter writer
-    cdef Pieces pieces = pieces_begin(encoder.plain.data + sizeof(RecordHeader),
-                                      encoder.packed.data + sizeof(RecordHeader), encoder.plain.capacity)
-    encoder.pages_whole = 0
-    encoder.pages_diff = 0
-    writer.position = pieces.plain
-    while version != NULL:
-        if version.flags & VERSION_FREED:
-            version = version.next
-            continue
-        writer.entry = <PageEntry*>writer.position
-        writer.position += sizeof(PageEntry)
-        writer.range = NULL
-        writer.image = version.data
-        writer.entry.page = version.page
-        writer.entry.range_count = 0
-        writer.entry.flags = ENTRY_WHOLE
-        older = version.older
-        if version.run != NULL or version.flags & VERSION_RAW \
-                or not page_traits((<const PageHeader*>version.data).type).by_ranges:
-            if version.flags & VERSION_RAW:
-                writer.entry.flags |= ENTRY_RAW
-            encode_run_page(&writer, version)
-        elif version.flags & VERSION_FRESH or older == NULL \
-                or atomic_load32(&older.flags) & VERSION_FREED \
-                or older.logged_whole <= whole_limit:
-            encode_page(&writer, version, ZEROS)
-        else:
-            writer.entry.flags = 0
-            if version.note_count == NOTES_ALL:
-                encode_page(&writer, version, older.data)
-            else:
-                encode_notes(&writer, version, older.data)
-        if writer.entry.flags & ENTRY_WHOLE:
-            version.logged_whole = version.txn_id
-            encoder.pages_whole += 1
-        else:
-            version.logged_whole = older.logged_whole
-            encoder.pages_diff += 1
-        writer.position = pieces_take(&pieces, writer.position)
-        version = version.next
-    header.page_count = <uint32_t>(encoder.pages_whole + encoder.pages_diff)
-    header.plain_size = pieces.plain_bytes + <uint64_t>(writer.position - pieces.plain)
-    return encode_finish(encoder, &pieces, header)
-
-
-cdef uint8_t* encode_finish(RecordEncoder* encoder, const Pieces* pieces, RecordHeader* header) noexcept nogil:
-    """Compress when that saves what a disk notices, hash, pad."""
-    cdef uint8_t* data = encoder.plain.data
-    cdef uint64_t plain_sectors = record_size(header.plain_size)
-    cdef int packed = 0
-    header.flags = 0
-    header.stored_size = header.plain_size
-    if plain_sectors > PLAIN_BYTES_MAX and lz4_bound(<int>header.plain_size) != 0:
-        # The room given is one sector less than the plain form takes: what does not fit does not pay.
-        packed = lz4_compress(pieces.plain, <int>(header.plain_size - pieces.plain_bytes),
-                              pieces.packed + pieces.packed_bytes,
-                              <int>(plain_sectors - SECTOR_SIZE - sizeof(RecordHeader) - pieces.packed_bytes))
-        if packed > 0:
-            data = encoder.packed.data
-            header.flags = JOURNAL_FLAG_LZ4
-            header.stored_size = pieces.packed_bytes + <uint64_t>packed
+    cdef Share whole = share_begin(encoder, first, NULL, whole_limit, 0)
+    cdef uint8_t* data
+    if not encode_halves(encoder, &whole):
+        share_encode(&whole)
+    if whole.packed_size == 0 and whole.pieces.plain_bytes != 0:
+        return NULL                # the plain form of the pieces is gone
+    encoder.pages_whole, encoder.pages_diff = whole.pages_whole, whole.pages_diff
+    header.page_count = <uint32_t>(whole.pages_whole + whole.pages_diff)
+    header.plain_size = whole.plain_size
+    header.stored_size = whole.packed_size or whole.plain_size
+    header.flags = JOURNAL_FLAG_LZ4 if whole.packed_size else 0
+    data = encoder.packed.data if whole.packed_size else encoder.plain.data
     encode_hash(header, data + sizeof(RecordHeader))
     return data
 

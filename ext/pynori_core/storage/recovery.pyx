@@ -593,6 +593,8 @@ cdef int make_break(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     cdef FileHeader header
     cdef uint64_t size_bytes = recovery.reader.size_bytes
     cdef int result = flush_images(recovery, error)
+    if result == OK and (recovery.last_txn != env.header.checkpoint_txn or recovery.limit_txn != UINT64_MAX):
+        result = wipe_orphans(&env.pager, recovery.last_txn, recovery.file_pages, error)
     if result == OK:
         result = pager_sync(&env.pager, error)
     if result == OK:

@@ -2,7 +2,8 @@
 
 Who may change what:
 - the writer (who set writer_active): `writer`, pools of `scratch`, allocation hints, physical growth;
-- the journal step (who set journal_busy): `journal` appends, `encoder`, published state, `whole_limit`;
+- the journal step (who set journal_busy): `journal` appends, `encoder`, published state, `whole_limit`, and pages of
+  the data file that were never used;
 - the checkpoint (who set checkpoint_running): `header`, what lies in the data file, recycling of journals.
 Flags and the queue are guarded by `mutex`; whoever changes one of them broadcasts `changed`.
 """
@@ -107,7 +108,7 @@ cdef struct Env:
     ReaderSlot* checkpoint_reader  # its registration, which is no read transaction; changed under the mutex
     bint checkpoint_thread_started
     Thread checkpoint_thread
-    uint64_t checkpoint_journal_bytes   # journal.bytes_written when the last checkpoint began
+    uint64_t checkpoint_journal_bytes   # committed_bytes when the last checkpoint began
     uint64_t checkpoint_threshold
     uint64_t checkpoint_attempts   # finished ones, good or bad
     ErrorDetail checkpoint_error   # of the last attempt

@@ -12,12 +12,12 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport E_NOT_FOUND, OK, ErrorDetail, error_clear, hash64, raise_error
 from pynori_core.storage cimport (
-    DISK_READ_ONLY, ENTRY_RAW, ENTRY_WHOLE, MAGIC_FILE, MAGIC_RECORD, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT,
-    PAGE_SIZE, RUN_PAGES_MAX, SECTOR_SIZE, FileHeader, PageHeader, RecordHeader, journal_number, page_traits,
-    page_type_known, pager_close, pager_identify, pager_open, pager_read, pager_verify, record_apply,
+    BITMAP_PAGES, DISK_READ_ONLY, ENTRY_RAW, ENTRY_WHOLE, JOURNAL_FLAG_SEALED, MAGIC_FILE, MAGIC_RECORD, PAGE_HEADER_A,
+    PAGE_HEADER_B, PAGE_SHIFT, PAGE_SIZE, RUN_PAGES_MAX, SECTOR_SIZE, FileHeader, PageHeader, RecordHeader, bitmap_page,
+    bitmap_test, cipher_secret, journal_number, page_traits, page_type_known, pager_check_key, pager_close,
+    pager_identify, pager_open, pager_open_seals, pager_read, pager_take_key, pager_verify, record_apply,
     record_buffer_release, record_header_valid, record_next, record_open, record_payload_valid, record_size,
-    record_sizes_valid, JOURNAL_FLAG_SEALED, cipher_secret, pager_check_key, pager_open_seals, pager_take_key,
-    record_unseal,
+    record_sizes_valid, record_unseal,
 )
 from pynori_core.base import CorruptError, WrongKey
 
@@ -346,10 +346,18 @@ cdef class Wreck:
                         count, found = 1, None         # a run whose pages have been used for other things since
                         break
             if found is not None:
-                yield page, found[0], found[1]
+                if not self.is_orphan(page, found[0]):
+                    yield page, found[0], found[1]
             elif page != PAGE_HEADER_B and page not in self.inner:
                 (self.blank_pages if self.blank(page) else self.lost_pages).append(page)
             page += count
+
+    def is_orphan(self, uint64_t page, uint64_t txn_id):
+        """Whether a crash has come between this page and the record of its transaction (`storage/placing.pyx`)."""
+        if txn_id != self.last_txn + 1 or self.last_txn == self.checkpoint_txn:
+            return False
+        bitmap = self.page(bitmap_page(page // BITMAP_PAGES))
+        return bitmap is None or not bitmap_test(<bytearray>bitmap[1], page % BITMAP_PAGES)
 
     cdef bint blank(self, uint64_t page) except -1:
         cdef bytearray content = bytearray(PAGE_SIZE)
