@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import http.client
 import socket
 import ssl
 from collections.abc import Iterator, Mapping
@@ -13,6 +12,7 @@ import msgspec
 
 from pynori import limits
 from pynori.runtime.address import Address, with_scheme
+from pynori.runtime.exchange import Connection
 from pynori.runtime.sockets import ClientTls, dial_blocking
 
 JSON = "application/json; charset=utf-8"
@@ -43,7 +43,7 @@ class HttpClient:
         self.is_secure = self._address.is_secure
         self.tls = tls  # for an https address
         self._timeout_ms = timeout_ms
-        self._connection = http.client.HTTPConnection(self._address.host, self._address.port)
+        self._connection: Connection | None = None
 
     def __enter__(self) -> HttpClient:
         return self
@@ -52,25 +52,14 @@ class HttpClient:
         self.close()
 
     def close(self) -> None:
-        self._connection.close()
+        if self._connection is not None:
+            self._connection.close()
 
     def request(
         self, method: str, path: str, body: bytes | Iterator[bytes] | None = None, content_type: str = JSON
     ) -> bytes:
         """The body of the answer. Raises: RequestFailed for a status of 400 and more, ServerNotReachable."""
-        response = self._send(method, path, body, content_type)
-        try:
-            content = response.read(limits.CLIENT_RESPONSE_SIZE_BYTES_MAX + 1)
-        except (OSError, http.client.HTTPException) as error:
-            raise self._lost(error) from error
-        if len(content) > limits.CLIENT_RESPONSE_SIZE_BYTES_MAX:
-            self.close()
-            raise RequestFailed(
-                response.status, "", f"CLIENT_RESPONSE_SIZE_BYTES_MAX: the answer of {path} is too large"
-            )
-        if response.status >= 400:
-            raise _failure(response.status, content)
-        return content
+        return self._content(self._send(method, path, body, content_type), path)
 
     def get_json(self, path: str) -> Any:
         return self.call("GET", path)
@@ -85,36 +74,48 @@ class HttpClient:
 
     def stream(self, method: str, path: str, body: bytes | None = None) -> Iterator[bytes]:
         """The body of the answer in pieces. Raises: as `request`, also between two pieces."""
-        response = self._send(method, path, body)
+        connection = self._send(method, path, body)
         try:
-            if response.status >= 400:
-                raise _failure(response.status, response.read(limits.CHUNK_SIZE_BYTES))
-            while piece := response.read(limits.CHUNK_SIZE_BYTES):
-                yield piece
-        except (OSError, http.client.HTTPException) as error:
+            yield from connection.pieces()
+        except OSError as error:
             raise self._lost(error) from error
         finally:
-            if not response.isclosed():
-                self.close()
+            if not connection.is_reusable:
+                connection.close()
 
     def _send(
         self, method: str, path: str, body: bytes | Iterator[bytes] | None, content_type: str = JSON
-    ) -> http.client.HTTPResponse:
-        was_open = self._connection.sock is not None
-        headers = {"Content-Type": content_type} if body is not None else {}
-        if not was_open:
-            self._connection.sock = self._dial()
-        try:
-            self._connection.request(method, path, body, headers)
-            return self._connection.getresponse()
-        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
+    ) -> Connection:
+        """The connection, with the body of a good answer still to be read."""
+        connection = earlier = self._connection
+        if connection is None or not connection.is_reusable:
             self.close()
-            if was_open and method in ("GET", "PUT"):
+            connection = self._connection = Connection(self._dial(), self._address)
+        try:
+            status, _ = connection.ask(method, path, body, {} if body is None else {"Content-Type": content_type})
+        except (BrokenPipeError, ConnectionResetError, ssl.SSLEOFError, ssl.SSLZeroReturnError) as error:
+            if connection is earlier and method in ("GET", "PUT") and not isinstance(body, Iterator):
                 return self._send(method, path, body, content_type)  # the server had closed the idle connection
             raise self._lost(error) from error
-        except (OSError, http.client.HTTPException) as error:
-            self.close()
+        except OSError as error:
             raise self._lost(error) from error
+        if status >= 400:
+            raise _failure(status, self._content(connection, path))
+        return connection
+
+    def _content(self, connection: Connection, path: str) -> bytes:
+        pieces, size_bytes = [], 0
+        try:
+            for piece in connection.pieces():
+                pieces.append(piece)
+                size_bytes += len(piece)
+                if size_bytes > limits.CLIENT_RESPONSE_SIZE_BYTES_MAX:
+                    self.close()
+                    message = f"CLIENT_RESPONSE_SIZE_BYTES_MAX: the answer of {path} is too large"
+                    raise RequestFailed(connection.status, "", message)
+        except OSError as error:
+            raise self._lost(error) from error
+        return b"".join(pieces)
 
     def _dial(self) -> socket.socket:
         try:

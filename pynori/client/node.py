@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import os
 import re
 import select
@@ -17,6 +16,7 @@ from pynori import limits
 from pynori.documents.watching import Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.address import Address
+from pynori.runtime.exchange import Connection
 from pynori.runtime.sockets import ClientTls, dial_blocking
 
 # Properties of an error's body, and the attributes that they stand for.
@@ -85,7 +85,7 @@ class Node:
         self.has: Counts = {}  # what it is known to have
         self._address = address
         self._tls = tls
-        self._idle: dict[int, list[http.client.HTTPConnection]] = {}  # by process: a child does not use its parent's
+        self._idle: dict[int, list[Connection]] = {}  # by process: a child does not use its parent's
 
     def close(self) -> None:
         idle, self._idle = self._idle, {}
@@ -99,48 +99,42 @@ class Node:
         """Raises: NoAnswer."""
         connection = self._connection(timeout_ms)
         try:
-            connection.sock.settimeout((timeout_ms + call.more_ms) / 1_000)
-            connection.request(call.method, call.path, call.body, dict(fields or {}))
-            response = connection.getresponse()
-            reply = Reply(response.status, {name.lower(): value for name, value in response.getheaders()}, b"")
+            connection.socket.settimeout((timeout_ms + call.more_ms) / 1_000)
+            reply = Reply(*connection.ask(call.method, call.path, call.body, fields or {}), b"")
             if call.streams and reply.status == 200:
-                reply.pieces = self._pieces(connection, response)
+                reply.pieces = self._pieces(connection)
                 next(reply.pieces)  # from here on, its end closes the connection
                 return reply
-            reply.body = response.read()
+            reply.body = b"".join(connection.pieces())
         except BaseException as error:
             connection.close()
-            if isinstance(error, OSError | http.client.HTTPException):
+            if isinstance(error, OSError):
                 message = f"{self.url} has not answered: {str(error) or type(error).__name__}"
                 raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
-        if connection.sock is not None:
+        if connection.is_reusable:
             self._idle.setdefault(os.getpid(), []).append(connection)
         return reply
 
-    def _connection(self, timeout_ms: int) -> http.client.HTTPConnection:
+    def _connection(self, timeout_ms: int) -> Connection:
         with contextlib.suppress(LookupError):
             while True:
                 connection = self._idle[os.getpid()].pop()
                 readable = select.poll()
-                readable.register(connection.sock, select.POLLIN)
+                readable.register(connection.socket, select.POLLIN)
                 if not readable.poll(0):
                     return connection
                 connection.close()  # as the server has
-        connection = http.client.HTTPConnection(self._address.host, self._address.port)
         try:
-            connection.sock = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
+            connected = dial_blocking(self._address, min(timeout_ms, limits.NODE_CONNECT_MS), self._tls)
         except (ConnectionError, ValueError) as error:
             raise NoAnswer(str(error), False) from error
-        return connection
+        return Connection(connected, self._address)
 
-    def _pieces(
-        self, connection: http.client.HTTPConnection, response: http.client.HTTPResponse
-    ) -> Generator[bytes, None, None]:
-        with contextlib.closing(connection), response:
+    def _pieces(self, connection: Connection) -> Generator[bytes, None, None]:
+        with contextlib.closing(connection):
             yield b""
             try:
-                while piece := response.read1(limits.CHUNK_SIZE_BYTES):
-                    yield piece
-            except (OSError, http.client.HTTPException) as error:
+                yield from connection.pieces()
+            except OSError as error:
                 raise NodesNotReachable(f"the stream of {self.url} has broken off: {error!r}") from error
