@@ -253,3 +253,20 @@ def test_records_of_another_environment_do_not_count(tmp_path: Path) -> None:
             assert env.statistics()["published_txn"] == 0
     except CorruptError:
         pass
+
+
+def test_a_small_record_is_compressed_while_records_repeat_themselves(tmp_path: Path) -> None:
+    """After one that does not, the next 31 are not tried. All are replayed."""
+    pages, sizes, dice = {}, [], random.Random(2)
+    with Env.create(tmp_path / "env") as env:
+        for is_noise in [False, True] + [False] * 32:
+            before = env.statistics()["journal_bytes"]
+            with env.write() as txn:
+                for page in [txn.allocate(type=PLAIN) for _ in range(5)]:
+                    pages[page] = dice.randbytes(8128) if is_noise else dice.randbytes(127) * 64
+                    txn.patch(page, 64, pages[page])
+            sizes.append(env.statistics()["journal_bytes"] - before)
+        shutil.copytree(tmp_path / "env", tmp_path / "copy")
+    assert [size < 40_000 for size in sizes] == [True] + [False] * 32 + [True]
+    with Env.open(tmp_path / "copy") as env, env.read() as txn:
+        assert all(txn.page(page)[64:] == content for page, content in pages.items())

@@ -23,6 +23,7 @@ cdef struct RecordEncoder:
     RecordBuffer packed
     uint64_t pages_whole           # counted, of the last record
     uint64_t pages_diff
+    uint64_t rest                  # small records that stay plain without a try
 
 cdef void record_release(RecordEncoder* encoder) noexcept nogil
 cdef int record_buffer_reserve(RecordBuffer* buffer, uint64_t size_bytes) noexcept nogil

@@ -17,9 +17,12 @@ cdef enum:
     CHANGED_SIZE = 64              # and where something has
     RANGE_JOIN_BYTES = 8           # ranges that lie closer become one: a PageRange costs 4 bytes and a copy
     HASH_SIZE = 8                  # PageHeader.hash, which is not logged
-    # A record of so many bytes is stored plain: it takes a disk hardly longer than a sector, and packing it would take
-    # as long as writing it.
+    # Up to so many bytes, packing a record takes longer than writing what it saves. That does not hold for one that
+    # repeats itself, through which LZ4 runs several times as fast.
     PLAIN_BYTES_MAX = 131072
+    REPETITIVE_BYTES_MIN = 16384
+    REPETITIVE_SHARE = 4           # such a record shrinks to this part at least
+    REPETITIVE_REST = 31           # records that are not tried after one that has not
     HALVED_PAGES_MIN = 2048        # of a record that takes long enough for a second thread
 
 cdef extern from *:
@@ -295,12 +298,22 @@ cdef bint encode_halves(RecordEncoder* encoder, Share* whole) noexcept nogil:
     return True
 
 
+cdef void pack_if_repetitive(RecordEncoder* encoder, Share* whole) noexcept nogil:
+    if encoder.rest:
+        encoder.rest -= 1
+        return
+    whole.packed_size = pieces_end(&whole.pieces, whole.plain_size, whole.plain_size // REPETITIVE_SHARE)
+    encoder.rest = 0 if whole.packed_size else REPETITIVE_REST
+
+
 cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t whole_limit,
                             RecordHeader* header) noexcept nogil:
     cdef Share whole = share_begin(encoder, first, NULL, whole_limit, 0)
     cdef uint8_t* data
     if not encode_halves(encoder, &whole):
         share_encode(&whole)
+    if REPETITIVE_BYTES_MIN < record_size(whole.plain_size) <= PLAIN_BYTES_MAX:
+        pack_if_repetitive(encoder, &whole)
     if whole.packed_size == 0 and whole.pieces.plain_bytes != 0:
         return NULL                # the plain form of the pieces is gone
     encoder.pages_whole, encoder.pages_diff = whole.pages_whole, whole.pages_diff
