@@ -27,7 +27,7 @@ from pathlib import Path
 from typing import Any
 
 from cities import ROOT, install_packages
-from http_load import document, free_port, running
+from http_load import document, free_port, processor_seconds, running
 
 Place = dict[str, Any]
 Request = tuple[str, str, str]  # method, path below the database, body
@@ -62,7 +62,7 @@ function request()
   return requests[count]
 end
 function done(summary, latency)
-  print("result", summary.requests / summary.duration * 1e6, latency:percentile(99) / 1e3)
+  print("result", summary.requests, summary.requests / summary.duration * 1e6, latency:percentile(99) / 1e3)
 end
 """
 
@@ -109,15 +109,16 @@ class Server:
         while any(each["IsStale"] for each in json.loads(self.call("GET", "/stats"))["Indexes"]):
             time.sleep(0.05)
 
-    def load(self, folder: Path, seconds: int) -> tuple[float, float]:
-        """Requests a second, and the 99th percentile in milliseconds."""
+    def load(self, folder: Path, seconds: int) -> tuple[float, float, float]:
+        """Requests a second, the 99th percentile in milliseconds, and the server's microseconds for a request."""
         url = f"http://{self.address}/databases/{self.database}"
         command = ["wrk", "-t1", "-c64", f"-d{seconds}s", "--timeout=30s", "-s", "load.lua", url, "requests"]
+        before_s = processor_seconds(self.process.pid)
         text = subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True).stdout
         if "Non-2xx" in text or "Socket errors" in text:
             raise SystemExit(text)
-        rate, late_ms = text.rpartition("result")[2].split()
-        return float(rate), float(late_ms)
+        count, rate, late_ms = map(float, text.rpartition("result")[2].split())
+        return rate, late_ms, (processor_seconds(self.process.pid) - before_s) / count * 1e6
 
     def memory_mb(self, key: str) -> int:
         return int(Path(f"/proc/{self.process.pid}/status").read_text().partition(f"{key}:")[2].split()[0]) >> 10
@@ -183,7 +184,8 @@ def time_load(
     (folder / "requests").write_text("".join(" ".join(each) + "\n" for each in requests))
     _, *rounds = [[server.load(folder, options.seconds) for server in servers] for _ in range(options.rounds + 1)]
     medians = [[statistics.median(each) for each in zip(*own, strict=True)] for own in zip(*rounds, strict=True)]
-    print_row(name, [f"{rate:,.0f}/s, {late_ms:.1f} ms" for rate, late_ms in medians], medians[0][0] / medians[-1][0])
+    cells = [f"{rate:,.0f}/s, {late_ms:.1f} ms, {cost_us:,.0f} µs" for rate, late_ms, cost_us in medians]
+    print_row(name, cells, medians[0][0] / medians[-1][0])
 
 
 def print_row(name: str, cells: list[str], ratio: float) -> None:

@@ -12,6 +12,7 @@ from __future__ import annotations
 import argparse
 import contextlib
 import json
+import os
 import re
 import shlex
 import socket
@@ -58,6 +59,12 @@ def document(size_bytes: int) -> str:
         number = len(lines)
         lines.append({"Product": f"products/{number}", "Quantity": number, "Price": number * 1.25})
     return json.dumps({"Company": "companies/1", "Lines": lines, "@metadata": {"@collection": "Orders"}})
+
+
+def processor_seconds(pid: int) -> float:
+    """What all threads of a process have used so far."""
+    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
+    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
 
 
 def free_port() -> int:

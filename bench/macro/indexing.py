@@ -3,8 +3,8 @@
     python bench/macro/indexing.py [--only WORD] [100000 1000000]
 
 A new server takes the people of steps.py and makes one index at a time. Then indexing stops, a random tenth of the
-people get another address and age, and the index catches up. Cells are as in steps.py: seconds, the server's highest
-private memory, and the longest read of another connection.
+people get another address and age, and the index catches up. Each step begins on a quiet server. Cells are as in
+steps.py: seconds, the server's highest private memory, and the longest read of another connection.
 """
 
 from __future__ import annotations
@@ -13,6 +13,7 @@ import argparse
 import json
 import random
 import tempfile
+import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -20,6 +21,8 @@ from urllib.parse import quote
 
 from queries import Pynori
 from steps import NAMES, load, measured, people
+
+from pynori.client.http import HttpClient
 
 MAP = "from p in docs.People select new {{ {} }}".format
 REDUCE = "from r in results group r by r.Mail into g select new { Mail = g.Key, Count = g.Sum(x => x.Count) }"
@@ -48,6 +51,13 @@ def up_to_date(server: Pynori, index: str | dict[str, Any]) -> str:
     return str(answer["IndexName"])
 
 
+def settle(server: Pynori) -> None:
+    """Wait for the checkpoints of earlier steps, and until their memory is given back."""
+    with HttpClient(server.url) as client:
+        while b"\npynori_memory_pages_bytes 0.0" not in client.request("GET", "/metrics"):
+            time.sleep(0.1)
+
+
 def changed(command: str, dice: random.Random) -> str:
     made = json.loads(command)
     person = made["Document"]
@@ -63,9 +73,11 @@ def cells(count: int, names: list[str], folder: Path) -> dict[str, list[str]]:
         load(server, commands)
         for name in names:
             wait = partial(up_to_date, server, INDEXES[name])
+            settle(server)
             built = measured(server, wait)
             server.call("POST", "/databases/Shop/admin/indexes/stop", b"")
             load(server, [changed(each, dice) for each in dice.sample(commands, count // 10)])
+            settle(server)
             made[name] = ["{:.2f} s, {} MB, {:.0f} ms".format(*each) for each in (built, measured(server, wait))]
             server.call("DELETE", f"/databases/Shop/indexes?name={quote(wait())}", b"")
         return made

@@ -32,6 +32,7 @@ ROOT = Path(__file__).resolve().parent.parent.parent
 COUNTRIES = [f"Country {number:03}" for number in range(200)]
 STATUSES = ["Open", "Paid", "Sent", "Returned"]
 BULK_DOCUMENTS = 20_000
+WARMING_QUERIES = 600  # with other values, for each contender: each country has come about three times
 Ask = Callable[[str, int], list[str]]
 
 
@@ -66,8 +67,8 @@ def orders(count: int) -> Iterator[tuple[str, dict[str, Any]]]:
         )
 
 
-def parameters(count: int) -> list[tuple[str, int]]:
-    dice = random.Random(11)
+def parameters(count: int, seed: int = 11) -> list[tuple[str, int]]:
+    dice = random.Random(seed)
     return [(dice.choice(COUNTRIES), dice.randrange(1_000, 60_000)) for _ in range(count)]
 
 
@@ -251,7 +252,7 @@ class Report:
         self.first: tuple[float, list[list[str]]] | None = None
 
     def add(self, name: str, ask: Ask, *, compared: bool = True) -> None:
-        timed(ask, self.asked[:10])
+        timed(ask, parameters(WARMING_QUERIES, seed=12))
         spent, answers = timed(ask, self.asked)
         spent.sort()
         median, late = spent[len(spent) // 2], spent[len(spent) * 99 // 100]

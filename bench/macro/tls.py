@@ -12,7 +12,6 @@ from __future__ import annotations
 import argparse
 import asyncio
 import contextlib
-import os
 import shlex
 import ssl
 import statistics
@@ -20,11 +19,10 @@ import subprocess
 import sys
 import tempfile
 import time
-from pathlib import Path
 
 import httptools
 import uvloop
-from http_load import document, free_port
+from http_load import document, free_port, processor_seconds
 
 from pynori.runtime.resources import private_bytes
 from pynori.security.contexts import new_context, trust
@@ -92,8 +90,7 @@ class Server:
         return client
 
     def processor_us(self) -> float:
-        fields = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
-        return (int(fields[11]) + int(fields[12])) * 1e6 / os.sysconf("SC_CLK_TCK")
+        return processor_seconds(self.process.pid) * 1e6
 
     async def cost_us(self, data: bytes, keeps: bool, seconds: float) -> float:
         async def repeat(client: Client) -> int:
