@@ -81,6 +81,7 @@ async def _serve(loaded: Loaded) -> None:
     from pynori_core.storage import share_disk
 
     from pynori.http import listen
+    from pynori.runtime.garbage import FullCollections
     from pynori.server.memory import MemoryBudget
     from pynori.server.sample import load_sample
     from pynori.server.server import Server
@@ -103,6 +104,7 @@ async def _serve(loaded: Loaded) -> None:
     use_short_slices(limits.SERVING_SLICE_US)
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
+    server.tasks.start("garbage collection", FullCollections(server.clock).run())
     server.tasks.start("watch over pressure", server.pressure.run())
     server.metrics.add_source(memory.families)
     server.turns.on_shared = share_disk

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
 from contextlib import aclosing, closing
+from functools import partial
 
 from pynori_core.base import EngineError, TooLarge
 from pynori_core.documents import DocumentReader, DocumentSnapshot, SnapshotScan
@@ -17,8 +18,9 @@ from pynori.documents.database import Database
 from pynori.errors import from_engine
 from pynori.http.budget import Claim
 from pynori.http.request import Request
-from pynori.http.response import Response, StreamResponse
+from pynori.http.response import Reply, Response, StreamResponse
 from pynori.limits import BUDGET_FREE_SIZE_BYTES, CHUNK_SIZE_BYTES, LISTED_DOCUMENTS_MAX, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.runtime import gil
 
 
 async def document_pieces(
@@ -42,7 +44,7 @@ async def document_pieces(
             assert not isinstance(found, int)
             found = found or b"null"
             if seen is not None:
-                seen(found)
+                await gil.run(len(found) > LOOP_BODY_SIZE_BYTES_MAX, partial(seen, found))
             for offset in range(0, len(found), CHUNK_SIZE_BYTES):
                 held += found[offset : offset + CHUNK_SIZE_BYTES]
                 if len(held) >= CHUNK_SIZE_BYTES or count % LISTED_DOCUMENTS_MAX == 0:
@@ -62,9 +64,20 @@ def with_commas(ids: Iterable[str]) -> Iterator[tuple[bytes, str]]:
 
 def listing(
     request: Request, database: Database, fields: bytes, whole: Callable[[DocumentReader], bytes],
-    scan: Callable[[DocumentSnapshot], SnapshotScan], metadata_only: bool = False,
+    scan: Callable[[DocumentSnapshot], SnapshotScan], metadata_only: bool = False, skips_many: bool = False,
+) -> Reply:  # fmt: skip
+    """The answer that `whole` makes; when that is too large, the same documents as `scan` finds them.
+
+    skips_many: even a short answer may take long, so a thread makes it.
+    """
+    answer = partial(_listing, request, database, fields, whole, scan, metadata_only)
+    return asyncio.to_thread(answer) if skips_many else answer()
+
+
+def _listing(
+    request: Request, database: Database, fields: bytes, whole: Callable[[DocumentReader], bytes],
+    scan: Callable[[DocumentSnapshot], SnapshotScan], metadata_only: bool,
 ) -> Response | StreamResponse:  # fmt: skip
-    """The answer that `whole` makes; when that is too large, the same documents as `scan` finds them."""
     try:
         try:
             return Response(200, whole(database.bounded), fields)
@@ -76,11 +89,12 @@ def listing(
 
     async def pieces() -> AsyncGenerator[bytes, None]:
         with closing(database.snapshot()) as snapshot:
-            ids = (head.id for head in iter(scan(snapshot).next_head, None))
+            steps = gil.in_steps(with_commas(head.id for head in iter(scan(snapshot).next_head, None)))
             yield b'{"Results":['
-            async with aclosing(document_pieces(request, snapshot, with_commas(ids), metadata_only)) as documents:
-                async for piece in documents:
-                    yield piece
+            while entries := await asyncio.to_thread(next, steps, None):
+                async with aclosing(document_pieces(request, snapshot, entries, metadata_only)) as documents:
+                    async for piece in documents:
+                        yield piece
             yield b"]}"
 
     return StreamResponse(pieces(), fields=fields)

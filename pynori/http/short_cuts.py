@@ -9,7 +9,6 @@ from __future__ import annotations
 import sys
 from abc import abstractmethod
 from collections.abc import Mapping
-from functools import partial
 from typing import Protocol
 
 from pynori_core.http import Moment, Wire
@@ -107,7 +106,7 @@ class ShortCuts(Wire):
         self.native_database = request.database_name
         watched = state if request.state_fields else None
         if request.route.handler is queries.post:
-            answer = partial(opened.ready_queries.answer, note=self.listener.server.query_threads.shares.note)
+            answer = opened.ready_queries.answer
             plain_size_bytes = COMPRESSED_SIZE_BYTES_MIN if answer_coding(request) else sys.maxsize
             self.remember_query(f"POST {request.path}".encode("ascii"), answer, plain_size_bytes, watched, index)
         elif request.method == "GET":

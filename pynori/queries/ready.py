@@ -72,17 +72,15 @@ class ReadyQueries:
     """Those of one database. Belongs to its event loop."""
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock) -> None:
+        self.on_use: Callable[[str], None] = lambda id: None  # gets the id of the database now and then
         self._database = database
         self._store = database.store
         self._indexes = indexes
         self._clock = clock
         self._known: dict[tuple[Any, ...], Known] = {}
 
-    def answer(self, body: bytes, note: Callable[[str], None] | None = None) -> tuple[bytes, int] | None:
-        """The answer to the body of `POST /queries`, and its result etag; None: it takes the general way.
-
-        note: gets the id of the database now and then, while such queries come.
-        """
+    def answer(self, body: bytes) -> tuple[bytes, int] | None:
+        """The answer to the body of `POST /queries`, and its result etag; None: it takes the general way."""
         if len(body) > QUERY_SHORT_TEXT_SIZE_MAX:
             return None
         try:
@@ -105,8 +103,7 @@ class ReadyQueries:
             ):
                 if not self._renew(known, asked, parameters):
                     return None
-                if note is not None:
-                    note(self._database.id)
+                self.on_use(self._database.id)
             answer = known.native.run(parameters, known.seed, known.facts)
         except UNANSWERED:
             known.rest = known.rested = min(known.rested * 2 + 1, QUERY_READY_REST_MAX)

@@ -13,7 +13,7 @@ from typing import Any
 import msgspec
 
 from pynori.errors import InvalidArgument, InvalidQuery
-from pynori.limits import QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
+from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
 from pynori.queries.timespan import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
@@ -46,6 +46,12 @@ class QueryRequest:
     time_series_names: bool = False
     streams: bool = False  # the answer is one of /streams/queries
     patches: bool = False  # the `update` of the text is carried out
+
+    @property
+    def is_long(self) -> bool:
+        """Whether its text or its values alone are too many for the event loop."""
+        count = sum(len(each) for each in self.parameters.values() if isinstance(each, list))
+        return count > LOOP_ITEMS_MAX or len(self.text) > QUERY_SHORT_TEXT_SIZE_MAX
 
     @property
     def fingerprint(self) -> bytes:

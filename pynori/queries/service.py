@@ -33,6 +33,7 @@ from pynori.queries.timings import Timings, span, timings_of
 from pynori.queries.values import Values
 from pynori.rql.ast import Query
 from pynori.rql.parser import parse
+from pynori.runtime import gil
 from pynori.runtime.clock import Clock
 from pynori.runtime.jobs import Job
 
@@ -219,10 +220,11 @@ async def prepare(
     compare_exchange: as in Values. raft_index: up to which entry of the cluster's log its values are known here.
     """
     values = Values(request.parameters, clock.now(), compare_exchange)
-    query = parsed(request)
+    is_long = request.is_long
+    query = await gil.run(is_long, lambda: parsed(request))
     timings = timings_of(query, clock)
     with span(timings, "Plan"):
-        planned = plan(query, request, values)
+        planned = await gil.run(is_long, lambda: plan(query, request, values))
     index = None
     if planned.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
+from itertools import groupby, islice
 from typing import Any, TypeVar
 
 import msgspec
+from pynori_core.base import bytes_of
 
 from pynori.limits import GIL_STEP_ITEMS, GIL_STEP_SIZE_BYTES
 
@@ -31,9 +33,15 @@ def in_slices(data: bytes, start: int = 0) -> Iterator[bytes]:
     return (data[offset : offset + GIL_STEP_SIZE_BYTES] for offset in range(start, len(data), GIL_STEP_SIZE_BYTES))
 
 
+def in_order(texts: Iterable[str]) -> Iterator[str]:
+    """The texts, sorted, and each once."""
+    runs = [sorted(step) for step in in_steps(texts)]
+    return (text for text, _ in groupby(runs[0] if len(runs) == 1 else heapq.merge(*runs)))
+
+
 def encoded(items: Iterable[Any]) -> bytes:
     """The JSON of an array."""
-    inside = b",".join(msgspec.json.encode(step)[1:-1] for step in in_steps(items))
+    inside = b",".join(bytes_of(memoryview(msgspec.json.encode(step))[1:-1]) for step in in_steps(items))
     return b"".join((b"[", inside, b"]"))
 
 

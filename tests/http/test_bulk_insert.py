@@ -10,6 +10,7 @@ import zlib
 import pytest
 
 from pynori.documents.database import Database
+from pynori.http.handlers.bulk_insert import same_content
 from pynori.limits import BULK_INSERT_SHARED_COMMIT_BYTES
 
 
@@ -262,3 +263,13 @@ def test_commits_are_small_while_another_database_is_in_use(run, open_api, monke
     sizes, submit = [], Database.submit
     monkeypatch.setattr(Database, "submit", lambda self, batch: sizes.append(batch.size_bytes) or submit(self, batch))
     run(main())
+
+
+@pytest.mark.parametrize(("sent", "is_same"), [
+    (b'{"a": 1.0, "b": 2, "@metadata": {}}', True), (b'{"b":2,"a":1.0,"@metadata":{}}', True),
+    (b'{"a":1.0,"b":2}', True), (b'{"a":1,"b":2,"@metadata":{}}', False), (b'{"a":1.0,"b":3,"@metadata":{}}', False),
+    (b"[1]", False), (b'{"a":1.0,"b":2,"@metadata":7}', False),
+])  # fmt: skip
+def test_what_counts_as_the_same_content(sent: bytes, is_same: bool) -> None:
+    """Blanks, the order of properties and the server's metadata make no difference; the spelling of a number does."""
+    assert same_content(sent, b'{"a":1.0,"b":2,"@metadata":{"@id":"x"}}') == is_same

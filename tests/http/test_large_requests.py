@@ -79,7 +79,7 @@ def test_rows_that_are_mostly_empty(run: Any, open_api: Any) -> None:
     run(main())
 
 
-def test_streamed_answers_equal_whole_ones(run: Any, open_api: Any) -> None:
+def test_streamed_answers_equal_whole_ones(run: Any, open_api: Any, monkeypatch: Any) -> None:
     """Bytes and etags are the same, alone and within a multi-get."""
     targets = [
         "docs?id=users/0&id=none&id=USERS/1&id=users/0&include=friend", "docs?id=Ünï",
@@ -102,6 +102,7 @@ def test_streamed_answers_equal_whole_ones(run: Any, open_api: Any) -> None:
             assert failed["StatusCode"] >= 400
             database = api.server.databases.find("db").database
             database.bounded = DocumentReader(database._store)
+            monkeypatch.setattr("pynori.http.handlers.documents.LOOP_BODY_SIZE_BYTES_MAX", 64 * MIB)
             for target, answer in zip(targets, streamed, strict=True):
                 whole = await api.call("GET", target)
                 assert "transfer-encoding" in answer.fields and "content-length" in whole.fields, target
@@ -189,5 +190,55 @@ def test_a_large_document_comes_back_whole_on_every_way(run, open_api) -> None:
                 found = (await api.json(method, f"/databases/db/{path}", body))["Results"]
                 assert [each["Lines"] for each in found] == [[], lines, []]
             assert (await api.json("GET", "/databases/db/docs/size?id=a/1"))["ActualSize"] > 99 * len(lines)
+
+    run(main())
+
+
+def test_threads_answer_what_has_too_many_items_for_the_loop(run: Any, open_api: Any) -> None:
+    """Values of `in`, skipped and included documents, terms and counters, each beyond its step."""
+    count = 9_000
+    ids = [f"users/{number}" for number in range(count)]
+
+    async def main() -> None:
+        async with open_api() as api:
+
+            async def found(method: str, path: str, body: Any = None) -> list[str]:
+                return [each["Name"] for each in (await api.json(method, f"{DB}/{path}", body))["Results"]]
+
+            async def asked(condition: str) -> list[str]:
+                values = {"some": ids[:0:-1] + ids[1::2]}
+                query = {"Query": f"from Users where {condition}", "QueryParameters": values}
+                return await found("POST", "queries", query | {"WaitForNonStaleResults": True})
+
+            commands = [{"Type": "PUT", "Id": id, "Document": {"Name": id, **USERS}} for id in ids]
+            await api.json("POST", f"{DB}/bulk_docs", {"Commands": commands}, 201)
+            assert await asked("Name in ($some)") == await asked("regex(Name, '[1-9]')") == ids[1:]
+            assert await asked("id() in ($some)") == sorted(ids[1:])
+            assert await found("GET", f"docs?start={count - 2}") == [ids[1], ids[0]]
+            assert await found("GET", "docs?startsWith=users/&matches=*999") == sorted(ids[999::1_000])
+            terms = await api.json("GET", f"{DB}/indexes/terms?name=Auto/Users/ByName&field=Name")
+            assert terms["Terms"] == sorted(ids)
+            await api.json("PUT", f"{DB}/docs?id=all", {"Ids": ids}, 201)
+            assert list((await api.json("GET", f"{DB}/docs?id=all&include=Ids"))["Includes"]) == ids
+            counts = [{"DocumentId": id, "Operations": [{"Type": "Increment", "CounterName": "n"}]} for id in ids]
+            counted = (await api.json("POST", f"{DB}/counters", {"Documents": counts}))["Counters"]
+            assert [(each["DocumentId"], each["TotalValue"]) for each in counted] == [(id, 1) for id in ids]
+
+    run(main())
+
+
+def test_a_large_document_among_small_ones(run: Any, open_api: Any) -> None:
+    """A query keeps their order, and a patch returns it whole, with text beyond ASCII."""
+    texts = ["a", "ü\N{GRINNING FACE}" * (MIB // 4), "c"]
+
+    async def main() -> None:
+        async with open_api() as api:
+            for number, text in enumerate(texts):
+                await api.json("PUT", f"{DB}/docs?id=users/{number}", {"N": number, "Text": text, **USERS}, 201)
+            query = {"Query": "from Users order by N", "WaitForNonStaleResults": True}
+            assert [each["Text"] for each in (await api.json("POST", f"{DB}/queries", query))["Results"]] == texts
+            patch = {"Type": "PATCH", "Id": "users/1", "Patch": {"Script": "this.Text += '!'"}, "ReturnDocument": True}
+            (result,) = (await api.json("POST", f"{DB}/bulk_docs", {"Commands": [patch]}, 201))["Results"]
+            assert result["ModifiedDocument"]["Text"] == texts[1] + "!"
 
     run(main())

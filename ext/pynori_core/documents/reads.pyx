@@ -11,14 +11,16 @@ from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
 from pynori_core.base cimport (
-    E_CONFLICT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, ErrorDetail, Output, atomic_store64, compare_swap64,
-    copied_bytes, error_clear, error_set, hash64, output_append, output_byte, raise_error,
+    E_CONFLICT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, OUTPUT_BYTES_MAX, ErrorDetail, Output, atomic_store64,
+    compare_swap64, copied_bytes, error_clear, error_set, hash64, let_others_run, output_append, output_byte,
+    raise_error,
 )
 from pynori_core.encoding cimport json_write_string
 
 cdef enum:
     PAGE_SIZE_DEFAULT = 2147483647
     WRITE_NOGIL_BYTES = 524288         # the JSON of a larger document is made without the GIL
+    BOUNDED_IDS_MAX = 8192             # that a reader with a size of its own looks up for includes
 
 
 cdef Text text_of(str text) except *:
@@ -51,7 +53,8 @@ cdef class DocumentReader:
     """Reads of one database.
 
     translate: what `get` hands errors of the engine to, to raise what it returns instead; None: they leave as they are.
-    size_bytes_max: a load or a listing that needs a larger buffer raises TooLarge; 0: OUTPUT_BYTES_MAX.
+    size_bytes_max: a load or a listing that needs a larger buffer raises TooLarge, as does a load that includes more
+    than BOUNDED_IDS_MAX ids; 0: OUTPUT_BYTES_MAX.
     """
 
     def __cinit__(self, DocumentStore store not None, object translate=None, size_t size_bytes_max=0):
@@ -233,12 +236,15 @@ cdef LoadedDocuments load_all(Snapshot* snapshot, list ids, list includes, ItemF
     cdef int code
     if len(includes) > INCLUDE_PATHS_MAX:
         raise_invalid(E_TOO_LARGE, b"a load has at most 1000 include paths (INCLUDES_MAX)")
+    includes = includes[:]             # the paths point into its texts, while other threads run
     include_set_init(&found)
     try:
         paths = parse_paths(includes)
         code = load_results(snapshot, ids, paths, len(includes), form, output, &found, loaded)
         if found.failure == E_TOO_LARGE:
             raise_invalid(E_TOO_LARGE, b"a load with its includes has at most 250,000 ids (INCLUDE_IDS_MAX)")
+        if code == OK and found.count > BOUNDED_IDS_MAX and output.limit_bytes < OUTPUT_BYTES_MAX:
+            code = E_TOO_LARGE
         if code == OK:
             code = load_includes(snapshot, output, &found, loaded, included)
         if code != OK:
@@ -284,12 +290,14 @@ cdef int load_results(Snapshot* snapshot, list ids, const IncludePath* paths, Py
     cdef Py_ssize_t path
     cdef int code
     if path_count:
-        for index in range(len(ids)):
-            text = text_of(ids[index])
+        for index, id in enumerate(ids):
+            let_others_run(index)
+            text = text_of(id)
             include_add(found, text.data, text.size, True)
     output_append(output, b'{"Results":[', 12)
-    for index in range(len(ids)):
-        text = text_of(ids[index])
+    for index, id in enumerate(ids):
+        let_others_run(index)
+        text = text_of(id)
         code = E_NOT_FOUND
         if index:
             output_byte(output, c',')
@@ -302,6 +310,8 @@ cdef int load_results(Snapshot* snapshot, list ids, const IncludePath* paths, Py
             output_append(output, b"null", 4)
             hash = hash64(b"null", 4, hash)
             continue
+        if code == OK and form == FORM_FULL and item.body_size > output.limit_bytes:
+            return E_TOO_LARGE
         if code == OK:
             code = item_write(&snapshot.tables, &item, form, output, vector_text, &vector_size)
         if code != OK:
@@ -309,12 +319,20 @@ cdef int load_results(Snapshot* snapshot, list ids, const IncludePath* paths, Py
         hash = hash64(vector_text, vector_size, hash)
         loaded.found += 1
         for path in range(path_count):
-            include_collect(found, item.body, item.body_size, &paths[path])
+            load_collect(found, &item, &paths[path])
     if len(ids) == 1 and path_count == 0:
         loaded.etag = vector_text[:vector_size].decode("ascii")
     else:
         loaded.etag = f"{hash:016x}"
     return found.failure if found.failure != OK else output.failure
+
+
+cdef void load_collect(IncludeSet* found, const Item* item, const IncludePath* path) noexcept:
+    if item.body_size < WRITE_NOGIL_BYTES:
+        include_collect(found, item.body, item.body_size, path)
+    else:
+        with nogil:
+            include_collect(found, item.body, item.body_size, path)
 
 
 cdef int load_includes(Snapshot* snapshot, Output* output, IncludeSet* found, LoadedDocuments loaded,
@@ -331,6 +349,7 @@ cdef int load_includes(Snapshot* snapshot, Output* output, IncludeSet* found, Lo
     cdef int code
     output_append(output, b'],"Includes":{', 14)
     for index in range(found.count):
+        let_others_run(index)
         if found.entries[index].is_asked:
             continue
         code = snapshot_find(snapshot, found.keys.data + found.entries[index].key_offset, found.entries[index].key_size,
@@ -371,7 +390,7 @@ cdef bytes list_all(DocumentStream stream, DocumentReader reader, bint metadata_
                 code = list_write(stream, form, output)
             if code != OK:
                 raise snapshot_exception(&stream.snapshot, code)
-            return PyBytes_FromStringAndSize(<const char*>output.data, <Py_ssize_t>output.size)
+            return copied_bytes(output.data, output.size)
         finally:
             store_keep_output(stream.store, output)
     finally:

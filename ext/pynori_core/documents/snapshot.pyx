@@ -464,7 +464,11 @@ cdef object scan_step(SnapshotScan scan, ItemForm form):
     cdef int code
     scan.owner.enter()
     try:
-        code = walk_next(&scan.walk)
+        if scan.walk.skip or scan.walk.matches.size or scan.walk.exclude.size:     # the next one may be far away
+            with nogil:
+                code = walk_next(&scan.walk)
+        else:
+            code = walk_next(&scan.walk)
         if code == E_NOT_FOUND:
             return None
         if code != OK:

@@ -12,8 +12,8 @@ from libc.stdint cimport int64_t, uint8_t, uint32_t
 from libc.string cimport memcpy
 
 from pynori_core.base cimport (
-    COPY_NOGIL_BYTES, OK, ErrorDetail, Output, copied_bytes, error_clear, error_set, output_init, output_release,
-    raise_error,
+    COPY_NOGIL_BYTES, OK, ErrorDetail, Output, copied_bytes, error_clear, error_set, let_others_run, output_init,
+    output_release, raise_error,
 )
 
 cdef extern from "pynori_number.h":
@@ -108,6 +108,7 @@ cdef object python_object(const BlittableValue* value):
         if value.offset:
             blittable_open(value, &table)
             for i in range(table.count):
+                let_others_run(i)
                 name = blittable_name(&table, i, &size)
                 blittable_slot(value, &table, i, &child)
                 properties[PyUnicode_DecodeUTF8(<const char*>name, <Py_ssize_t>size, NULL)] = python_object(&child)
@@ -116,6 +117,7 @@ cdef object python_object(const BlittableValue* value):
     if value.offset:
         blittable_open(value, &table)
         for i in range(table.count):
+            let_others_run(i)
             blittable_slot(value, &table, i, &child)
             items.append(python_object(&child))
     return items
@@ -137,7 +139,7 @@ cdef bytes json_bytes(const BlittableValue* value, bint ascii_only):
             error_clear(&error)
             error_set(&error, code, "the JSON of a document is larger than 1 GiB, or there is no memory for it")
             raise_error(&error)
-        return PyBytes_FromStringAndSize(<const char*>output.data, <Py_ssize_t>output.size)
+        return copied_bytes(output.data, output.size)
     finally:
         output_release(&output)
 
@@ -186,7 +188,7 @@ cdef bytes parse_bytes(object text, uint32_t flags):
 
 
 cdef bint values_equal(const BlittableValue* left, const BlittableValue* right) noexcept:
-    if left.offset < COPY_NOGIL_BYTES:     # a container lies behind all that it holds
+    if left.size < COPY_NOGIL_BYTES:
         return blittable_equal(left, right)
     with nogil:
         return blittable_equal(left, right)
@@ -210,6 +212,7 @@ cdef int build_text(Builder* builder, object text, bint is_name) except -1:
 
 cdef int build_value(Builder* builder, object value) except -1:
     """Give a Python value to the builder; what is inside a container goes in only while all went well so far."""
+    let_others_run(builder.slot_count)
     if value is None:
         builder_null(builder)
     elif isinstance(value, str):

@@ -6,22 +6,11 @@ from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport E_NOT_FOUND, OK, load32, load64
+from pynori_core.base cimport E_NOT_FOUND, OK, let_others_run, load32, load64
 from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_value
 
 cdef enum:
     COUNTS_STEP = 1024
-
-# Its call hands the GIL to a thread that has asked for it. A short `with nogil` would starve that thread: it wakes too
-# late to take the lock, and begins its wait anew each time.
-cdef object INTERPRETED_NOTHING = eval("lambda: None", {})
-
-
-cdef inline int let_others_run(size_t step) except -1:
-    """Offer the interpreter's lock to other threads now and then, as a loop in Python does."""
-    if step % STEPS_UNTIMED == STEPS_UNTIMED - 1:
-        INTERPRETED_NOTHING()
-    return 0
 
 
 # ---- terms

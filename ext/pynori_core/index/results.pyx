@@ -3,7 +3,7 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t, uint64_t
 
-from pynori_core.base cimport E_NOT_FOUND, OK, Output, copied_bytes, output_append
+from pynori_core.base cimport COPY_NOGIL_BYTES, E_NOT_FOUND, OK, Output, copied_bytes, output_append
 from pynori_core.documents cimport (
     FORM_FULL, ID_KEY_SIZE_MAX, DocumentSnapshot, Item, Snapshot, identifier_key, item_write, snapshot_exception,
     snapshot_find, snapshot_view, store_keep_output, store_take_output,
@@ -22,6 +22,7 @@ cdef struct Writing:
     size_t before_size
     const uint8_t* behind
     size_t behind_size
+    bint keeps_lock                # a large document ends that, and with it the call of documents_write
     int index_code                 # what went wrong in the index
 
 
@@ -38,7 +39,7 @@ def write_documents(IndexSnapshot index not None, DocumentSnapshot documents not
     cdef View index_view
     cdef Output* output
     cdef Writing writing
-    cdef int code
+    cdef int code = OK
     ids_of(ids, &data, &count)
     writing.start = start
     writing.missing = 0
@@ -52,9 +53,10 @@ def write_documents(IndexSnapshot index not None, DocumentSnapshot documents not
         try:
             index.enter(&index_view)
             snapshot_view(&documents.snapshot, &view)
-            if count - start <= SHORT_RESULTS:
+            writing.keeps_lock = count - start <= SHORT_RESULTS
+            if writing.keeps_lock:
                 code = documents_write(&index_view, &view, data, count, &writing, output)
-            else:
+            if not writing.keeps_lock:
                 with nogil:
                     code = documents_write(&index_view, &view, data, count, &writing, output)
             if writing.index_code == E_NOT_FOUND:
@@ -85,6 +87,9 @@ cdef int documents_write(View* index, Snapshot* documents, const uint64_t* ids, 
         if writing.index_code != OK:
             return OK
         code = snapshot_find(documents, key, identifier_key(entry.id, entry.id_size, key), &item)
+        if code == OK and writing.keeps_lock and item.body_size >= COPY_NOGIL_BYTES:
+            writing.keeps_lock = False
+            return OK
         if code == OK:
             output_append(output, writing.before, writing.before_size)
             code = item_write(&documents.tables, &item, FORM_FULL, output, NULL, NULL)

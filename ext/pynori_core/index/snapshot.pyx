@@ -10,16 +10,19 @@ from libc.string cimport memcmp, memcpy
 
 from pynori_core.base cimport (
     E_CLOSED, E_CORRUPT, E_NOT_FOUND, OK, Output, atomic_add64, atomic_load64, atomic_store64, compare_bytes,
-    compare_swap64, error_clear, output_init, output_release, store32,
+    compare_swap64, error_clear, gil_offer, let_others_run, output_init, output_release, store32,
 )
 from pynori_core.documents cimport ID_KEY_SIZE_MAX, ID_SIZE_MAX, identifier_key, monotonic_ns
 from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, cursor_seek, cursor_value
 
-from itertools import chain, compress
+from heapq import merge
+from itertools import compress
 
 from pynori_core.base import CorruptError
 
 cdef enum:
+    SORTED_VALUES_STEP = 4096
+    TERMS_PART_BYTES = 65536
     FEW_WITHIN = 512               # looking at so few entries is not worth giving up the interpreter's lock
     TERMS_DEFAULT = 1024
     COUNT_LIMIT_DEFAULT = 100000
@@ -177,9 +180,14 @@ cdef class IndexSnapshot:
     def in_(self, uint32_t field, values not None, *, Matches within=None):
         cdef uint32_t flags = self.field_flags(field)
         cdef TermTest test
-        cdef set terms = {term for value in values for term in bound_terms(flags, value)}
+        cdef list given = list(values)
+        cdef list runs = []            # one sort of many terms would keep the GIL
+        for start in range(0, len(given), SORTED_VALUES_STEP):
+            gil_offer()
+            runs.append(sorted([
+                term for value in given[start:start + SORTED_VALUES_STEP] for term in bound_terms(flags, value)]))
         test_begin(&test, field)
-        return run_list(self, &test, sorted(terms), within)
+        return run_list(self, &test, runs[0] if len(runs) == 1 else merge(*runs), within)
 
     def range(self, uint32_t field, low, high, *, bint include_low=True, bint include_high=True, Matches within=None):
         """Values between two of the same kind. None: open, to the end of the other one's kind."""
@@ -237,15 +245,9 @@ cdef class IndexSnapshot:
     def terms_chosen(self, uint32_t field, choose not None, size_t step, *, Matches within=None):
         """Terms other than null whose text a function chooses. It gets up to `step` texts at a time."""
         cdef TermTest test
-        cdef list chosen = []          # of tuples, which a garbage collection walks only once
         self.field_flags(field)
         test_begin(&test, field)
-        interval_field(&test.interval)
-        test.interval.low[0] = TERM_FALSE
-        while page := [term for term, _ in list_terms(self, field, &test.interval, step)]:
-            chosen.append(tuple(compress(page, choose([term_str(<bytes>term, len(term)) for term in page]))))
-            next_interval(&test.interval, page[len(page) - 1])
-        return run_list(self, &test, list(chain.from_iterable(chosen)), within)
+        return run_list(self, &test, chosen_terms(self, field, choose, step), within)
 
     def documents_in(self, ids not None):
         """Entries of these documents; ids that are not there are passed over."""
@@ -260,7 +262,8 @@ cdef class IndexSnapshot:
         ids_init(&found)
         self.enter(&view)
         try:
-            for text in texts:
+            for step, text in enumerate(texts):
+                let_others_run(step)
                 data = PyUnicode_AsUTF8AndSize(text, &size)
                 if not 1 <= size <= ID_SIZE_MAX:
                     continue
@@ -676,31 +679,45 @@ cdef Matches run_test(IndexSnapshot snapshot, const TermTest* test, Matches with
     return take(snapshot, &view, code, &found)
 
 
-cdef Matches run_list(IndexSnapshot snapshot, TermTest* test, list terms, Matches within):
-    """For a sorted list of terms."""
-    cdef uint32_t* offsets
-    cdef uint8_t size_bytes[4]
-    cdef size_t index = 0
-    cdef bytearray joined = bytearray()
+def chosen_terms(IndexSnapshot snapshot not None, uint32_t field, choose, size_t step):
+    """The terms of `terms_chosen` as bytes, in their order."""
+    cdef Interval interval
+    interval_field(&interval)
+    interval.low[0] = TERM_FALSE
+    while page := [term for term, _ in list_terms(snapshot, field, &interval, step)]:
+        yield from compress(page, choose([term_str(<bytes>term, len(term)) for term in page]))
+        next_interval(&interval, page[len(page) - 1])
+
+
+cdef Matches run_list(IndexSnapshot snapshot, TermTest* test, terms, Matches within):
+    """For sorted terms, which may repeat."""
+    cdef bytearray offsets = bytearray()
+    cdef bytearray part = bytearray()
+    cdef list parts = []               # one growing buffer would be copied with the GIL
+    cdef uint8_t number[4]
+    cdef uint32_t size = 0
+    cdef bytes term, joined
+    cdef bytes last = None
     snapshot.field_flags(test.field)
-    offsets = <uint32_t*>malloc((len(terms) + 1) * 4)
-    if offsets == NULL:
-        raise MemoryError()
-    try:
-        for term in terms:
-            let_others_run(index)
-            offsets[index] = <uint32_t>len(joined)
-            store32(size_bytes, <uint32_t>len(term))
-            joined += size_bytes[:4]
-            joined += term
-            index += 1
-        joined += b"\0"
-        test.terms = <const uint8_t*><char*>joined
-        test.offsets = offsets
-        test.term_count = index
-        return run_test(snapshot, test, within)
-    finally:
-        free(offsets)
+    for term in terms:
+        if term == last:
+            continue
+        store32(number, size)
+        offsets += number[:4]
+        store32(number, <uint32_t>len(term))
+        part += number[:4]
+        part += term
+        size += 4 + len(term)
+        last = term
+        if len(part) >= TERMS_PART_BYTES:
+            parts.append(bytes(part))
+            part.clear()
+            gil_offer()
+    joined = b"".join([*parts, bytes(part), b"\0"])
+    test.terms = joined
+    test.offsets = <const uint32_t*><char*>offsets
+    test.term_count = len(offsets) // 4
+    return run_test(snapshot, test, within)
 
 
 cdef object run_count(IndexSnapshot snapshot, const TermTest* test, uint64_t limit):

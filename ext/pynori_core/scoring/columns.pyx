@@ -6,6 +6,7 @@ from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from libc.math cimport floor, isfinite
 from libc.string cimport strcmp
 
+from pynori_core.base cimport let_others_run
 from pynori_core.index cimport IdList, Matches, ids_add, ids_find, ids_init, ids_of, ids_reserve, ordered_take
 
 cdef enum:
@@ -30,6 +31,7 @@ def add_where(memoryview total not None, ids, Matches found not None, double wei
     cdef const double* times = doubles_of(factors, count, False)
     if isinstance(ids, Matches) and found.count <= count:  # both ascend, so the cost follows the smaller one
         for at in range(found.count):
+            let_others_run(at)
             if index < count and entries[index] < found.ids[at]:
                 index += ids_find(entries + index, count - index, found.ids[at])
             if index < count and entries[index] == found.ids[at]:
@@ -37,6 +39,7 @@ def add_where(memoryview total not None, ids, Matches found not None, double wei
                 index += 1
         return
     for index in range(count):
+        let_others_run(index)
         at = ids_find(found.ids, found.count, entries[index])
         if at < found.count and found.ids[at] == entries[index]:
             out[index] += weight * times[index] if times != NULL else weight

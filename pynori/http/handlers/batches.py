@@ -15,13 +15,21 @@ from pynori_core.base import JsonError
 from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Database
-from pynori.documents.patch import DeleteCommand
+from pynori.documents.patch import DeleteCommand, PatchResult
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.errors import BadRequest, InvalidArgument, InvalidJson, LimitExceeded, TimeoutExpired, Unavailable
+from pynori.errors import (
+    BadRequest,
+    InvalidArgument,
+    InvalidJson,
+    LimitExceeded,
+    TimeoutExpired,
+    Unavailable,
+    with_our_errors,
+)
 from pynori.http.attachment_commands import MoveAttachment, PutAttachment
 from pynori.http.body import BodyBroken, BufferedBody
-from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Put, Step, check_kinds
+from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
 from pynori.http.intake import claim_of
@@ -102,6 +110,8 @@ def run(request: Request, database: Database, batch: CommandList) -> Reply:
         return post_identities(request, database, commands)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
         return post_large(Waits.of(request), database, commands)
+    if any(isinstance(command, Patching) and command.return_document for command in commands):
+        return post_waiting(Waits.of(request), execute(database, commands))
     return post_planned(request, lambda: execute(database, commands))
 
 
@@ -175,11 +185,15 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
     """Write the batch, then wait for the replicas and indexes that the request names."""
     results = await deferred.future
     await waits.run(results)
-    if len(results) <= GIL_STEP_ITEMS:
+    if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
         return deferred.render(results)
     response = await asyncio.to_thread(deferred.render, results)
     await asyncio.to_thread(gil.drop, results)
     return response
+
+
+def patched_size_bytes(result: object) -> int:
+    return len(result.document or b"") if isinstance(result, PatchResult) else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -292,13 +306,14 @@ def deletes_prefix(command: AnyCommand) -> bool:
     return isinstance(command, Delete) and bool(command.id_prefixed)
 
 
+@with_our_errors
 def steps_of(database: Database, command: AnyCommand, before: Iterable[AnyCommand]) -> Iterable[Step]:
     """What the database prepares for a command; before: the commands in front of it in the batch."""
     if not (isinstance(command, Delete) and command.id_prefixed):
         return command.steps()
     prefix = command.needed_id()
-    listed = database.list_by_prefix(prefix, page_size=BATCH_COMMANDS_MAX + 1, metadata_only=True)
-    ids = [result["@metadata"]["@id"] for result in msgspec.json.decode(listed)["Results"]]
+    with closing(database.snapshot()) as snapshot:
+        ids = [head.id for head in iter(snapshot.by_prefix(prefix, count=BATCH_COMMANDS_MAX + 1).next_head, None)]
     ids += [other.id for other in before if other.id and key(other.id).startswith(key(prefix))]
     # Where there is none, the deletion of the prefix itself says so.
     return [DeleteCommand(id) for id in {key(id): id for id in ids}.values() or (prefix,)]

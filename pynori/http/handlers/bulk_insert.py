@@ -11,17 +11,19 @@ from __future__ import annotations
 
 import asyncio
 from collections import Counter
-from contextlib import closing
+from contextlib import closing, suppress
+from functools import partial
 from itertools import groupby
 from typing import Any
 
 import msgspec
+from pynori_core.base import EngineError
 from pynori_core.bulk import add_commands
-from pynori_core.encoding import ArrayFramer
+from pynori_core.encoding import ArrayFramer, Document, blittable_bytes
 
 from pynori.documents.database import CommandResult, Database
 from pynori.documents.uploads import Uploads, check_size
-from pynori.documents.view import key
+from pynori.documents.view import is_large_document, key
 from pynori.errors import (
     BulkInsertAborted,
     BulkInsertProtocolViolation,
@@ -228,9 +230,11 @@ class Insert:
         if isinstance(command, PutAttachment):
             await self.add_attachment(command)
             return
-        if self.skip_unchanged and command.id and self.is_unchanged(command, command.id):
-            self.skipped += 1
-            return
+        if self.skip_unchanged and command.id:
+            is_long = is_large or is_large_document(self.database, command.id)
+            if await gil.run(is_long, partial(self.is_unchanged, command, command.id)):
+                self.skipped += 1
+                return
         if is_large:
             await asyncio.to_thread(command.add, self.batch)
         else:
@@ -355,9 +359,15 @@ decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
 
 def same_content(sent: bytes, stored: bytes) -> bool:
     """Whether two documents are the same JSON, apart from what the server adds to @metadata."""
+    with suppress(EngineError):  # the engine decides most cases, and does not keep the GIL
+        if blittable_bytes(sent, document=True) == blittable_bytes(stored, document=True):
+            return True
+        given = Document.from_json(sent, document=True)
+        if "@metadata" in given and given != Document.from_json(stored, document=True):
+            return False
     try:
         return equal(without_server_owned(sent), without_server_owned(stored))
-    except (msgspec.DecodeError, AttributeError, RecursionError):
+    except (msgspec.DecodeError, AttributeError, TypeError, RecursionError):
         return False
 
 

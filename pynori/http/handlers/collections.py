@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pynori.http.large_answers import listing
 from pynori.http.request import Request
-from pynori.http.response import Answer, Response, etag_field, json_response
+from pynori.http.response import Reply, Response, etag_field, json_response
 from pynori.http.shapes import size_shape
 
 
@@ -36,7 +36,7 @@ def statistics_detailed(request: Request) -> Response:
     )
 
 
-def documents(request: Request) -> Answer:
+def documents(request: Request) -> Reply:
     """Return the documents of a collection, the newest first."""
     database = request.open_database().database
     etag = database.change_vector

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections import Counter
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import closing
 from typing import Any
 
@@ -11,14 +12,15 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.counters import check_included, counter_details, included_counters
-from pynori.documents.database import CommandResult, Database
+from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Kind
 from pynori.documents.view import key
-from pynori.errors import LimitExceeded
+from pynori.errors import LimitExceeded, with_our_errors
 from pynori.http.counter_commands import DocumentOperations
 from pynori.http.request import Request
 from pynori.http.response import Deferred, Reply, Response, json_response
-from pynori.limits import BATCH_COMMANDS_MAX
+from pynori.limits import BATCH_COMMANDS_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.runtime import gil
 
 
 class CounterBatch(msgspec.Struct, rename="pascal"):
@@ -38,6 +40,21 @@ def get(request: Request) -> Response:
 def post(request: Request) -> Reply:
     """Increment, delete and read counters in one transaction."""
     database = request.open_database().database
+    if len(request.body) > STREAM_CHUNK_SIZE_BYTES:
+        return post_large(request, database)
+    batch, answer = planned(request, database)
+    return Deferred(database.submit(batch), answer)
+
+
+async def post_large(request: Request, database: Database) -> Response:
+    async with request.server.turns.turn(database.id):
+        batch, answer = await asyncio.to_thread(planned, request, database)
+        return await asyncio.to_thread(answer, await database.submit(batch))
+
+
+@with_our_errors
+def planned(request: Request, database: Database) -> tuple[Batch, Callable[[Sequence[CommandResult]], Response]]:
+    """The batch of a POST, and what makes the answer of its results. Any thread may call both."""
     sent = request.decoded(CounterBatch)
     if sum(len(each.operations) for each in sent.documents) > BATCH_COMMANDS_MAX:
         raise LimitExceeded(f"the request holds more operations than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
@@ -48,9 +65,12 @@ def post(request: Request) -> Reply:
         details: list[dict[str, Any] | None] = []
         for each, result in zip(sent.documents, results, strict=True):
             details += each.details(result, bool(sent.reply_with_all_nodes_values))
-        return json_response({"Counters": details})
+        return Response(200, gil.joined_object({"Counters": gil.encoded(details)}))
 
-    return Deferred(database.extend(*(each.command() for each in sent.documents)), answer)
+    batch = database.batch()
+    for each in sent.documents:
+        each.command().add(batch)
+    return batch, answer
 
 
 def check_listings(database: Database, documents: Sequence[DocumentOperations]) -> None:

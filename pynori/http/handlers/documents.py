@@ -10,6 +10,7 @@ from typing import Any
 import msgspec
 from pynori_core.base import EngineError, TooLarge, xxh3_64_of
 from pynori_core.documents import DocumentSnapshot
+from pynori_core.encoding import Document, Items, parse_json
 
 from pynori.documents.database import CommandResult, Database
 from pynori.documents.requests import check_deletion
@@ -39,7 +40,13 @@ from pynori.http.response import (
 )
 from pynori.http.shapes import humane_size
 from pynori.http.stream import PAGE_SIZE_MAX, read_ahead
-from pynori.limits import DOCUMENTS_PER_REQUEST_MAX, INCLUDES_MAX, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import (
+    DOCUMENTS_PER_REQUEST_MAX,
+    INCLUDES_MAX,
+    LOOP_BODY_SIZE_BYTES_MAX,
+    LOOP_ITEMS_MAX,
+    STREAM_CHUNK_SIZE_BYTES,
+)
 
 NOT_FOUND_ETAG = "404 Response"  # what clients remember as the etag of a document that was not there
 FindValue = Callable[[str], dict[str, Any] | None]
@@ -70,6 +77,8 @@ def load(request: Request, database: Database, ids: Sequence[str]) -> Reply:
     if len(includes) > INCLUDES_MAX:
         raise LimitExceeded(f"the request names more include paths than INCLUDES_MAX ({INCLUDES_MAX})")
     metadata_only = request.flag("metadataonly") if "metadataonly" in query else False
+    if len(ids) > LOOP_ITEMS_MAX:
+        return load_large(request, database, list(ids))
     try:
         loaded = database.bounded.load(list(ids), list(includes), metadata_only)
     except TooLarge:
@@ -82,6 +91,8 @@ def load(request: Request, database: Database, ids: Sequence[str]) -> Reply:
     if includes_extensions(request):
         return load_large(request, database, list(ids))  # documents and what they carry come from one snapshot
     if "cmpxchg" in query:
+        if len(loaded.body) > LOOP_BODY_SIZE_BYTES_MAX:
+            return load_large(request, database, list(ids))
         # No ETag: what is included moves without the documents.
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
@@ -124,11 +135,11 @@ async def load_pieces(
     keys: dict[str, None] = {}
 
     def note_keys(document: bytes) -> None:
-        if paths:
-            keys.update(keys_at([msgspec.json.decode(document)], paths))
+        keys.update(keys_at([parse_json(document)], paths))
 
     with closing(snapshot):
-        results = document_pieces(request, snapshot, with_commas(ids), request.flag("metadataonly"), note_keys)
+        seen = note_keys if paths else None
+        results = document_pieces(request, snapshot, with_commas(ids), request.flag("metadataonly"), seen)
         members = ((comma + encode_json(id) + b":", id) for comma, id in with_commas(included))
         includes = document_pieces(request, snapshot, members)
         for start, documents in ((b'{"Results":[', results), (b'],"Includes":{', includes)):
@@ -158,16 +169,16 @@ def values_member(keys: Iterable[str], find: FindValue) -> bytes:
 
 def texts_of(value: Any, parts: Sequence[str]) -> Iterator[str]:
     """Every string at a path of names, through the items of arrays."""
-    if isinstance(value, list):
+    if isinstance(value, list | Items):
         for item in value:
             yield from texts_of(item, parts)
-    elif parts and isinstance(value, dict):
+    elif parts and isinstance(value, dict | Document):
         yield from texts_of(value.get(parts[0].removesuffix("[]")), parts[1:])
     elif not parts and isinstance(value, str):
         yield value
 
 
-def list_documents(request: Request, database: Database) -> Answer:
+def list_documents(request: Request, database: Database) -> Reply:
     """Documents by prefix or the newest ones. A large page is streamed."""
     etag = database.change_vector
     if etag and request.etag(b"if-none-match") == etag:
@@ -181,7 +192,7 @@ def list_documents(request: Request, database: Database) -> Answer:
         return listing(
             request, database, fields,
             lambda reader: reader.list_recent(**page, page_size=page_size, metadata_only=metadata_only),
-            lambda snapshot: snapshot.recent(**page, count=page_size), metadata_only,
+            lambda snapshot: snapshot.recent(**page, count=page_size), metadata_only, start > LOOP_ITEMS_MAX,
         )  # fmt: skip
     prefix = request.text("startswith")
     page |= {name: request.text(name.replace("_", "")) for name in ("matches", "exclude", "start_after")}
@@ -189,6 +200,7 @@ def list_documents(request: Request, database: Database) -> Answer:
         request, database, fields,
         lambda reader: reader.list_by_prefix(prefix, **page, page_size=page_size, metadata_only=metadata_only),
         lambda snapshot: snapshot.by_prefix(prefix, **page, count=page_size), metadata_only,
+        start > LOOP_ITEMS_MAX or bool(page["matches"] or page["exclude"]),
     )  # fmt: skip
 
 

@@ -2,13 +2,18 @@
 
 from __future__ import annotations
 
+import asyncio
+
+import msgspec
 from pynori_core.index import IndexSnapshot
 
 from pynori.errors import InvalidArgument
 from pynori.http.request import Request
 from pynori.http.response import Response, json_response
 from pynori.indexes.entries import term_text
+from pynori.indexes.index import Index
 from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
+from pynori.runtime import gil
 
 Term = bool | int | float | str | None
 WORDS: dict[str, Term] = {"null": None, "true": True, "false": False}
@@ -82,11 +87,15 @@ def rolling(request: Request) -> Response:
     return json_response({"RollingIndexes": {key: each for key, each in found.items() if name in ("", key.lower())}})
 
 
-def terms(request: Request) -> Response:
+async def terms(request: Request) -> Response:
     """Return the terms of a field in order, as texts. The next page begins after the last term of this one."""
     index = request.open_database().indexes.find(request.required("name"))
     field_name = request.required("field")
     limit = min(request.number("pagesize", INDEX_TERMS_ANSWER_MAX, 0, 2**31 - 1), INDEX_TERMS_ANSWER_MAX)
+    return await asyncio.to_thread(terms_answer, index, field_name, request.text("fromvalue"), limit)
+
+
+def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Response:
     found: list[Term] = []
     with index.read() as snapshot:
         result_etag = snapshot.txn_id
@@ -94,8 +103,8 @@ def terms(request: Request) -> Response:
         if field is None:
             field = next((each for each in snapshot.fields() if each.name.lower() == field_name.lower()), None)
         if field is not None:
-            found = listed_terms(snapshot, field.number, request.text("fromvalue"), limit)
-    texts = [term_text(value) for value in found]
+            found = listed_terms(snapshot, field.number, after, limit)
+    texts = msgspec.Raw(gil.encoded(map(term_text, found)))
     return json_response({"Terms": texts, "ResultEtag": result_etag, "IndexName": index.name})
 
 

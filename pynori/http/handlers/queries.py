@@ -27,7 +27,9 @@ from pynori.runtime.clock import wire_time
 def post(request: Request) -> Reply:
     """Answer a query in the body."""
     if has_no_options(request):
-        ready = request.open_database().ready_queries.answer(request.body, request.server.query_threads.shares.note)
+        queries = request.open_database().ready_queries
+        queries.on_use = request.server.turns.note
+        ready = queries.answer(request.body)
         if ready is not None:
             return ready_response(request, *ready)
     return answer(request, with_flags(request, from_body(request.json_object())))
@@ -103,7 +105,10 @@ async def answer(request: Request, asked: QueryRequest) -> Answer:
         pieces = execution.pieces()
         return execution, pieces, *gathered(execution, pieces)
 
-    execution, pieces, first, ended = await threads.answer(asked.text, request.server.clock, begin, prepared.job)
+    if asked.is_long:  # however short other answers to its text were
+        execution, pieces, first, ended = await threads.run(begin, prepared.job)
+    else:
+        execution, pieces, first, ended = await threads.answer(asked.text, request.server.clock, begin, prepared.job)
     if ended:
         execution.close()
         return Response(200, first, fields)

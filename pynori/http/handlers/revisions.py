@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
+import asyncio
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
 from typing import Any
 
-from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot, StreamItem
 
 from pynori.documents.kinds import Flag, Kind
@@ -20,13 +20,14 @@ from pynori.documents.revisions import (
     newest_first,
     ticks_of,
 )
-from pynori.errors import from_engine, with_our_errors
+from pynori.errors import with_our_errors
 from pynori.http.request import Request
 from pynori.http.response import Answer, Response, StreamResponse, json_response
 from pynori.http.stream import PAGE_SIZE_MAX, read_ahead
 from pynori.limits import STREAM_CHUNK_SIZE_BYTES
 from pynori.queries.json_text import fields_of
 from pynori.queries.results.includes import ids_at
+from pynori.queries.threads import gather
 from pynori.rql.ast import split_path
 from pynori.runtime import gil
 
@@ -80,28 +81,32 @@ async def flagged(request: Request, flag: Flag, is_wanted: Callable[[DocumentSna
         heads = (head for head in newest_first(snapshot, flag) if is_wanted(snapshot, head))
         return list(islice(islice(heads, start, None), page_size)), None
 
-    return await answer(request, find, takes_long=True)
+    return await answer(request, find)
 
 
 def page_of(request: Request) -> tuple[int, int]:
     return request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
 
 
-async def answer(request: Request, find: Finder, takes_long: bool = False) -> Answer:
-    """The revisions are read from one snapshot while they are sent."""
+async def answer(request: Request, find: Finder) -> Answer:
+    """A thread reads the revisions from one snapshot while they are sent."""
     database, metadata_only = request.open_database().database, request.flag("metadataonly")
+
+    def texts(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+        heads, total = find(snapshot)
+        yield b'{"Results":['
+        for place, head in enumerate(heads):
+            yield b"," if place else b""
+            yield b"null" if head is None else json_of(snapshot, head, metadata_only)
+        yield b"]}" if total is None else b'],"TotalResults":%d}' % total
 
     async def pieces() -> AsyncIterator[bytes]:
         with closing(database.snapshot()) as snapshot:
-            try:
-                heads, total = await gil.run(takes_long, lambda: find(snapshot))
-                yield b'{"Results":['
-                for place, head in enumerate(heads):
-                    json = b"null" if head is None else json_of(snapshot, head, metadata_only)
-                    yield b"," + json if place else json
-            except EngineError as error:
-                raise from_engine(error) from error
-            yield b"]}" if total is None else b'],"TotalResults":%d}' % total
+            rest, has_ended = texts(snapshot), False
+            while not has_ended:
+                joined, has_ended = await asyncio.to_thread(with_our_errors(gather), rest)
+                for piece in gil.in_slices(joined):
+                    yield piece
 
     return await read_ahead(StreamResponse(pieces()), STREAM_CHUNK_SIZE_BYTES)
 

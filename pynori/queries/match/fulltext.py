@@ -317,11 +317,11 @@ class FullText:
                 alike = 1 - distance / max(min(len(text), len(token)), 1)
                 if similarity >= 1 or distance == 0 or alike > similarity:
                     found.append((alike, text))
+            found = sorted(found, key=lambda each: (-each[0], each[1]))[:SEARCH_TERMS_MAX]
             if len(terms) < SEARCH_TERMS_STEP:
                 break
             terms = self._snapshot.terms(field.number, after=terms[-1][0], limit=SEARCH_TERMS_STEP)
-        found.sort(key=lambda each: (-each[0], each[1]))
-        return {text: max(alike, 0.0) for alike, text in found[:SEARCH_TERMS_MAX]}
+        return {text: max(alike, 0.0) for alike, text in found}
 
     def _proximity(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         search = call.arguments[0]

@@ -21,6 +21,7 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, is_call, is_id
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
+from pynori.runtime import gil
 from pynori.text.filters import lower
 
 
@@ -179,4 +180,4 @@ def document_ids(where: Expression, values: Values) -> tuple[str, ...]:
     """The ids that a comparison or an `in` names, once each, in the order in which documents are kept by id."""
     assert isinstance(where, Comparison | In), "needs_index says that this is a condition on ids"
     found = values.scalars((where.right,) if isinstance(where, Comparison) else where.options)
-    return tuple(sorted({lower(each) for each in found if isinstance(each, str)}))
+    return tuple(gil.in_order(lower(each) for each in found if isinstance(each, str)))

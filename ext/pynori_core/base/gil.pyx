@@ -1,8 +1,17 @@
-"""Copies into new bytes objects."""
+"""Offers the GIL, and copies into new bytes objects without it."""
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from libc.string cimport memcpy
+
+# The interpreter looks for waiting threads when it enters a function. A short `with nogil` would starve them instead:
+# they wake too late to take the lock, and begin their wait anew each time.
+cdef object INTERPRETED_NOTHING = eval("lambda: None", {})
+
+
+cdef int gil_offer() except -1:
+    INTERPRETED_NOTHING()
+    return 0
 
 
 cdef bytes copied_bytes(const uint8_t* data, size_t size):

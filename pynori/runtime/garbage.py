@@ -1,0 +1,51 @@
+"""Chooses the moments of a server's full garbage collections, each of which holds up every request.
+
+Python starts one when many objects have been made. That is in the middle of a large request, whose objects it then
+walks for nothing: they go by their counts. Here it waits until they have gone. Young objects are collected as always.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import gc
+import sys
+
+from pynori import limits
+from pynori.runtime.clock import Clock
+
+NEVER = 2**31 - 1
+
+
+class FullCollections:
+    """Belongs to the event loop."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        self._thresholds = gc.get_threshold()
+        self._blocks = sys.getallocatedblocks()  # the fewest since the last collection
+        self._next_ms = self._wanted_ms = clock.monotonic_ms()
+
+    async def run(self) -> None:
+        """Until cancelled. A Python that collects in increments, and so has no third threshold, is left alone."""
+        if not self._thresholds[2]:
+            return
+        gc.set_threshold(*self._thresholds[:2], NEVER)
+        try:
+            while True:
+                await asyncio.sleep(limits.GARBAGE_POLL_MS / 1_000)
+                self.look()
+        finally:
+            gc.set_threshold(*self._thresholds)
+
+    def look(self) -> None:
+        """Collect if it is due and cheap, or overdue."""
+        now_ms, blocks = self._clock.monotonic_ms(), sys.getallocatedblocks()
+        self._blocks = min(self._blocks, blocks)
+        if gc.get_count()[2] <= self._thresholds[2] or now_ms < self._next_ms:
+            self._wanted_ms = now_ms
+            return
+        if blocks > self._blocks + limits.GARBAGE_BUSY_BLOCKS and now_ms < self._wanted_ms + limits.GARBAGE_WAIT_MS:
+            return
+        gc.collect()
+        self._blocks, self._wanted_ms = sys.getallocatedblocks(), self._clock.monotonic_ms()
+        self._next_ms = now_ms + min((self._wanted_ms - now_ms) * limits.GARBAGE_REST_TIMES, limits.GARBAGE_WAIT_MS)

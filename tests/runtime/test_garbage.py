@@ -1,0 +1,45 @@
+"""Full collections wait for the end of a large request, and not for ever."""
+
+import asyncio
+import gc
+import weakref
+
+import pytest
+
+from pynori import limits
+from pynori.runtime.clock import ManualClock
+from pynori.runtime.garbage import FullCollections
+
+pytestmark = pytest.mark.skipif(not gc.get_threshold()[2], reason="this Python collects in increments")
+
+
+class Knot:
+    def __init__(self) -> None:
+        self.itself = self
+
+
+@pytest.mark.parametrize("request_ends", [True, False])
+def test_old_garbage_goes_after_a_large_request(request_ends: bool) -> None:
+    """Or when the wait is over. Python's own rule holds again after the server."""
+
+    async def main() -> None:
+        knot, clock = Knot(), ManualClock()
+        gc.collect()
+        collections = FullCollections(clock)
+        running = asyncio.create_task(collections.run())
+        await asyncio.sleep(0)
+        garbage, knot = weakref.ref(knot), None
+        request = [[] for _ in range(400_000)]
+        collections.look()
+        assert garbage() is not None
+        if request_ends:
+            request.clear()
+        else:
+            clock.advance(limits.GARBAGE_WAIT_MS)
+        collections.look()
+        assert garbage() is None
+        running.cancel()
+
+    before = gc.get_threshold()
+    asyncio.run(main())
+    assert gc.get_threshold() == before
