@@ -175,13 +175,21 @@ cdef ReaderSlot* begin(Env* env, FileHeader* header, uint64_t* epoch) noexcept n
     return reader
 
 
+cdef bint is_closing(Env* env) noexcept nogil:
+    cdef bint closing
+    mutex_lock(&env.mutex)
+    closing = env.closing
+    mutex_unlock(&env.mutex)
+    return closing
+
+
 cdef int wait_for_readers(Env* env, uint64_t epoch, uint64_t reader_wait_ms, ErrorDetail* error) noexcept nogil:
     cdef uint64_t start_ms = now_ms()
     while scratch_oldest_epoch(&env.scratch) < epoch:
         if reader_wait_ms != UINT64_MAX and now_ms() - start_ms >= reader_wait_ms:
             error_set(error, E_BUSY, "the checkpoint cannot begin: a read transaction is older than it")
             return E_BUSY
-        if env.closing and reader_wait_ms == UINT64_MAX:
+        if reader_wait_ms == UINT64_MAX and is_closing(env):
             error_set(error, E_CLOSED, "the environment is closing")
             return E_CLOSED
         sleep_us(READER_POLL_US)
