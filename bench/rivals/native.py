@@ -7,7 +7,8 @@ batch of 64 and, as `callers64`, beside 64 threads of RocksDB that leave the sha
 64 documents in one user transaction. `reads_fresh` are those of documents that were
 changed since the last checkpoint. `scan` goes through all documents in the order of their last change, `scan_ids` in
 that of their ids; the peers have one order. In `beside` a reader reads while a merged-64 writer writes: reads and
-writes a second at the same time. Figures are the best of ROUNDS, those of `beside` of one long run.
+writes a second at the same time. Figures are the best of ROUNDS, those of `beside` of one long run. For `load` the
+contenders take turns, and the median counts.
 """
 
 from __future__ import annotations
@@ -16,12 +17,14 @@ import importlib.util
 import os
 import random
 import shutil
+import statistics
 import subprocess
 import sys
 import sysconfig
 import threading
 import time
 from collections.abc import Callable
+from contextlib import closing
 from pathlib import Path
 from types import ModuleType
 
@@ -37,6 +40,7 @@ from pynori.runtime import codecs  # noqa: E402, F401
 
 SINGLES = 1000
 LOAD_BATCH = 1000
+LOAD_ROUNDS = 5
 READS = 200_000
 BESIDE_READS = 20_000  # a step of the reader beside a writer
 BESIDE_FACTOR = 3  # updates of that run, in those of the others
@@ -84,6 +88,14 @@ class Ours:
               f"data file {environment['file_bytes'] / 1e6:.0f} MB, "
               f"journal {environment['journal_bytes'] / 1e6:.0f} MB")  # fmt: skip
         return figures
+
+    def load_rate(self) -> float:
+        """Of a database that is removed afterwards."""
+        store = DocumentStore.create(str(self.directory), bytes(range(16)), "A")
+        with closing(store), closing(DocumentWriter(store)) as writer:
+            spent = timed(lambda: self.load(writer))
+        shutil.rmtree(self.directory)
+        return self.documents / spent
 
     def load(self, writer: DocumentWriter) -> None:
         """All documents from JSON text, by two callers that make batches of LOAD_BATCH and wait for each."""
@@ -197,7 +209,17 @@ def run(base: Path, samples: list[bytes], documents: int, updates: int) -> dict[
         engine: run_peer(program, engine, base / engine, sample_file, documents, updates)
         for engine in ("disk", "rocksdb", "lmdb")
     }
-    figures["pynori"] = Ours(base / "pynori", samples, documents, updates).run()
-    os.sync()
+    ours = Ours(base / "pynori", samples, documents, updates)
+    figures["pynori"] = ours.run()
     shutil.rmtree(base / "pynori")
+    loads: dict[str, list[float]] = {"pynori": [], "rocksdb": [], "lmdb": []}
+    for _ in range(LOAD_ROUNDS):
+        for engine, rates in loads.items():
+            os.sync()
+            if engine == "pynori":
+                rates.append(ours.load_rate())
+            else:
+                rates.append(run_peer(program, engine, base / engine, sample_file, documents, 0)["load"])
+    for engine, rates in loads.items():
+        figures[engine]["load"] = statistics.median(rates)
     return figures

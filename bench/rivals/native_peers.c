@@ -1,6 +1,7 @@
 /* The workloads of `native` over RocksDB's and LMDB's C interfaces, and over a bare file: same documents, same ids.
  *
  * native_peers <engine: disk|rocksdb|lmdb> <directory> <documents> <updates> <file of 1 KB documents>
+ * With 0 updates it ends after the load.
  * Prints "<name> <operations per second>" lines, the best of ROUNDS. Every write is durable before the next one begins.
  */
 #define _GNU_SOURCE
@@ -64,6 +65,7 @@ static void report(const char *name) {
     printf("%s %.0f\n", name, best);
     fflush(stdout);
     best = 0;
+    if (updates == 0) _exit(0);
 }
 
 /* ---- a reader beside a writer */
