@@ -6,6 +6,7 @@ Any thread may call a backend. Its methods block, and raise the errors of `pynor
 from __future__ import annotations
 
 import atexit
+import threading
 import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterable, Sequence
@@ -22,8 +23,10 @@ from pynori.api.records import Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.watching import ChangePage
-from pynori.errors import from_engine
+from pynori.errors import InvalidArgument, from_engine
 from pynori.runtime.threads import run_aside
+
+HANDED_OVER = "the batch was handed over already; begin a new one"
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -38,24 +41,35 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
 class Transaction:
     """Commands that are written together, once. The engine checks each as it is added, wherever it will be written."""
 
-    __slots__ = ("commands", "native")
+    __slots__ = ("_adding", "_is_closed", "commands", "native")
 
     def __init__(self, commands: Iterable[Command] = ()) -> None:
         self.commands: list[Command] = []
         self.native = Batch()
+        self._is_closed = False
+        self._adding = threading.Lock()  # coroutines add from several threads
         for command in commands:
             self.add(command)
 
     def add(self, command: Command) -> None:
         """Raises: InvalidArgument, InvalidJson, LimitExceeded; nothing is added then."""
+        if self._is_closed:
+            raise InvalidArgument(HANDED_OVER)
         try:
-            if command.body is None:
-                self.native.delete(command.id, command.expected)
-            else:
-                self.native.put(command.id, command.body, command.expected)
+            with self._adding:
+                if command.body is None:
+                    self.native.delete(command.id, command.expected)
+                else:
+                    self.native.put(command.id, command.body, command.expected)
+                self.commands.append(command)
         except EngineError as error:
             raise from_engine(error) from error
-        self.commands.append(command)
+
+    def close(self) -> None:
+        """Take no more commands. Raises: InvalidArgument the second time."""
+        if self._is_closed:
+            raise InvalidArgument(HANDED_OVER)
+        self._is_closed = True
 
 
 class Load(msgspec.Struct, frozen=True, tag=True):

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, Self
@@ -12,7 +11,7 @@ from pynori_core.documents import key_of
 from pynori.api.backend import Backend, Command, Transaction
 from pynori.api.document import encode_for, in_collection
 from pynori.api.records import Written, metadata_of
-from pynori.errors import CollectionMismatch, InvalidArgument
+from pynori.errors import CollectionMismatch
 
 
 class Batch:
@@ -22,13 +21,11 @@ class Batch:
     Collections add to it too: `products.put(product, batch=batch)`.
     """
 
-    __slots__ = ("_adding", "_is_committed", "_transaction", "_write", "results")
+    __slots__ = ("_transaction", "_write", "results")
 
     def __init__(self, write: Callable[[Transaction], Sequence[Written]]) -> None:
         self._write = write
         self._transaction = Transaction()
-        self._is_committed = False
-        self._adding = threading.Lock()  # coroutines add from several threads
         self.results: list[Written] = []
 
     def __len__(self) -> int:
@@ -39,28 +36,21 @@ class Batch:
     ) -> None:
         """Add a put. The arguments are those of `Database.put`."""
         body, keeps_collection = encode_for(id, value, collection)
-        self.add(Command(id, body, expected_change_vector, keeps_collection))
+        self._transaction.add(Command(id, body, expected_change_vector, keeps_collection))
 
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> None:
         """Add a delete. The arguments are those of `Database.delete`."""
         self.add(Command(id, None, expected_change_vector))
 
     def add(self, command: Command) -> None:
-        self._check_unused()
-        with self._adding:
-            self._transaction.add(command)
+        self._transaction.add(command)
 
     def commit(self) -> list[Written]:
         """Write all commands. The `with` block calls this; a batch is committed once."""
         if self._transaction.commands:
-            self._check_unused()
-            self._is_committed = True
+            self._transaction.close()
         self.results = list(self._write(self._transaction))
         return self.results
-
-    def _check_unused(self) -> None:
-        if self._is_committed:
-            raise InvalidArgument("the batch was handed over already; begin a new one")
 
     def __enter__(self) -> Self:
         return self
