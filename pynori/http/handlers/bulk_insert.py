@@ -303,7 +303,11 @@ class Insert:
             self.under_way_tallies, self.batch_tallies = self.batch_tallies, Counter()
             self.under_way_bytes = self.batch.size_bytes
             end_turn = await self.turns.take(self.database.id)
-            self.under_way = self.database.submit(self.batch)
+            try:
+                self.under_way = self.database.submit(self.batch)
+            except BaseException:
+                end_turn()
+                raise
             self.under_way.add_done_callback(lambda _: end_turn())
             self.under_way_ids = self.batch_ids
             self.batch = self.database.batch()
