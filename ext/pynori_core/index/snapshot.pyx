@@ -21,8 +21,8 @@ from itertools import compress
 from pynori_core.base import CorruptError
 
 cdef enum:
-    SORTED_VALUES_STEP = 4096
-    TERMS_PART_BYTES = 65536
+    SORTED_VALUES_STEP = 4096      # of an `in`, between two offers of the interpreter's lock
+    TERMS_PART_BYTES = 65536       # of a list of terms, likewise
     FEW_WITHIN = 512               # looking at so few entries is not worth giving up the interpreter's lock
     TERMS_DEFAULT = 1024
     COUNT_LIMIT_DEFAULT = 100000

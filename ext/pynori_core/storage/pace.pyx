@@ -1,7 +1,8 @@
 """Says whether long writes leave room on the disk for the commits of other databases.
 
-A commit waits for everything that the disk has been given before it. So while the disk is shared, checkpoints and new
-journals sync in small steps. That takes longer, and a database that is alone does not pay for it.
+A commit waits for everything that the disk has been given before it. So while the disk is shared, checkpoints, placed
+pages and new journals sync in small steps, and a large record takes no second processor. That takes longer, and a
+database that is alone does not pay for it.
 """
 
 from libc.stdint cimport uint64_t
