@@ -4,8 +4,8 @@
 
 At 10,000, 100,000 and 1,000,000 documents of 1 KB (5,000,000 with --large; --most N stops earlier): documents loaded
 per second since the size before, updates of random documents in batches of 64 and 1 document, point reads, documents
-of one scan per second. Then bytes: the journal written for the load against the JSON in LZ4 blocks of one batch, and
-the data file against the JSON. The goals are 1.1 and 1.25. With --picture and matplotlib, a picture.
+of one scan per second. Then bytes: the data file against the JSON, for which the goal is 1.25.
+With --picture and matplotlib, a picture.
 """
 
 from __future__ import annotations
@@ -23,7 +23,6 @@ from pathlib import Path
 ROOT = Path(__file__).resolve().parent.parent
 sys.path[:0] = [str(ROOT / "ext"), str(ROOT), str(ROOT / "bench")]
 
-import lz4.block  # noqa: E402
 from pynori_core.documents import Batch, DocumentReader, DocumentStore, DocumentStream  # noqa: E402
 from pynori_core.writer import DocumentWriter  # noqa: E402
 from rivals.documents import SAMPLES, sample_documents  # noqa: E402
@@ -65,8 +64,6 @@ class Growth:
         self.reader = DocumentReader(self.store)
         self.count = 0
         self.json_bytes = 0
-        self.lz4_bytes = 0
-        self.load_journal_bytes = 0
 
     def load(self, size: int) -> float:
         """Up to `size` documents; documents per second."""
@@ -75,19 +72,14 @@ class Growth:
         while self.count < size:
             batches = []
             for _ in range(min(20, -(-(size - self.count) // LOAD_BATCH))):
-                batch, text = Batch(), []
+                batch = Batch()
                 for _ in range(min(LOAD_BATCH, size - self.count)):
                     document = self.dice.choice(self.documents)
                     batch.put(f"orders/{self.count}-A", document)
-                    text.append(document)
+                    self.json_bytes += len(document)
                     self.count += 1
                 batches.append(batch)
-                joined = b"".join(text)
-                self.json_bytes += len(joined)
-                self.lz4_bytes += len(lz4.block.compress(joined, store_size=False))
-            before = self.store.environment()["journal_bytes"]
             spent += seconds(lambda batches=batches: self.writer.execute_all(batches, 2))  # type: ignore[misc]
-            self.load_journal_bytes += self.store.environment()["journal_bytes"] - before
         return (size - first) / spent
 
     def update(self, count: int, batch_size: int) -> float:
@@ -124,7 +116,6 @@ class Growth:
         environment = self.store.environment()
         used = (environment["file_pages"] - environment["free_pages"]) * 8192
         figures |= {
-            "journal/lz4": self.load_journal_bytes / self.lz4_bytes,
             "file/json": environment["file_bytes"] / self.json_bytes,
             "used/json": used / self.json_bytes,
         }
