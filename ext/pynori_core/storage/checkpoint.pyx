@@ -5,7 +5,7 @@
 3. write the newest version <= L of every dirty page, in page order; sync; read back the catalog and the roots;
 4. write both copies of the header, one after the other; sync and read back each;
 5. let slots point to the map again, retire the versions, recycle journals.
-Only after 4 may anything be forgotten. Beside commits, 3 syncs in steps, so that none waits for all of its pages.
+Only after 4 may anything be forgotten. While commits go on, step 3 syncs after each batch, so that they wait less.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
