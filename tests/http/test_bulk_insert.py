@@ -10,6 +10,7 @@ import zlib
 import pytest
 
 from pynori.documents.database import Database
+from pynori.errors import Unavailable
 from pynori.http.handlers.bulk_insert import same_content
 from pynori.limits import BULK_INSERT_SHARED_COMMIT_BYTES
 
@@ -273,3 +274,24 @@ def test_commits_are_small_while_another_database_is_in_use(run, open_api, monke
 def test_what_counts_as_the_same_content(sent: bytes, is_same: bool) -> None:
     """Blanks, the order of properties and the server's metadata make no difference; the spelling of a number does."""
     assert same_content(sent, b'{"a":1.0,"b":2,"@metadata":{"@id":"x"}}') == is_same
+
+
+def test_a_refused_batch_gives_up_its_turn(run, open_api, monkeypatch) -> None:
+    """So the next insert does not wait for it."""
+
+    def refuse(self, batch) -> None:
+        raise Unavailable("no room")
+
+    async def take(self, owner: str):
+        held.append(owner)
+        return held.pop
+
+    async def main() -> None:
+        async with open_api() as api:
+            monkeypatch.setattr(Database, "submit", refuse)
+            monkeypatch.setattr("pynori.runtime.turns.Turns.take", take)
+            (answer,) = await api.door.ask(head("/databases/db/bulk_insert") + chunk(body_of(3)) + chunk(b""))
+            assert b"no room" in answer.body and not held
+
+    held = []
+    run(main())
