@@ -38,6 +38,7 @@ from pynori_core.documents import (
     add_frame,
     conflict_versions,
     conflicted_ids,
+    forget_texts,
     format_database_id,
     outgoing,
 )
@@ -191,6 +192,8 @@ class Database:
         while self._owns_store:
             try:
                 await _in_thread(self._store.close)
+                if self.options.key is not None:
+                    forget_texts()
                 return
             except Overloaded:
                 # A listing in a thread holds a snapshot; new reads are refused by now, so this ends.

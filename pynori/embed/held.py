@@ -21,6 +21,7 @@ from pynori_core.documents import (
     DocumentSnapshot,
     DocumentStore,
     StoredDocument,
+    forget_texts,
     format_database_id,
 )
 from pynori_core.writer import DocumentWriter
@@ -94,6 +95,8 @@ class Held(Backend):
         while True:
             try:
                 self.store.close()
+                if self.key is not None:
+                    forget_texts()
                 return
             except Busy:
                 # Another thread reads. New reads are refused by now, so this ends.

@@ -4,7 +4,7 @@ import random
 from contextlib import ExitStack, closing
 
 import pytest
-from pynori_core.documents import DocumentReader, DocumentStore, release_quiet_texts, text_hits
+from pynori_core.documents import DocumentReader, DocumentStore, forget_texts, release_quiet_texts, text_hits
 from pynori_core.writer import DocumentWriter
 
 from tests.core.test_hints import DATABASE_ID, write
@@ -52,3 +52,11 @@ def test_more_texts_than_the_ring_holds(databases):
         write(writer, {f"{number}": number for number in range(start, start + 20)}, size=dice.randrange(70_000))
     hits = sum(is_hit(reader, f"{dice.randrange(800)}") for _ in range(8_000))
     assert 2_000 < hits < 6_000
+
+
+def test_forgotten_texts_are_gone_at_once(databases):
+    (reader, writer), _ = databases
+    write(writer, {"a": 1})
+    assert [is_hit(reader, id) for id in "aaa"][-1]
+    forget_texts()
+    assert not is_hit(reader, "a")

@@ -8,7 +8,7 @@ import json
 from typing import Any
 
 import pytest
-from pynori_core.documents import DocumentReader
+from pynori_core.documents import Batch, DocumentReader
 
 from pynori import limits
 from pynori.config.page import LIMITS, value_of
@@ -16,6 +16,7 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.http.listener import ListenerLimits
 from pynori.js.engine import ScriptLimits
 from pynori.limits import MIB
+from pynori.runtime.resources import private_bytes
 
 DB = "/databases/db"
 USERS = {"@metadata": {"@collection": "Users"}}
@@ -63,6 +64,14 @@ def test_the_largest_save_travels_on_with_its_conflicts(run: Any) -> None:
             await database.close()
 
     run(main())
+
+
+def test_a_large_document_leaves_no_memory_behind() -> None:
+    """The builder that has parsed it is not kept for the next one."""
+    body = b'{"a":[%b0]}' % (b"0," * 8_000_000)
+    before = private_bytes()
+    Batch().put("a", body)
+    assert private_bytes() - before < 16 * MIB
 
 
 def test_rows_that_are_mostly_empty(run: Any, open_api: Any) -> None:

@@ -14,8 +14,8 @@ from pynori_core.base cimport (
     output_release, output_reserve, raise_error, unlikely,
 )
 from pynori_core.encoding cimport (
-    BUILDER_DOCUMENT, JSON_DOCUMENT, JSON_FINITE, BlittableValue, builder_collection, builder_copy, builder_init,
-    builder_release, document_view, due_date_wrong, json_parse,
+    BUILDER_DOCUMENT, BUILDER_KEEP_BYTES_MAX, JSON_DOCUMENT, JSON_FINITE, BlittableValue, BuilderSlot,
+    builder_collection, builder_copy, builder_init, builder_release, document_view, due_date_wrong, json_parse,
 )
 
 cdef enum:
@@ -59,8 +59,10 @@ cdef Builder* builder_borrow() noexcept nogil:
 
 
 cdef void builder_return(Builder* builder) noexcept nogil:
+    """One that a large document has made large is not kept."""
+    cdef bint is_large = max(builder.capacity, builder.slot_capacity * sizeof(BuilderSlot)) > BUILDER_KEEP_BYTES_MAX
     cdef int index
-    for index in range(BUILDERS_KEPT):
+    for index in range(0 if is_large else BUILDERS_KEPT):
         if compare_swap_pointer(<void**>&kept_builders[index], NULL, builder):
             return
     builder_release(builder)

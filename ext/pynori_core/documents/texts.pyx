@@ -6,7 +6,9 @@ A position counts the bytes that the ring has taken. The text at a position is w
 from libc.stdint cimport uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy
 
-from pynori_core.base cimport E_TOO_LARGE, OK, atomic_store64, compare_swap64, error_clear, hash64, output_append
+from pynori_core.base cimport (
+    E_TOO_LARGE, OK, atomic_load64, atomic_store64, compare_swap64, error_clear, hash64, output_append,
+)
 from pynori_core.trees cimport SET_ALL, set_contains
 
 cdef enum:
@@ -32,6 +34,7 @@ cdef struct TextRing:
     uint8_t data[TEXTS_BYTES + TEXT_BYTES_MAX]     # the last text may reach beyond the end
 
 cdef struct Texts:
+    uint64_t is_unwanted               # atomic; whoever leaves the ring next gives it back
     uint64_t busy                      # atomic; guards the rest
     TextRing* ring                     # NULL until the first read
     uint64_t position
@@ -44,11 +47,17 @@ cdef Texts kept_texts
 def release_quiet_texts():
     """Give the ring's memory back, if nobody has read since the last call."""
     if compare_swap64(&kept_texts.busy, 0, 1):
-        if kept_texts.ring != NULL and not kept_texts.is_used:
-            memory_give(kept_texts.ring, sizeof(TextRing))
-            kept_texts.ring = NULL
+        if not kept_texts.is_used:
+            atomic_store64(&kept_texts.is_unwanted, 1)
         kept_texts.is_used = False
-        atomic_store64(&kept_texts.busy, 0)
+        ring_leave()
+
+
+def forget_texts():
+    """Drop all texts: now, or when the reader leaves that has the ring."""
+    atomic_store64(&kept_texts.is_unwanted, 1)
+    if compare_swap64(&kept_texts.busy, 0, 1):
+        ring_leave()
 
 
 def text_hits():
@@ -82,8 +91,17 @@ cdef int snapshot_write(Snapshot* snapshot, const uint8_t* key, size_t key_size,
                                 <uint16_t>key_size, <uint16_t>vector_size[0])
             text_keep(slot, &header, key, vector_text, output.data + start)
     if has_ring:
-        atomic_store64(&kept_texts.busy, 0)
+        ring_leave()
     return code
+
+
+cdef inline void ring_leave() noexcept nogil:
+    if atomic_load64(&kept_texts.is_unwanted):
+        atomic_store64(&kept_texts.is_unwanted, 0)
+        if kept_texts.ring != NULL:
+            memory_give(kept_texts.ring, sizeof(TextRing))
+            kept_texts.ring = NULL
+    atomic_store64(&kept_texts.busy, 0)
 
 
 cdef TextSlot* text_slot(uint64_t hash) noexcept nogil:

@@ -70,7 +70,7 @@ cdef bint builder_grow_slots(Builder* builder) noexcept nogil:
     cdef uint32_t wanted = builder.slot_capacity * 2 if builder.slot_capacity else SLOTS_FIRST
     cdef void* grown
     # Every finished slot takes two bytes of the document at least.
-    if wanted > BLITTABLE_BYTES_MAX:
+    if wanted > BLITTABLE_BYTES_MAX // 2:
         builder_fail(builder, E_TOO_LARGE, "the document is larger than 64 MB (DOCUMENT_SIZE_BYTES_MAX)")
         return False
     grown = realloc(builder.slots, wanted * sizeof(BuilderSlot))
