@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from itertools import chain
 from typing import TYPE_CHECKING
 
 from pynori import limits
@@ -59,8 +58,12 @@ class Refeeding:
 
         changes: the number of the last change of values. seen: up to which the index has looked; returns the new one.
         """
-        if None not in self._references.due:
-            self._references.due[None] = deque(chain(*self._references.with_other_values(value_of))), changes
+        references = self._references
+        if None not in references.due:
+            after, begun_at = references.values_compared or (None, changes)
+            ids, after = references.with_other_values(value_of, after, limits.INDEX_REFED_DOCUMENTS_MAX)
+            references.values_compared = None if after is None else (after, begun_at)
+            references.due[None] = deque(ids), begun_at if after is None else seen
         seen = self._put_due(None, seen)
         self.result.more = seen != changes
         return seen

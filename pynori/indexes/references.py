@@ -11,7 +11,7 @@ now finds all that has changed, also while nobody looked.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from types import MappingProxyType
 from typing import TYPE_CHECKING, Final
 
@@ -39,6 +39,8 @@ class References:
         # Documents that are yet to be put again, and the etag that is reached then, by the collection that they load
         # from. Under None: the same for compare-exchange values, with the number of a change.
         self.due: dict[str | None, tuple[deque[str], int]] = {}
+        # Of a comparison of all values that is under way: its last term, and the number of the change that began it.
+        self.values_compared: tuple[str, int] | None = None
 
     def note(self, document_id: str, loaded: Iterable[str], values: Mapping[str, bytes] = NO_VALUES) -> None:
         """Note what a document loads now. Without anything it refers to nothing any more.
@@ -65,6 +67,7 @@ class References:
     def drop(self) -> None:
         """Forget what was noted since the last commit, and what is due: the index's progress leads to it again."""
         self.due.clear()
+        self.values_compared = None
         self._noted = {}
 
     def referring(self, loaded: Sequence[str]) -> list[str]:
@@ -75,16 +78,24 @@ class References:
                 return []
             return snapshot.documents(snapshot.in_(field.number, [lower(each) for each in loaded]))
 
-    def with_other_values(self, value_of: Callable[[str], bytes | None]) -> Iterator[list[str]]:
-        """Documents for whom a compare-exchange value is not what it was when they read it, some at a time."""
+    def with_other_values(
+        self, value_of: Callable[[str], bytes | None], after: str | None, count_enough: int
+    ) -> tuple[list[str], str | None]:
+        """Documents for whom a compare-exchange value is not what it was when they read it, from behind a term on.
+
+        Also returns the term at which it had enough of them; None: it has compared all.
+        """
+        ids: list[str] = []
         with self._store.read() as snapshot:
             field = snapshot.field(VALUES)
-            terms = [] if field is None else snapshot.terms(field.number)
-            while field is not None and terms:
-                moved = [str(term) for term, _ in terms if _has_moved(str(term), value_of)]
-                if moved:
-                    yield snapshot.documents(snapshot.in_(field.number, moved))
-                terms = snapshot.terms(field.number, after=terms[-1][0])
+            while field is not None and (terms := snapshot.terms(field.number, after=after or "")):
+                for term, _ in terms:
+                    after = str(term)
+                    if _has_moved(after, value_of):
+                        ids += snapshot.documents(snapshot.equal(field.number, after))
+                    if len(ids) >= count_enough:
+                        return ids, after
+        return ids, None
 
     def checkpoint(self) -> None:
         self._store.checkpoint()

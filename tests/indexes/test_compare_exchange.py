@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 from typing import Any
 
 import pytest
 
+from pynori import limits
 from tests.indexes.shop import NAME, Shop
 
 Run = Any
@@ -60,6 +62,23 @@ def test_values_are_followed(run: Run, text: str) -> None:
         assert await shop.ids(shop.indexes.find("Ranks"), "Rank", 10) == ["products/1", "products/2"]
 
     run(steps, after_restart)
+
+
+def test_more_changed_values_than_one_batch_takes(run: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """They are compared part by part, and those that change meanwhile in another round."""
+    monkeypatch.setattr(limits, "INDEX_REFED_DOCUMENTS_MAX", 3)
+    text = "from p in docs.Products select new { Rank = LoadCompareExchangeValue(p.Maker).Rank }"
+
+    async def steps(shop: Shop) -> None:
+        for number in range(20):
+            await shop.put(f"products/{number}", "Products", Maker=f"makers/{number // 2}")
+        index = await shop.define("Ranks", text)
+        assert await shop.ids(index, "Rank", 1) == []
+        for rank in (1, 2, 3):
+            await asyncio.gather(*(set_value(shop, f"makers/{number}", {"Rank": rank}) for number in range(10)))
+        assert len(await shop.ids(index, "Rank", 3)) == 20
+
+    run(steps)
 
 
 def test_groups_by_values(run: Run) -> None:
