@@ -94,6 +94,8 @@ REQUEST_HEAD_SIZE_BYTES_MAX: Final = 32 * KIB
 REQUEST_HEADERS_MAX: Final = 100
 REQUEST_LINE_SIZE_BYTES_MAX: Final = 8 * KIB  # the request line, and each header field
 REQUEST_BODY_SIZE_BYTES_MAX: Final = 128 * MIB  # a body that is held in memory; a streamed body has no bound
+BODY_VALUES_MAX: Final = 2_000_000  # JSON values of such a body beside its documents; each becomes an object
+BODY_VALUE_SIZE_BYTES: Final = 80  # of memory, which such an object counts for in the budget
 UNREAD_BODY_SIZE_BYTES_MAX: Final = 1 * MIB  # a body that its route does not use; it is read and dropped
 LOOP_BODY_SIZE_BYTES_MAX: Final = 512 * KIB  # a larger document or batch is parsed or written in a thread
 WHOLE_ANSWER_SIZE_BYTES_MAX: Final = 4 * MIB  # a larger load, listing or multi-get is streamed
@@ -294,6 +296,7 @@ PREPARE_GROUP_MS: Final = 10  # time for the scripts of one group
 PREPARE_TURN_MS: Final = 5  # time for scripts before the event loop does other work
 PREPARE_TRIES_MAX: Final = 64  # tries of a patch while others write its document
 JSON_PATCH_OPERATIONS_MAX: Final = 10_000
+JSON_PATCH_COPIED_SIZE_BYTES_MAX: Final = DOCUMENT_SIZE_BYTES_MAX  # of all its copies; each may double the document
 
 # ---- scripts
 SCRIPT_SIZE_BYTES_MAX: Final = 256 * KIB  # all sources of one program
@@ -403,6 +406,7 @@ DATABASES_MAX: Final = 10_000
 # ---- the cluster's state
 STATE_COMMANDS_WAITING_MAX: Final = 10_000  # commands that wait for a commit; more are refused
 STATE_COMMAND_SIZE_BYTES_MAX: Final = 4 * MIB  # one command as JSON, such as a database's record with its indexes
+STATE_LOOP_SIZE_BYTES_MAX: Final = 64 * KIB  # of commands that the event loop applies at once; a thread takes more
 STATE_SCRATCH_BYTES_MAX: Final = 96 * MIB  # changed pages in memory; beyond it, writers wait for a checkpoint
 STATE_CHECKPOINT_BYTES: Final = 32 * MIB  # bytes of the journal after which a checkpoint begins
 STATE_CLEAR_STEP: Final = 4_096  # values of a replaced state that one transaction removes
@@ -426,6 +430,8 @@ CLUSTER_TRANSACTIONS_STEP: Final = 64  # transactions that are read together to 
 CLUSTER_TRANSACTIONS_REPORTED: Final = 64  # applied transactions that are removed together
 
 # ---- the process
+POOL_THREADS: Final = 6  # of one database, for what is too long for the event loop and no query
+POOL_THREADS_MAX: Final = 64  # the same of all databases together
 DATABASES_OPENING_MAX: Final = 4  # databases that open at the same time
 DATABASES_PRELOADED_MAX: Final = 32  # a node with no more databases opens all at its start, and so knows their faults
 DATABASE_IDLE_POLL_MS: Final = 1_000

@@ -11,6 +11,7 @@ from __future__ import annotations
 import argparse
 import json
 import tempfile
+import time
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -36,7 +37,8 @@ def over_many() -> dict[str, Request]:
     ids = [f"people/{number}" for number in range(100_000)]
     patches = [{"Type": "PATCH", "Id": id, "Patch": PATCH} for id in ids[:20_000]]
     counts = [{"DocumentId": id, "Operations": [{"Type": "Increment", "CounterName": "a"}]} for id in ids[:20_000]]
-    agreed = [{"Type": "PUT", "Id": f"agreed/{number}", "Document": {}} for number in range(5_000)]
+    agreed = [{"Type": "PUT", "Id": f"agreed/{number}", "Document": {}} for number in range(50_000)]
+    prefixed = {"Type": "DELETE", "Id": "agreed/", "IdPrefixed": True}
     return {
         "all in order": query("from People order by Mail desc"),
         "distinct": query("from People where Age < 30 select distinct Mail limit 250000, 10"),
@@ -52,13 +54,18 @@ def over_many() -> dict[str, Request]:
         "a dump": sent("smuggler/export", {}),
         "20,000 patches": sent("bulk_docs", {"Commands": patches}),
         "20,000 counters": sent("counters", {"Documents": counts}),
-        "5,000 puts, cluster-wide": sent("bulk_docs", {"Commands": agreed, "TransactionMode": "ClusterWide"}),
+        "50,000 puts, cluster-wide": sent("bulk_docs", {"Commands": agreed, "TransactionMode": "ClusterWide"}),
+        "their deletion by a prefix": sent("bulk_docs", {"Commands": [prefixed]}),
     }
 
 
 def over_large(large: dict[str, Any]) -> dict[str, Request]:
     returned = {"Type": "PATCH", "Id": "large", "Patch": PATCH, "ReturnDocument": True}
     added = {"op": "add", "path": "/Lines/5/Note", "value": 1}
+    maps = {
+        "JavaScript": "map('Lists', list => list.Lines.map(line => ({Person: line.Person, Count: line.Count})))",
+        "C#": "from list in docs.Lists from line in list.Lines select new { line.Person, line.Count }",
+    }
     return {
         "large: load with includes": ("GET", "docs?id=large&include=Lines[].Person&cmpxchg=Key", None),
         "large: insert if changed": sent(
@@ -69,11 +76,22 @@ def over_large(large: dict[str, Any]) -> dict[str, Request]:
         "large: JSON Patch": sent("json-patch?id=large", {"Operations": [added]}, "PATCH"),
         "large: query": query("from Lists where Lines[].Count = 5"),
         "large: projection": query("from Lists select Lines[].Count"),
+        "large: projection by a script": query("from Lists as l select { Counts: l.Lines.map(line => line.Count) }"),
+        "large: arguments of a patch": sent("docs?id=watched", {"Patch": {**PATCH, "Values": large}}, "PATCH"),
+        "large: parameters of a query": query("from People limit 1", large=large),
+    } | {
+        f"large: an entry for each line, in {language}": sent(
+            "admin/indexes", {"Indexes": [{"Name": f"Lines/{language[0]}", "Maps": [text]}]}, "PUT"
+        )
+        for language, text in maps.items()
     }
 
 
 def succeed(server: Pynori, request: Request) -> None:
+    """Also waits for the indexes, whose work belongs to the request."""
     assert status_of(server.url, request) < 300, request[:2]
+    while any(each["IsStale"] for each in server.call("GET", "/databases/Shop/stats", b"")["Indexes"]):
+        time.sleep(0.02)
 
 
 def run(server: Pynori, documents: int, words: list[str]) -> None:

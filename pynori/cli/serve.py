@@ -81,6 +81,7 @@ async def _serve(loaded: Loaded) -> None:
     from pynori_core.storage import share_disk
 
     from pynori.http import listen
+    from pynori.runtime.fair_pool import FairPool
     from pynori.runtime.garbage import FullCollections
     from pynori.server.memory import MemoryBudget
     from pynori.server.sample import load_sample
@@ -102,6 +103,7 @@ async def _serve(loaded: Loaded) -> None:
     memory = MemoryBudget(settings)
     resources.raise_open_files_max()
     use_short_slices(limits.SERVING_SLICE_US)
+    asyncio.get_running_loop().set_default_executor(FairPool())
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
     server.tasks.start("garbage collection", FullCollections(server.clock).run())

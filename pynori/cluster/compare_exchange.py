@@ -60,7 +60,7 @@ class Transaction(msgspec.Struct, frozen=True):
     ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0: of an earlier version, not known
 
 
-class DocumentCommand(msgspec.Struct, frozen=True):
+class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
     """A put, or a delete when `document` is None."""
 
     id: str

@@ -392,7 +392,7 @@ class Driver:
         work = Round(entries=entries, last_index=last_index, hard_state=hard_state, first_index=first_index)
         due += self._agreed_alone(work.entries, due[-1].index if due else self.applied_index)
         try:
-            applied = self._state_machine.apply(due) if due else None
+            applied = await self._apply(due) if due else None
             self._add_applied(work, applied)
             await self._loop.run_in_executor(self._executor, self._store.write, work)
         except Exception as error:
@@ -406,6 +406,13 @@ class Driver:
                 self._log.hold(None)  # a node that is new takes no state in which it is not yet a member
             self._publish(applied)
         self._deliver([response for order in (*appends, *applies) for response in order.responses])
+
+    async def _apply(self, entries: list[Entry]) -> Applied:
+        """Large commands go to the store's thread. Only a round changes the tables, so they stay as they are."""
+        is_long = sum(len(entry.data) for entry in entries) > limits.STATE_LOOP_SIZE_BYTES_MAX
+        if is_long and all(entry.kind == EntryKind.NORMAL for entry in entries):  # others change the core
+            return await self._loop.run_in_executor(self._executor, self._state_machine.apply, entries)
+        return self._state_machine.apply(entries)
 
     def _agreed_alone(self, entries: Sequence[Entry], applied_index: int) -> list[Entry]:
         """Of entries that are about to be stored, those that are agreed on by that.
@@ -449,8 +456,8 @@ class Driver:
         self._state_machine.publish(applied)
         self._moved_to(applied.index)
         self._proposals.settle(applied.results)
-        if applied.changes:
-            self.on_publish(applied.changes.keys())
+        if applied.noted:
+            self.on_publish(applied.noted)
 
     def _moved_to(self, index: int) -> None:
         self.applied_index = index

@@ -15,6 +15,7 @@ from pynori_core.base import EngineError
 from pynori.cluster.commands.nodes import change_membership
 from pynori.cluster.commands.table import COMMANDS, is_known
 from pynori.cluster.commands.view import View
+from pynori.cluster.compare_exchange import EXPIRY, VALUES, group_of
 from pynori.cluster.entries import Recent, decode_proposal
 from pynori.cluster.proposals import Agreed
 from pynori.cluster.raft.membership import MembershipChange, decode_change
@@ -31,6 +32,8 @@ class Applied:
     index: int  # of the last of them
     term: int  # of the last of them
     changes: dict[tuple[str, str], Any] = field(default_factory=dict)
+    # Of the changes, those that listeners hear of: not the expiry of values, and only one value of each database.
+    noted: set[tuple[str, str]] = field(default_factory=set)
     membership: Membership | None = None  # None: it is the same
     results: list[tuple[int, Agreed | Exception]] = field(default_factory=list)  # of this process, by proposal
 
@@ -56,6 +59,8 @@ class StateMachine:
                 self._apply_change(entry, applied)
             elif entry.data:
                 self._apply_command(entry, applied)
+        values = {group_of(key): (table, key) for table, key in applied.changes if table == VALUES}
+        applied.noted = {place for place in applied.changes if place[0] not in (VALUES, EXPIRY)}.union(values.values())
         return applied
 
     def _apply_command(self, entry: Entry, applied: Applied) -> None:
@@ -103,7 +108,8 @@ class StateMachine:
 
     def publish(self, applied: Applied) -> None:
         """Bring changes that are durable into the tables."""
-        for (table, key), value in applied.changes.items():
+        for table, key in applied.noted:
+            value = applied.changes[table, key]
             small = self.tables.get(table)
             if small is None:
                 continue  # read where it lies

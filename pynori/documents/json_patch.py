@@ -1,17 +1,20 @@
-"""JSON Patch (RFC 6902) over one document: add, remove, replace, move, copy, test, in order, all or nothing."""
+"""JSON Patch (RFC 6902) over one document: add, remove, replace, move, copy, test, in order, all or nothing.
+
+Values stay in the engine's form, which never changes. Only the containers on the path of an operation are opened into
+dicts and lists, so the Python objects of a patch do not grow with the document.
+"""
 
 from __future__ import annotations
 
-import copy
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
 from pynori_core.base import EngineError
-from pynori_core.encoding import Document, parse_json
+from pynori_core.encoding import Document, Items, parse_json
 
 from pynori.errors import InvalidArgument, LimitExceeded, from_engine
-from pynori.limits import JSON_PATCH_OPERATIONS_MAX
+from pynori.limits import JSON_PATCH_COPIED_SIZE_BYTES_MAX, JSON_PATCH_OPERATIONS_MAX, STREAM_CHUNK_SIZE_BYTES
 
 
 @dataclass(frozen=True, slots=True)
@@ -27,10 +30,12 @@ class PatchOperation:
 class JsonPatch:
     """The operations of one patch, checked."""
 
-    __slots__ = ("operations",)
+    __slots__ = ("is_long", "operations")
 
-    def __init__(self, operations: Sequence[PatchOperation]) -> None:
+    def __init__(self, operations: Sequence[PatchOperation], size_bytes: int = 0) -> None:
+        """size_bytes: of its text."""
         self.operations = operations
+        self.is_long = size_bytes > STREAM_CHUNK_SIZE_BYTES or any(each.kind == "copy" for each in operations)
 
     @classmethod
     def parse(cls, text: bytes) -> JsonPatch:
@@ -39,19 +44,25 @@ class JsonPatch:
             body = parse_json(text)
         except EngineError as error:
             raise from_engine(error) from error
-        listed = body.to_python().get("Operations") if isinstance(body, Document) else None
-        if not isinstance(listed, list) or not all(isinstance(one, dict) for one in listed):
-            raise InvalidArgument("a JSON patch must hold 'Operations', a list of objects")
-        if len(listed) > JSON_PATCH_OPERATIONS_MAX:
+        listed = body.get("Operations") if isinstance(body, Document) else None
+        if isinstance(listed, Items) and len(listed) > JSON_PATCH_OPERATIONS_MAX:
             raise LimitExceeded(f"more operations than JSON_PATCH_OPERATIONS_MAX ({JSON_PATCH_OPERATIONS_MAX})")
-        return cls([parse_operation(one) for one in listed])
+        if not isinstance(listed, Items) or not all(isinstance(one, Document) for one in listed):
+            raise InvalidArgument("a JSON patch must hold 'Operations', a list of objects")
+        return cls([parse_operation(one) for one in listed], len(text))
 
     def apply(self, document: bytes) -> bytes:
-        """The document's JSON after the operations. Raises InvalidArgument when one of them does not fit."""
+        """The document's JSON after the operations. Raises InvalidArgument when one does not fit, LimitExceeded."""
+        copied_bytes = 0
         try:
-            value: Any = Document.from_json(document).to_python()
+            value = opened(Document.from_json(document))
             for operation in self.operations:
-                value = apply_operation(value, operation)
+                if operation.kind == "copy":
+                    copied_bytes += len(closed(resolve(value, operation.source)).to_json())
+                if copied_bytes > JSON_PATCH_COPIED_SIZE_BYTES_MAX:
+                    limit = f"JSON_PATCH_COPIED_SIZE_BYTES_MAX ({JSON_PATCH_COPIED_SIZE_BYTES_MAX})"
+                    raise LimitExceeded(f"the JSON patch copies more than {limit}")
+                value = opened(apply_operation(value, operation))
             if not isinstance(value, dict):
                 raise InvalidArgument("a JSON patch must leave an object as the document")
             return Document.from_python(value).to_json()
@@ -59,7 +70,7 @@ class JsonPatch:
             raise from_engine(error) from error
 
 
-def parse_operation(given: dict[str, Any]) -> PatchOperation:
+def parse_operation(given: Document | Mapping[str, Any]) -> PatchOperation:
     kind = given.get("op")
     if not isinstance(kind, str) or kind not in APPLY:
         raise InvalidArgument(f"the JSON patch operation '{str(kind)[:40]}' is not known")
@@ -82,7 +93,7 @@ def apply_operation(document: Any, operation: PatchOperation) -> Any:
 
 
 def apply_add(document: Any, operation: PatchOperation) -> Any:
-    return add(document, operation.path, copy.deepcopy(operation.value))
+    return add(document, operation.path, operation.value)
 
 
 def apply_remove(document: Any, operation: PatchOperation) -> Any:
@@ -93,9 +104,9 @@ def apply_remove(document: Any, operation: PatchOperation) -> Any:
 
 def apply_replace(document: Any, operation: PatchOperation) -> Any:
     if not operation.path:
-        return copy.deepcopy(operation.value)
+        return operation.value
     holder, key = locate(document, operation.path)
-    holder[key] = copy.deepcopy(operation.value)
+    holder[key] = operation.value
     return document
 
 
@@ -109,13 +120,13 @@ def apply_move(document: Any, operation: PatchOperation) -> Any:
 
 
 def apply_copy(document: Any, operation: PatchOperation) -> Any:
-    return add(document, operation.path, copy.deepcopy(resolve(document, operation.source)))
+    return add(document, operation.path, closed(resolve(document, operation.source))[""])
 
 
 def apply_test(document: Any, operation: PatchOperation) -> Any:
-    there = resolve(document, operation.path)
+    there, wanted = (closed(each).to_python()[""] for each in (resolve(document, operation.path), operation.value))
     # True equals 1 in Python, not in JSON.
-    if there != operation.value or isinstance(there, bool) != isinstance(operation.value, bool):
+    if there != wanted or isinstance(there, bool) != isinstance(wanted, bool):
         raise InvalidArgument(f"the JSON patch test of '{spelt(operation.path)}' failed: another value is there")
     return document
 
@@ -126,11 +137,26 @@ APPLY = {
 }  # fmt: skip
 
 
+def opened(value: Any) -> Any:
+    """A container of the engine as a dict or list that may be changed; what it holds stays as it is."""
+    if isinstance(value, Document):
+        return dict(value.items())
+    return list(value) if isinstance(value, Items) else value
+
+
+def closed(value: Any) -> Document:
+    """A copy in the engine's form, under the empty name."""
+    return Document.from_python({"": value})
+
+
 def add(document: Any, path: tuple[str, ...], value: Any) -> Any:
     """Put a value at a path: a property gets it, or an array gets a new item."""
     if not path:
         return value
-    holder = resolve(document, path[:-1])
+    holder = document
+    if len(path) > 1:
+        above, key = locate(document, path[:-1])
+        holder = above[key] = opened(above[key])
     if isinstance(holder, list):
         holder.insert(len(holder) if path[-1] == "-" else position(path, len(holder) + 1), value)
     elif isinstance(holder, dict):
@@ -162,6 +188,7 @@ def locate(document: Any, path: tuple[str, ...]) -> tuple[Any, Any]:
             raise missing(path)
         if depth == len(path) - 1:
             return holder, key
+        holder[key] = opened(holder[key])
         holder = holder[key]
     raise AssertionError("unreachable")
 

@@ -46,6 +46,7 @@ from pynori.limits import (
 )
 from pynori.runtime import gil
 from pynori.runtime.clock import Clock
+from pynori.runtime.fair_pool import work_for
 from pynori.runtime.jobs import Job
 
 
@@ -92,6 +93,7 @@ class Preparer:
     async def _run(self) -> None:
         """Prepare one group while the one before it is being written."""
         writing: asyncio.Task[None] | None = None
+        work_for(self._database.name)
         try:
             while self._waiting:
                 view = PreparedView(self._database)
@@ -187,7 +189,7 @@ class Preparer:
                 request.clear()
                 self._waiting.appendleft(request)
                 break
-            view.merge(above)
+            await gil.run(len(request.simple) > GIL_STEP_ITEMS, partial(view.merge, above))
             group.append(request)
             if len(batch) > PREPARE_GROUP_COMMANDS_MAX:
                 break

@@ -129,7 +129,8 @@ class Patcher:
             result.writes = outcome.writes
             result.loads = [id for id, _ in outcome.references]
         else:
-            result.document = await gil.run(is_large, partial(script.apply, before))
+            result.document = await gil.run(is_large or script.is_long, partial(script.apply, before))
+        is_large = is_large or len(result.document) > LOOP_BODY_SIZE_BYTES_MAX
         if found is not None and not await gil.run(is_large, partial(is_modified, before, result.document)):
             result.status = NOT_MODIFIED
             result.change_vector = found.change_vector or ""

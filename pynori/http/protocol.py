@@ -53,6 +53,7 @@ from pynori.limits import (
     REQUEST_HEAD_SIZE_BYTES_MAX,
     STREAM_CHUNK_SIZE_BYTES,
 )
+from pynori.runtime.fair_pool import work_for
 from pynori.runtime.sockets import peer_has_gone
 
 # Requests with these need a look at the state of the cluster before or after their handler.
@@ -371,6 +372,7 @@ class Connection(ShortCuts, asyncio.Protocol):
     async def run(self, request: Request, reply: Reply) -> None:
         """The task of a request whose handler has to wait, or whose answer is a stream."""
         answer: Answer
+        work_for(request.database_name)
         try:
             answer = await settle(reply)
         except Exception as error:

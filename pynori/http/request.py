@@ -12,6 +12,7 @@ bytes that are not UTF-8. Names of header fields are lower-case bytes, as the pr
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -23,6 +24,7 @@ from unicodedata import normalize
 from urllib.parse import unquote_to_bytes
 
 import msgspec
+from pynori_core.base import let_go
 from pynori_core.http import now_us
 
 from pynori.errors import (
@@ -39,6 +41,7 @@ from pynori.errors import (
 from pynori.http.access import ANYBODY, Caller, Permission
 from pynori.http.audit import AuditLine
 from pynori.http.body import BodyStream
+from pynori.http.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.budget import Budget, Claim
 from pynori.http.origins import is_cross_site
 from pynori.http.response import Answer, Reply, Response, settle
@@ -117,6 +120,7 @@ class Route:
     by_id: bool = False  # `?id=X` alone reads or writes one document: the native half of a connection may run it
     multipart: Handler | None = None  # takes the place of `handler` for a body in parts, which it reads as a stream
     is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
+    reads_values: bool = False  # its handler asks for `Request.json`, so a thread reads a long body beforehand
     loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
 
     def __post_init__(self) -> None:
@@ -133,7 +137,7 @@ class Route:
         """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
         if request.caller is not ANYBODY:
             self.admit(request)
-            if self.is_audited and (line := request.begin_audit()):
+            if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
                 return line.follow(partial(self._run, request))
         return self._run(request)
 
@@ -196,7 +200,14 @@ class Route:
 def whole(
     method: str, path: str, handler: Handler, permission: Permission, operation: str = "", by_id: bool = False
 ) -> Route:
-    """A route whose body is read as a whole."""
+    """A route whose body is read as a whole, and becomes JSON values."""
+    return replace(raw(method, path, handler, permission, operation, by_id), reads_values=True)
+
+
+def raw(
+    method: str, path: str, handler: Handler, permission: Permission, operation: str = "", by_id: bool = False
+) -> Route:
+    """A route whose body is read as a whole, and whose handler has its own way to decode it."""
     return Route(method, path, handler, permission, Body.WHOLE, REQUEST_BODY_SIZE_BYTES_MAX, operation, by_id)
 
 
@@ -255,6 +266,7 @@ class Request:
         "state_fields",
         "stream",
         "unread",
+        "values",
     )
 
     def __init__(
@@ -279,6 +291,7 @@ class Request:
         self.database_name = database_name  # decoded; "" where the route names none
         self.body = body
         self.began_us = now_us()
+        self.values: Any = None  # of a long body that a thread has read
         self.stream: BodyStream | None = None  # the body of a route with Body.STREAM
         self.claim: Claim | None = None  # of a large body
         self.keep_alive = True
@@ -360,6 +373,9 @@ class Request:
         """Give a large body and its part of the budget back."""
         if self.claim is not None:
             self.body = b""  # the traceback of an error may keep the request for long
+            if self.values is not None:
+                values, self.values = [self.values], None
+                asyncio.get_running_loop().run_in_executor(None, let_go, values)
             self.claim.release()
 
     def open_database(self) -> OpenDatabase:
@@ -425,14 +441,18 @@ class Request:
         return value.decode("latin-1").strip().removeprefix("W/").strip('"')
 
     def json(self) -> Any:
-        """The body as JSON values. Raises InvalidArgument."""
+        """The body as JSON values. Raises InvalidArgument, LimitExceeded."""
+        if self.values is not None:
+            return self.values
+        check_values(self.body)
         try:
             return msgspec.json.decode(self.body)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
             raise InvalidArgument(f"the request body is not valid JSON: {error}") from None
 
     def decoded(self, form: type[Form]) -> Form:
-        """The body as a struct of msgspec. Raises InvalidArgument, which names the wrong field."""
+        """The body as a struct of msgspec. Raises InvalidArgument, which names the wrong field, and LimitExceeded."""
+        check_values(self.body, KEPT_AS_TEXT)
         try:
             return msgspec.json.decode(self.body, type=form)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

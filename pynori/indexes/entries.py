@@ -13,6 +13,7 @@ from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
+from pynori_core.base import let_go
 from pynori_core.expressions import Boosted, DynamicField, Point, Shape, WithOptions
 from pynori_core.index import NamedFields
 
@@ -117,6 +118,7 @@ class EntryWriter:
         if inputs:
             self._writer.put(document_id, inputs, stored if any(stored) else None)
             self.vectors.placed(document_id, inputs)
+            let_go(inputs)
         else:
             self._writer.delete(document_id)
 

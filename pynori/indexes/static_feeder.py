@@ -12,6 +12,7 @@ from dataclasses import replace
 from itertools import islice
 from typing import TYPE_CHECKING
 
+from pynori_core.base import let_go
 from pynori_core.index import ExpressionFeed
 
 from pynori.errors import PynoriError
@@ -130,6 +131,7 @@ class StaticMapFeeder:
                     result.refuse(document.id, "Map", str(error))
                     continue
                 result.outputs_max = max(result.outputs_max, len(outcome.entries))
+                let_go(outcome.entries)
                 if self.references is not None:
                     self.references.note(document.id, outcome.loaded, outcome.values)
         return result

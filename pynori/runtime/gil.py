@@ -51,9 +51,3 @@ def joined_object(members: Mapping[str, bytes]) -> bytes:
     for name, text in members.items():
         pieces += b",", msgspec.json.encode(name), b":", text
     return b"".join([b"{", *pieces[1:], b"}"])
-
-
-def drop(items: list[Any]) -> None:
-    """Empty a list, and so free its items."""
-    while items:
-        del items[-GIL_STEP_ITEMS:]

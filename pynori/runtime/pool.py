@@ -29,7 +29,7 @@ class Pool(ThreadPoolExecutor):
     def submit(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
         future: Future[T] = Future()
         # A pool that gets no thread raises, and has queued the call all the same: who comes first takes it.
-        run = partial(_run, future, [partial(call, *arguments, **keywords)])
+        run = partial(run_once, future, [partial(call, *arguments, **keywords)])
         if os.getpid() == self._process_id:
             with contextlib.suppress(RuntimeError):
                 super().submit(run)
@@ -41,7 +41,8 @@ class Pool(ThreadPoolExecutor):
         return future
 
 
-def _run(future: Future[T], calls: list[Callable[[], T]]) -> None:
+def run_once(future: Future[T], calls: list[Callable[[], T]]) -> None:
+    """Take the call out of the list, if nobody has yet, and give its outcome to the future."""
     try:
         call = calls.pop()
     except IndexError:

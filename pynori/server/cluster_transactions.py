@@ -13,17 +13,18 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.compare_exchange import POSITION, DocumentCommand, Transaction
+from pynori.cluster.compare_exchange import POSITION, Transaction
 from pynori.cluster.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
-from pynori.runtime import log
+from pynori.runtime import gil, log
 from pynori.runtime.tasks import Tasks
 from pynori.server.part import Part
 
@@ -163,18 +164,13 @@ class ClusterTransactions(Part):
             self._results[transaction.index] = results
 
     async def _submit(self, transaction: Transaction) -> list[CommandResult | Seen]:
-        group = group_id(self._record)
-        vectors: dict[str, str] = {}
-        if len(instances(self._record)) > 1:
-            vectors = self._present([command.id for command in transaction.commands])
-        numbered = list(enumerate(transaction.commands, transaction.first))
-        due = [each for each in numbered if counted(vectors.get(each[1].id, ""), group) < each[0]]
-        results = await self._database.submit_accepted(self._batch(transaction, due, vectors))
-        applied = dict(zip((number for number, _ in due), results[-len(due) :] if due else (), strict=True))
-        return [
-            applied.get(number) or Seen(command.id, command.document is None, vectors[command.id])
-            for number, command in numbered
-        ]
+        commands = transaction.commands
+        sizes = (len(command.document or "") for command in commands)
+        is_long = len(commands) > limits.GIL_STEP_ITEMS or sum(sizes) > limits.LOOP_BODY_SIZE_BYTES_MAX
+        batch, seen = await gil.run(is_long, partial(self._batch, transaction))
+        results = await self._database.submit_accepted(batch)
+        written = iter(results[len(results) - len(commands) + len(seen) :])
+        return await gil.run(is_long, lambda: [seen.get(place) or next(written) for place in range(len(commands))])
 
     def _present(self, ids: list[str]) -> dict[str, str]:
         """The change vectors of documents, "" for one that is not there. Those in conflict are left out: they end."""
@@ -185,15 +181,20 @@ class ClusterTransactions(Part):
                 vectors[id] = "" if document is None else document.change_vector
         return vectors
 
-    def _batch(
-        self, transaction: Transaction, due: list[tuple[int, DocumentCommand]], vectors: Mapping[str, str]
-    ) -> Batch:
+    def _batch(self, transaction: Transaction) -> tuple[Batch, dict[int, Seen]]:
+        """The batch, and by their places the results of the commands that it leaves out. Any thread may ask."""
+        group, seen = group_id(self._record), dict[int, Seen]()
+        has_others = len(instances(self._record)) > 1
+        vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
         batch = self._database.batch()
         batch.set_position(POSITION, transaction.index)
         # A document may stand in a transaction more than once; what is expected of it holds before the first.
         expected = dict(vectors)
-        for number, command in due:
-            vector = f"RAFT:{number}-{group_id(self._record)}"
+        for number, command in enumerate(transaction.commands, transaction.first):
+            if counted(vectors.get(command.id, ""), group) >= number:
+                seen[number - transaction.first] = Seen(command.id, command.document is None, vectors[command.id])
+                continue
+            vector = f"RAFT:{number}-{group}"
             if transaction.guarded:
                 vector += f", TRXN:{transaction.index}-{self._trxn_id}"
             before = expected.pop(command.id, None)
@@ -204,7 +205,7 @@ class ClusterTransactions(Part):
                 batch.put(
                     command.id, body, before, source_change_vector=vector, exact=True, ticks=transaction.ticks
                 )  # fmt: skip
-        return batch
+        return batch, seen
 
 
 @dataclass(frozen=True, slots=True)

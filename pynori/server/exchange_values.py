@@ -6,7 +6,8 @@ from datetime import UTC, datetime
 
 import msgspec
 
-from pynori.errors import InvalidArgument, InvalidJson
+from pynori.errors import InvalidArgument, InvalidJson, LimitExceeded
+from pynori.limits import COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX, STATE_COMMAND_SIZE_BYTES_MAX
 from pynori.runtime.clock import wire_ticks
 
 
@@ -24,8 +25,11 @@ class ExpiringMetadata(msgspec.Struct):
 def value_of(body: bytes) -> tuple[bytes, int]:
     """The JSON text to keep for a value that was sent, and when it expires, in ticks; 0: never.
 
-    Raises: InvalidJson, InvalidArgument.
+    Raises: InvalidJson, InvalidArgument, LimitExceeded.
     """
+    if len(body) > STATE_COMMAND_SIZE_BYTES_MAX:  # whatever it holds beside the value; reading it would take long
+        limit = f"COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX ({COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX})"
+        raise LimitExceeded(f"the value is longer than {limit}")
     try:
         value = msgspec.json.decode(body, type=ValueBody)
     except msgspec.ValidationError as error:

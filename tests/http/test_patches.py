@@ -8,6 +8,7 @@ from typing import Any
 
 import pytest
 
+from pynori.documents import json_patch
 from pynori.js.engine import ScriptLimits
 
 DOCS = "/databases/db/docs?id="
@@ -338,6 +339,30 @@ def test_json_patch(run, open_api) -> None:
             first, second = (await api.json("POST", BATCH, {"Commands": commands}, 201))["Results"]
             assert first["PatchStatus"] == "Patched" and first["ModifiedDocument"]["list"][-1] == 3
             assert (second["Type"], second["PatchStatus"]) == ("JsonPatch", "DocumentDoesNotExist")
+
+    run(main())
+
+
+def test_copies_of_a_json_patch(run, open_api, monkeypatch) -> None:
+    """A copy is its own, whether the patch has changed the source or not. Copies that double a document end."""
+    monkeypatch.setattr(json_patch, "JSON_PATCH_COPIED_SIZE_BYTES_MAX", 100_000)
+
+    async def main() -> None:
+        async with open_api() as api:
+            await api.json("PUT", "/databases/db/docs?id=a", b'{"a": {"list": [[1]], "kept": {"n": 1.50}}}', 201)
+            operations = [
+                {"op": "copy", "from": "/a", "path": "/b"},
+                {"op": "add", "path": "/a/list/0/-", "value": {"c": []}},
+                {"op": "copy", "from": "/a", "path": "/c"},
+                {"op": "add", "path": "/a/list/0/1/c/0", "value": 2},
+                {"op": "test", "path": "/c", "value": {"kept": {"n": 1.5}, "list": [[1.0, {"c": []}]]}},
+            ]
+            await api.json("PATCH", "/databases/db/json-patch?id=a", {"Operations": operations})
+            document = await get(api, "a")
+            assert [document[name]["list"] for name in "abc"] == [[[1, {"c": [2]}]], [[1]], [[1, {"c": []}]]]
+            doubling = [{"op": "copy", "from": "/a/list", "path": "/a/list/-"}] * 60
+            refusal = await api.json("PATCH", "/databases/db/json-patch?id=a", {"Operations": doubling}, 400)
+            assert "JSON_PATCH_COPIED_SIZE_BYTES_MAX" in refusal["Message"]
 
     run(main())
 

@@ -9,7 +9,7 @@ import uvloop
 
 from pynori import limits
 from pynori.config import Settings
-from pynori.errors import NoLeader
+from pynori.errors import ClusterTransactionConcurrency, NoLeader
 from pynori.server.cluster_transactions import POSITION
 from pynori.server.server import Server
 
@@ -62,6 +62,30 @@ def test_a_document_of_another_collection_makes_room(tmp_path: Path) -> None:
             ("PUT", "users/1", "Users"), ("PUT", "u/2", "Users"),
         ]  # fmt: skip
         assert found.database.collections() == {"Users": 2}
+        await server.stop()
+
+    uvloop.run(main())
+
+
+def test_large_transactions_beside_small_ones(tmp_path: Path) -> None:
+    """Threads apply them, in the order of the log; a watcher of the values hears of them."""
+
+    async def main() -> None:
+        server = await started(tmp_path)
+        await server.databases.create({"DatabaseName": "db"}, 1)
+        found = server.databases.find("db")
+        many = [document(f"users/{number}", "Users") for number in range(3 * limits.GIL_STEP_ITEMS)]
+        more = [document(f"more/{each['id']}", "More") for each in many]
+        proposals = [many, [document("others/1", "Others")], many[-1:], more]
+        outcomes = await asyncio.gather(
+            *(found.transactions.run(server.state.transactions.propose("db", [], each, True)) for each in proposals),
+            return_exceptions=True,
+        )
+        assert isinstance(outcomes.pop(2), ClusterTransactionConcurrency) and proposals.pop(2)
+        for sent, (_, results) in zip(proposals, outcomes, strict=True):
+            assert [each.id for each in results] == [each["id"] for each in sent]
+        assert server.state.compare_exchange.count("db") == 2 * len(many) + 1
+        assert found.database.value_changes > 0
         await server.stop()
 
     uvloop.run(main())

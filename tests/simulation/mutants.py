@@ -79,7 +79,7 @@ MUTANTS = {
     ),
     "a transaction sets back what has seen it already": one(
         "pynori.server.cluster_transactions",
-        'if counted(vectors.get(each[1].id, ""), group) < each[0]]', "]",
+        'if counted(vectors.get(command.id, ""), group) >= number:', "if False:",
         missed="instances come to the same again; tests/cluster/test_groups.py finds it",
     ),
     "place in the transactions is not kept with the documents": one(

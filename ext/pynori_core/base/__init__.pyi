@@ -1,3 +1,5 @@
+from typing import Any
+
 from typing_extensions import Buffer
 
 # ---- errors
@@ -37,6 +39,7 @@ def use_short_slices(slice_us: int) -> None: ...
 
 # ---- gil
 
+def let_go(items: list[Any]) -> None: ...
 def bytes_of(source: Buffer) -> bytes: ...
 
 # ---- arena

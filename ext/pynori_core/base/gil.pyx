@@ -1,7 +1,8 @@
-"""Offers the GIL, and copies into new bytes objects without it."""
+"""Offers the GIL, frees many objects in steps, and copies into new bytes objects without it."""
 
 from cpython.buffer cimport PyBUF_SIMPLE, PyBuffer_Release, PyObject_GetBuffer
 from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.ref cimport Py_REFCNT
 from libc.string cimport memcpy
 
 # The interpreter looks for waiting threads when it enters a function. A short `with nogil` would starve them instead:
@@ -12,6 +13,22 @@ cdef object INTERPRETED_NOTHING = eval("lambda: None", {})
 cdef int gil_offer() except -1:
     INTERPRETED_NOTHING()
     return 0
+
+
+def let_go(list items not None):
+    """Empty a list, and so free its items, while other threads run.
+
+    Lists and dicts within are taken apart in the same way, unless somebody else holds them.
+    """
+    cdef size_t step = 0
+    while items:
+        let_others_run(step)
+        step += 1
+        item = items.pop()
+        if Py_REFCNT(item) == 1 and type(item) is list:
+            items.extend(item)
+        elif Py_REFCNT(item) == 1 and type(item) is dict:
+            items.extend((<dict>item).values())
 
 
 cdef bytes copied_bytes(const uint8_t* data, size_t size):

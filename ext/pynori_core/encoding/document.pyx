@@ -28,6 +28,7 @@ cdef extern from "Python.h":
 
 cdef enum:
     GIL_KEPT_BYTES = 65536          # smaller texts and documents are not worth giving the GIL away
+    GIL_KEPT_VALUES = 2048          # the same of a part of a large document
     FLOAT_DIGITS_MAX = 17           # numbers of more digits become Decimal
     INTEGER_DIGITS_MAX = 4300       # integers of more digits become Decimal, as int() refuses them
 
@@ -94,7 +95,7 @@ cdef object value_object(const BlittableValue* value, object owner):
     return number_object(value)
 
 
-cdef object python_object(const BlittableValue* value):
+cdef object python_object(const BlittableValue* value, bint floats):
     """The same with dicts and lists; recursion is bounded by BLITTABLE_DEPTH_MAX."""
     cdef BlittableTable table
     cdef BlittableValue child
@@ -102,7 +103,8 @@ cdef object python_object(const BlittableValue* value):
     cdef size_t size = 0
     cdef uint32_t i
     if value.type < BLITTABLE_OBJECT:
-        return value_object(value, None)
+        plain = value_object(value, None)
+        return float(plain) if floats and isinstance(plain, decimal.Decimal) else plain
     if value.type == BLITTABLE_OBJECT:
         properties = {}
         if value.offset:
@@ -111,7 +113,8 @@ cdef object python_object(const BlittableValue* value):
                 let_others_run(i)
                 name = blittable_name(&table, i, &size)
                 blittable_slot(value, &table, i, &child)
-                properties[PyUnicode_DecodeUTF8(<const char*>name, <Py_ssize_t>size, NULL)] = python_object(&child)
+                key = PyUnicode_DecodeUTF8(<const char*>name, <Py_ssize_t>size, NULL)
+                properties[key] = python_object(&child, floats)
         return properties
     items = []
     if value.offset:
@@ -119,7 +122,7 @@ cdef object python_object(const BlittableValue* value):
         for i in range(table.count):
             let_others_run(i)
             blittable_slot(value, &table, i, &child)
-            items.append(python_object(&child))
+            items.append(python_object(&child, floats))
     return items
 
 
@@ -210,6 +213,30 @@ cdef int build_text(Builder* builder, object text, bint is_name) except -1:
     return 0
 
 
+cdef void build_copy(Builder* builder, const BlittableValue* value) noexcept:
+    if value.size <= GIL_KEPT_BYTES or values_left(value, GIL_KEPT_VALUES) > 0:
+        builder_value(builder, value)
+    else:
+        with nogil:
+            builder_value(builder, value)
+
+
+cdef int64_t values_left(const BlittableValue* value, int64_t count) noexcept nogil:
+    """`count` less the values within this one; the walk ends when none is left."""
+    cdef BlittableTable table
+    cdef BlittableValue child
+    cdef uint32_t i
+    if value.type >= BLITTABLE_OBJECT and value.offset:
+        blittable_open(value, &table)
+        count -= table.count
+        for i in range(table.count):
+            if count <= 0:
+                break
+            blittable_slot(value, &table, i, &child)
+            count = values_left(&child, count)
+    return count
+
+
 cdef int build_value(Builder* builder, object value) except -1:
     """Give a Python value to the builder; what is inside a container goes in only while all went well so far."""
     let_others_run(builder.slot_count)
@@ -229,7 +256,7 @@ cdef int build_value(Builder* builder, object value) except -1:
     elif isinstance(value, decimal.Decimal) and value.is_finite():
         build_number(builder, value)
     elif isinstance(value, Value):
-        builder_value(builder, &(<Value>value).value)
+        build_copy(builder, &(<Value>value).value)
     elif isinstance(value, dict):
         builder_object_begin(builder)
         for name, child in value.items():
@@ -291,9 +318,12 @@ cdef class Value:
         """JSON text as UTF-8 bytes, without white space. ascii_only: write other characters as escapes."""
         return json_bytes(&self.value, ascii_only)
 
-    def to_python(self):
-        """dicts, lists, str, bool, None and numbers: int; float; Decimal for more than 17 digits or beyond a float."""
-        return python_object(&self.value)
+    def to_python(self, *, bint floats=False):
+        """dicts, lists, str, bool, None and numbers: int; float; Decimal for more than 17 digits or beyond a float.
+
+        floats: the nearest float stands in the place of a Decimal.
+        """
+        return python_object(&self.value, floats)
 
     def __bytes__(self):
         """Blittable bytes: those of the whole document for its root, a new document for a part of it."""
@@ -391,6 +421,7 @@ cdef class Document(Value):
         if self.value.offset:
             blittable_open(&self.value, &table)
             for i in range(table.count):
+                let_others_run(i)
                 name = blittable_name(&table, i, &size)
                 blittable_slot(&self.value, &table, i, &child)
                 pairs.append((PyUnicode_DecodeUTF8(<const char*>name, <Py_ssize_t>size, NULL),
@@ -429,6 +460,7 @@ cdef class Items(Value):
     def __iter__(self):
         cdef Py_ssize_t i
         for i in range(len(self)):
+            let_others_run(i)
             yield self[i]
 
     def __contains__(self, item):

@@ -1,4 +1,4 @@
-"""Look over JSON text without parsing it: whether JavaScript would give its numbers back as they are.
+"""Look over JSON text without parsing it: how many values it has, and whether JavaScript would keep its numbers.
 
 JavaScript reads every number as a double and spells it in its own way. What it changes is told here by the text alone,
 so that only such documents take the slower way through a script that keeps them. The text is taken for valid JSON; of
@@ -7,13 +7,19 @@ other text the answer means nothing, and reading stays within it.
 
 from libc.stddef cimport size_t
 from libc.stdint cimport uint8_t
-from libc.string cimport memchr
+from libc.string cimport memchr, memcmp
 
 from pynori_core.base cimport COPY_NOGIL_BYTES
 
 cdef enum:
     SAFE_DIGITS_MAX = 15               # every number of so many digits is spelt by its double
+    OPAQUE_NAMES_MAX = 8
     SMALL_ZEROS = 6                    # behind the point; smaller numbers are spelt with an exponent
+
+cdef struct OpaqueNames:
+    const char* texts[OPAQUE_NAMES_MAX]
+    size_t sizes[OPAQUE_NAMES_MAX]
+    size_t count
 
 
 cdef inline bint in_number(uint8_t c) noexcept nogil:
@@ -87,3 +93,56 @@ def has_fragile_number(const uint8_t[::1] text not None) -> bool:
     with nogil:
         found = has_fragile(&text[0], size)
     return found
+
+
+def count_values(bytes text not None, tuple opaque=()) -> int:
+    """The values in JSON, with containers and all that they hold. That of a property in `opaque` counts as one."""
+    cdef const uint8_t* data = text
+    cdef size_t size = <size_t>len(text)
+    cdef OpaqueNames names
+    cdef size_t count
+    cdef bytes name
+    if len(opaque) > OPAQUE_NAMES_MAX:
+        raise ValueError(f"at most {OPAQUE_NAMES_MAX} names are opaque")
+    names.count = 0
+    for name in opaque:
+        names.texts[names.count], names.sizes[names.count] = name, len(name)
+        names.count += 1
+    with nogil:
+        count = values_count(data, size, &names)
+    return count
+
+
+cdef size_t values_count(const uint8_t* text, size_t size, const OpaqueNames* names) noexcept nogil:
+    """Each value but the first follows a comma or an opening bracket."""
+    cdef size_t count = 1
+    cdef size_t position = 0
+    cdef size_t opaque_depth = 0       # of the containers that are open in an opaque value
+    cdef size_t start
+    cdef bint is_named = False         # an opaque name and its colon have just been read
+    cdef bint has_opened = False
+    cdef uint8_t byte
+    while position < size:
+        byte = text[position]
+        position += 1
+        if byte <= c' ' or byte == c':':
+            continue
+        count += opaque_depth == 0 and (byte == c',' or (has_opened and byte != c']' and byte != c'}'))
+        has_opened = byte == c'[' or byte == c'{'
+        if has_opened and (opaque_depth or is_named):
+            opaque_depth += 1
+        elif opaque_depth and (byte == c']' or byte == c'}'):
+            opaque_depth -= 1
+        is_named = False
+        if byte == c'"':
+            start, position = position, string_end(text, size, position)
+            is_named = is_among(names, text + start, position - start - 1)
+    return count
+
+
+cdef inline bint is_among(const OpaqueNames* names, const uint8_t* text, size_t size) noexcept nogil:
+    cdef size_t index
+    for index in range(names.count):
+        if names.sizes[index] == size and memcmp(names.texts[index], text, size) == 0:
+            return True
+    return False

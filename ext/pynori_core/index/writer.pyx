@@ -8,7 +8,9 @@ from libc.stdint cimport int64_t, uint8_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memset
 
-from pynori_core.base cimport E_CLOSED, E_NOT_FOUND, E_NO_MEMORY, OK, Output, load16, output_init, output_release
+from pynori_core.base cimport (
+    E_CLOSED, E_NOT_FOUND, E_NO_MEMORY, OK, Output, let_others_run, load16, output_init, output_release,
+)
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, DocumentSnapshot, collection_find, identifier_key,
     kind_traits, snapshot_exception, snapshot_view, tables_set,
@@ -123,6 +125,7 @@ cdef class IndexWriter:
         self.begin_document(document_id)
         try:
             for entry in entries:
+                let_others_run(index)
                 self.put_entry(entry, stored[index] if stored is not None else None)
                 index += 1
         except BaseException:

@@ -107,7 +107,7 @@ class ClusterState(Replica):
     # ------------------------------------------------------------ listeners
 
     def listen(self, listener: Callable[[Changed], None]) -> None:
-        """Have `listener` called after each change, with the table and the key of each value that has changed."""
+        """Have `listener` called after each change, with the tables and keys of `Applied.noted`."""
         self._change_listeners.add(listener)
 
     def listen_to_nodes(self, listener: Callable[[], None]) -> None:

@@ -13,6 +13,7 @@ from pynori.cluster.compare_exchange import (
 )
 from pynori.cluster.records import group_id
 from pynori.cluster.state.replica import Replica
+from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
 from pynori.runtime.clock import Clock, wire_ticks
 
 
@@ -42,11 +43,17 @@ class ClusterWideTransactions:
         return index
 
     def oldest(self, db: str, count: int, above: int) -> list[Transaction]:
-        """The oldest `count` transactions of a database whose raft index is above a number."""
+        """The oldest transactions of a database whose raft index is above a number: `count`, or fewer large ones."""
         record = self._replica.record(db)
         start = transaction_place(record, above + 1)
-        found = self._replica.store.scan(TRANSACTIONS, f"{group_id(record)}/", limit=count, start=start)
-        return [read_transaction(data) for _, data in found]
+        found: list[Transaction] = []
+        size_bytes = 0
+        for _, data in self._replica.store.scan(TRANSACTIONS, f"{group_id(record)}/", limit=count, start=start):
+            found.append(read_transaction(data))
+            size_bytes += len(data)
+            if size_bytes > STATE_LOOP_SIZE_BYTES_MAX:
+                break
+        return found
 
     def command_count(self, db: str) -> int:
         """How many document commands a database got by transactions."""

@@ -11,7 +11,7 @@ from itertools import islice
 from typing import Any
 
 import msgspec
-from pynori_core.base import JsonError
+from pynori_core.base import JsonError, let_go
 from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Database
@@ -29,6 +29,7 @@ from pynori.errors import (
 )
 from pynori.http.attachment_commands import MoveAttachment, PutAttachment
 from pynori.http.body import BodyBroken, BufferedBody
+from pynori.http.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
 from pynori.http.handlers import cluster_batches
 from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
@@ -136,12 +137,12 @@ async def post_long_body(request: Request, database: Database) -> Response:
     async with database.parsing:
         batch = await asyncio.to_thread(parse, request.body)
     if batch.transaction_mode == "ClusterWide":
-        return await cluster_batches.post(request, batch.commands)
-    if await asyncio.to_thread(identified, batch.commands):
+        response = await cluster_batches.post(request, batch.commands)
+    elif await asyncio.to_thread(identified, batch.commands):
         response = await post_identities(request, database, batch.commands)
     else:
         response = await post_large(waits, database, batch.commands)
-    await asyncio.to_thread(gil.drop, batch.commands)
+    await asyncio.to_thread(let_go, batch.commands)
     return response
 
 
@@ -188,7 +189,7 @@ async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
     if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
         return deferred.render(results)
     response = await asyncio.to_thread(deferred.render, results)
-    await asyncio.to_thread(gil.drop, results)
+    await asyncio.to_thread(let_go, results)
     return response
 
 
@@ -294,7 +295,8 @@ def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Def
                 shapes += map(command.answer, found)
         return batch_answer(shapes)
 
-    return lambda: Deferred(database.prepare([step for own in steps for step in own]), render)
+    flat = [step for own in steps for step in own]
+    return lambda: Deferred(database.prepare(flat), render)
 
 
 def needs_preparing(command: AnyCommand) -> bool:
@@ -350,6 +352,7 @@ def decode_in_steps(body: bytes) -> CommandList | None:
 
 def parse(body: bytes) -> CommandList:
     """The batch in a body. Raises: InvalidJson, InvalidArgument, BadRequest, LimitExceeded."""
+    check_values(body, KEPT_AS_TEXT)
     try:
         try:
             batch = decode_in_steps(body) or decode_batch(body)

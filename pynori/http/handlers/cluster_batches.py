@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
+from itertools import chain
 from typing import Any
 
 from pynori.documents.database import CommandResult
@@ -13,24 +14,24 @@ from pynori.http.handlers.identities import resolve_all_repeatably
 from pynori.http.proposal import Proposal
 from pynori.http.request import Request
 from pynori.http.response import Response, encode_json
+from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
+from pynori.runtime import gil
 from pynori.server.cluster_transactions import Seen
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     """Propose the batch, and answer when this node's instance of the database has applied it."""
     found = request.open_database()
-    if any(isinstance(command, Put | PutValue) for command in commands):
+    server, is_long = request.server, len(request.body) > STATE_LOOP_SIZE_BYTES_MAX
+    adds, names, beside = await gil.run(is_long, partial(survey, commands))
+    if adds:
         found.database.check_size()  # what the cluster has agreed on cannot be refused
-    server = request.server
     transactions_id = found.record["Topology"]["ClusterTransactionIdBase64"]
     restored_guard = partial(server.state.compare_exchange.restored_guard, found.name)
     proposal = Proposal(found.database, transactions_id, server.rand, restored_guard)
-    beside = {key(command.id) for command in commands if isinstance(command, Put | Delete) and command.id}
-    names = {place: str(one.id) for place, one in enumerate(commands) if isinstance(one, Put) and one.needs_identity}
     for place, id in (await resolve_all_repeatably(request, found.database, names, beside)).items():
         commands[place].id = id
-    for command in commands:
-        command.propose(proposal)
+    await gil.run(is_long, partial(propose_all, commands, proposal))
     documents = proposal.documents
     agreement = server.state.transactions.propose(
         request.database_name, proposal.values, documents, not request.flag("disableatomicdocumentwrites"),
@@ -38,13 +39,34 @@ async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:
     )  # fmt: skip
     if documents:
         index, applied = await found.transactions.run(agreement)
-        applied = applied or found.transactions.seen(documents)  # it is asked for again, and was applied before
+        if not applied:  # it is asked for again, and was applied before
+            applied = await gil.run(is_long, partial(found.transactions.seen, documents))
     else:
         index, applied = await agreement, []
+    return await gil.run(is_long, partial(answer, commands, index, applied))
+
+
+def survey(commands: Sequence[AnyCommand]) -> tuple[bool, dict[int, str], set[bytes]]:
+    """Whether the commands add something, the ids that need a number by their places, and the keys of all ids."""
+    return (
+        any(isinstance(one, Put | PutValue) for one in commands),
+        {place: str(one.id) for place, one in enumerate(commands) if isinstance(one, Put) and one.needs_identity},
+        {key(one.id) for one in commands if isinstance(one, Put | Delete) and one.id},
+    )
+
+
+def propose_all(commands: Sequence[AnyCommand], proposal: Proposal) -> None:
+    for command in commands:
+        command.propose(proposal)
+
+
+def answer(commands: Sequence[AnyCommand], index: int, applied: Sequence[CommandResult | Seen]) -> Response:
+    """applied: the results of the commands for documents."""
     writes = [command for command in commands if isinstance(command, Put | Delete)]
-    results = [document_answer(command, result) for command, result in zip(writes, applied, strict=True)]
-    results += [command.answer(index) for command in commands if isinstance(command, ValueCommand)]
-    return Response(201, encode_json({"Results": results, "TransactionIndex": index}))
+    documents = (document_answer(command, result) for command, result in zip(writes, applied, strict=True))
+    values = (command.answer(index) for command in commands if isinstance(command, ValueCommand))
+    results = gil.encoded(chain(documents, values))
+    return Response(201, gil.joined_object({"Results": results, "TransactionIndex": encode_json(index)}))
 
 
 def document_answer(command: Put | Delete, result: CommandResult | Seen) -> dict[str, Any]:

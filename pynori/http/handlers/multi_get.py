@@ -10,6 +10,7 @@ from typing import Any
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
 from pynori.http.handlers import documents
+from pynori.http.intake import read_values
 from pynori.http.request import Body, Request
 from pynori.http.response import JSON, Response, StreamResponse, Upgrade, encode_json, settle
 from pynori.http.shapes import error_response
@@ -65,6 +66,7 @@ async def run(outer: Request, entry: dict[str, Any]) -> Response | StreamRespons
     url = entry.get("Url")
     try:
         inner = inner_request(outer, entry)
+        await read_values(inner)
         answer = await settle(inner.route.call(inner))
         if isinstance(answer, StreamResponse):
             return await collect(answer)

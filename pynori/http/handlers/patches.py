@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Callable
 from typing import Any
 
 import msgspec
-from pynori_core.base import EngineError
+from pynori_core.base import EngineError, bytes_of
 from pynori_core.encoding import Document, parse_json
 
-from pynori.documents.database import Database
 from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import (
     CREATED,
@@ -24,6 +24,7 @@ from pynori.documents.view import is_large_document
 from pynori.errors import InvalidArgument, InvalidJson, from_engine
 from pynori.http.request import Request
 from pynori.http.response import Deferred, Reply, Response, encode_json
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime import gil
 
 NULL = msgspec.Raw(b"null")
@@ -39,7 +40,7 @@ class ScriptBody(msgspec.Struct):
         """Raises InvalidArgument, InvalidJson."""
         if not self.Script or self.Script.isspace():
             raise InvalidArgument("a patch must have a 'Script'")
-        values = bytes(self.Values)
+        values = bytes_of(self.Values)
         if values == b"null":
             return PatchScript(self.Script)
         try:
@@ -63,42 +64,47 @@ decode_patch = msgspec.json.Decoder(PatchBody).decode
 
 def patch(request: Request) -> Reply:
     """Patch a document by a script. `test` writes nothing, `debug` returns what the script did."""
-    database = request.open_database().database
+    return run_patch(request, script_command, request.flag("test") or request.flag("debug"))
+
+
+def json_patch(request: Request) -> Reply:
+    """Patch a document by the operations of a JSON Patch."""
+    return run_patch(request, json_command, False)
+
+
+def script_command(request: Request) -> PatchCommand:
     try:
         body = decode_patch(request.body)
     except msgspec.ValidationError as error:
         raise InvalidArgument(f"the patch is not of the form {{\"Patch\": {{\"Script\": ...}}}}: {error}") from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
-    is_test = request.flag("test")
-    command = PatchCommand(
+    return PatchCommand(
         request.required("id"),
         body.Patch.as_script(),
         None if body.PatchIfMissing is None else body.PatchIfMissing.as_script(),
         expected_change_vector=request.etag(b"if-match"),
         skip_on_mismatch=request.flag("skippatchifchangevectormismatch"),
-        is_test=is_test,
+        is_test=request.flag("test"),
     )
-    is_debug = is_test or request.flag("debug")
-    return run_patch(database, command, is_debug)
 
 
-def json_patch(request: Request) -> Reply:
-    """Patch a document by the operations of a JSON Patch."""
-    database = request.open_database().database
-    command = PatchCommand(
+def json_command(request: Request) -> PatchCommand:
+    return PatchCommand(
         request.required("id"), JsonPatch.parse(request.body), expected_change_vector=request.etag(b"if-match")
     )
-    return run_patch(database, command, False)
 
 
-def run_patch(database: Database, command: PatchCommand, is_debug: bool) -> Reply:
+def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], is_debug: bool) -> Reply:
+    database = request.open_database().database
+
     async def large() -> Response:
+        command = await asyncio.to_thread(command_of, request)
         return await asyncio.to_thread(patch_answer, await database.prepare([command]), is_debug)
 
-    if is_large_document(database, command.id):
+    if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or is_large_document(database, request.text("id")):
         return large()
-    return Deferred(database.prepare([command]), lambda results: patch_answer(results, is_debug))
+    return Deferred(database.prepare([command_of(request)]), lambda results: patch_answer(results, is_debug))
 
 
 def patch_answer(results: Results, is_debug: bool) -> Response:

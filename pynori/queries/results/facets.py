@@ -15,6 +15,8 @@ from itertools import islice
 from operator import itemgetter
 from typing import TYPE_CHECKING, Any
 
+from pynori_core.base import let_go
+
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import QUERY_FACET_VALUES_MAX, QUERY_FACETS_MAX
 from pynori.queries import memory
@@ -418,6 +420,6 @@ class FirstTerms:
     def first(self) -> list[Term]:
         first = list(islice(heapq.merge(*self._runs, key=self._key, reverse=self._reverse), self._count))
         for run in self._runs:
-            gil.drop(run)
+            let_go(run)
         self._runs = [first]
         return first
