@@ -311,6 +311,7 @@ SCRIPT_SHORT_INPUT_SIZE_MAX: Final = 64 * KIB  # characters that go into such a 
 SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX: Final = 4 * MIB  # its memory, so that no text grows long; 0.4 are the program's
 SCRIPT_SHORT_CALLS_MAX: Final = 64  # such calls one after the other; a child makes more
 SCRIPT_MANY_SIZE_BYTES: Final = 64 * KIB  # documents of plain calls that go into one call of the engine
+SCRIPT_AHEAD_SIZE_BYTES_MAX: Final = 1 * MIB  # of a batch with which a child begins while the next one is read
 SCRIPT_MANY_PAUSE_BATCHES: Final = 7  # after calls that were not plain, so many batches go call by call
 SCRIPT_LOAD_ROUNDS_MAX: Final = 64  # repeats of one call, each with the documents for which the last one asked
 SCRIPT_LOADS_MAX: Final = 10_000  # documents that one call loads

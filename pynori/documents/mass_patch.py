@@ -60,7 +60,7 @@ class MassPatch:
     @property
     def is_independent(self) -> bool:
         """Whether a part may be prepared while the one before is still being written."""
-        return self._plain.is_simple and not self._script.paths
+        return (self._plain.is_simple or self._plain.is_proven) and not self._script.paths
 
     def prepare(self, ids: Sequence[str]) -> PatchedPart:
         """The patches of the first ids, up to PREPARE_GROUP_SIZE_BYTES_MAX of documents, read or made. Blocks."""

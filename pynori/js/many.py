@@ -2,12 +2,15 @@
 
 A plain call needs its document and the arguments, gives a value, and does nothing else: it loads, writes and throws
 nothing. Such calls do not depend on each other. They run as native steps (simple.py), or else in child processes side
-by side, many in one call of the engine. The caller makes the remaining calls one by one (bridge.py).
+by side, many in one call of the engine. Nobody can tell when they ran, so children may begin while the caller reads
+on. The caller makes the remaining calls one by one (bridge.py).
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections import deque
+from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 
 from pynori_core.encoding import has_fragile_number
 
@@ -15,6 +18,7 @@ from pynori.errors import JavaScriptError
 from pynori.js.engine import RUN_MANY, Program, ProgramCall
 from pynori.js.scripts import Scripts
 from pynori.limits import (
+    SCRIPT_AHEAD_SIZE_BYTES_MAX,
     SCRIPT_MANY_PAUSE_BATCHES,
     SCRIPT_MANY_SIZE_BYTES,
     SCRIPT_PART_SIZE_BYTES,
@@ -22,6 +26,8 @@ from pynori.limits import (
     SCRIPT_SHORT_INPUT_SIZE_MAX,
 )
 from pynori.runtime import jobs
+
+Answers = Callable[[], Sequence[bytes | JavaScriptError]]  # waits for the calls of some parts
 
 
 class PlainCalls:
@@ -36,17 +42,39 @@ class PlainCalls:
         self._steps = steps_of(program)
         self._is_proven = False  # the last calls in children were all plain
         self._pause = 0  # batches for which the children are not asked, since calls were not plain
+        self._begun: deque[tuple[Sequence[bytes], Answers]] = deque()
 
     @property
     def is_simple(self) -> bool:
         """Whether the script compiles to native steps. Such a script neither loads nor writes, and has no loops."""
         return self._steps is not None
 
+    @property
+    def is_proven(self) -> bool:
+        """Whether the last calls in children were all plain."""
+        return self._is_proven
+
+    def begin(self, documents: Sequence[bytes]) -> bool:
+        """Have a child begin with documents that `run` gets later, in the same order. False: that would not pay."""
+        if self.is_simple or not self._is_proven or len(documents) <= SCRIPT_SHORT_CALLS_MAX:
+            return False
+        if sum(map(len, documents)) > SCRIPT_AHEAD_SIZE_BYTES_MAX:
+            return False
+        calls = [self._call(part) for part in _parts(documents)]
+        self._begun.append((documents, self._scripts.begin(self._program, calls).result))
+        return True
+
     def run(self, documents: Sequence[bytes]) -> list[bytes]:
         """The JSON that each call gives; b"" where it was not made. Raises ScriptWouldBlock on the event loop.
 
         documents: JSON without line breaks.
         """
+        if self._begun:
+            begun, wait = self._begun.popleft()
+            assert begun == documents, "documents are run in the order in which they were begun"
+            results = _results(list(_parts(documents)), wait)
+            self._is_proven = all(results)
+            return results
         if len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
             return [b""] * len(documents)
         results = self._run_steps(documents)
@@ -84,15 +112,8 @@ class PlainCalls:
         return results + [b""] * (len(documents) - len(results))
 
     def _run_parts(self, parts: Sequence[Sequence[bytes]]) -> list[bytes]:
-        results = []
-        try:
-            answers = self._scripts.run_side_by_side(self._program, [self._call(part) for part in parts])
-        except JavaScriptError as error:
-            answers = [error] * len(parts)
-        for part, answer in zip(parts, answers, strict=True):
-            made = [] if isinstance(answer, JavaScriptError) else answer.split(b"\n")[1:]
-            results += made + [b""] * (len(part) - len(made))
-        return results
+        calls = [self._call(part) for part in parts]
+        return _results(parts, partial(self._scripts.run_side_by_side, self._program, calls))
 
     def _call(self, documents: Sequence[bytes]) -> ProgramCall:
         """The lines that `run_many` in prelude.js takes."""
@@ -102,6 +123,19 @@ class PlainCalls:
             always = has_fragile_number(self._arguments)
             exact = b"".join(b"x" if always or has_fragile_number(each) else b"-" for each in documents)
         return ProgramCall(RUN_MANY, b"\n".join((exact, text)))
+
+
+def _results(parts: Sequence[Sequence[bytes]], wait: Answers) -> list[bytes]:
+    """The JSON for each document of the parts; b"" where its call was not made."""
+    results = []
+    try:
+        answers = wait()
+    except JavaScriptError as error:
+        answers = [error] * len(parts)
+    for part, answer in zip(parts, answers, strict=True):
+        made = [] if isinstance(answer, JavaScriptError) else answer.split(b"\n")[1:]
+        results += made + [b""] * (len(part) - len(made))
+    return results
 
 
 def _parts(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:

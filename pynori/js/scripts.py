@@ -11,7 +11,7 @@ import asyncio
 import math
 from collections import OrderedDict
 from collections.abc import Sequence
-from concurrent.futures import ThreadPoolExecutor
+from concurrent.futures import Future, ThreadPoolExecutor
 from contextvars import copy_context
 from functools import partial
 from typing import Any
@@ -86,11 +86,12 @@ class Scripts:
         if asyncio._get_running_loop() is not None:
             raise ScriptWouldBlock
         share = max(1, math.ceil(len(calls) / SCRIPT_WORKERS_MAX))
-        others = [
-            self._threads.submit(copy_context().run, self.workers.run, program, calls[start : start + share])
-            for start in range(share, len(calls), share)
-        ]
+        others = [self.begin(program, calls[start : start + share]) for start in range(share, len(calls), share)]
         return self.workers.run(program, calls[:share]) + [answer for each in others for answer in each.result()]
+
+    def begin(self, program: Program, calls: Sequence[ProgramCall]) -> Future[list[bytes | JavaScriptError]]:
+        """As `run`, in a child, while the caller goes on. The calls belong to the caller's job."""
+        return self._threads.submit(copy_context().run, self.workers.run, program, calls)
 
     def run_fetching(self, program: Program, text: str | bytes, fetch: Fetch) -> bytes | JavaScriptError:
         """As in FetchingRunner. Raises ScriptWouldBlock on the event loop."""

@@ -172,7 +172,7 @@ def patching(
 
 
 class _Patching:
-    """The work of a patch. following: the ids of the next call, which a simple script prepares beside the writer."""
+    """The work of a patch. following: the ids of the next call, which a plain script prepares beside the writer."""
 
     def __init__(self, database: Database, script: PatchScript, threads: QueryThreads | None, details: bool) -> None:
         self._database = database

@@ -28,6 +28,10 @@ def borrow(size_bytes: int) -> Loan | None:
     return None if (account := _account()) is None else Loan(account, size_bytes)
 
 
+def is_limited() -> bool:
+    return _account() is not None
+
+
 def lets_batches_grow() -> bool:
     """Whether the documents at hand leave room for a larger batch."""
     return (account := _account()) is None or account.lent_bytes <= account.size_bytes_max // GROWTH_SHARE

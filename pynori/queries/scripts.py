@@ -137,6 +137,12 @@ class Expression:
         self._arguments = arguments
         self._scripts = scripts
 
+    def begin(self, rows: Sequence[Row]) -> bool:
+        """As in ScriptRunner."""
+        if self._plain is None or not self._plain.is_proven or not rows or any(row.kept for row in rows):
+            return False
+        return self._plain.begin([row.json or b"{}" for row in rows])
+
     def run(self, rows: Sequence[Row], further: Sequence[bytes] = ()) -> list[bytes]:
         """The JSON that it gives for each row. further: as in QueryScripts.run.
 

@@ -115,3 +115,21 @@ def test_a_write_to_a_part_that_was_prepared_ahead_is_not_lost(options: Any) -> 
         await database.close()
 
     uvloop.run(main())
+
+
+def test_a_call_that_was_prepared_ahead_sees_the_part_before_it(options: Any) -> None:
+    """The script is plain in the first part, and loads one of its documents in the second."""
+    query = parse("from A update { this.n = id(this).split('/')[1] == '150' ? load('a/7').n : -this.n }")
+
+    async def main() -> None:
+        database = await filled(options)
+        work: Any = patching(database, query, {}, QueryThreads())
+        work.following = IDS[100:]
+        await work(IDS[:100])
+        assert work._ahead is not None
+        work.following = []
+        await work(IDS[100:])
+        assert [database.get(id).body["n"] for id in ("a/7", "a/149", "a/150")] == [-8, -150, -8]
+        await database.close()
+
+    uvloop.run(main())

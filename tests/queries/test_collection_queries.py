@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from pynori.js.many import PlainCalls
+
 Run = Callable[[Any], None]
 
 
@@ -319,5 +321,26 @@ def test_what_a_query_finds_is_patched(desk: Run) -> None:
         state = await completed(desk, await desk.api.json("PATCH", "/databases/db/queries", body))
         assert state["Status"] == "Faulted" and "JavaScriptException" in state["Result"]["Type"], state
         await desk.api.json("PATCH", "/databases/db/queries", {"Query": {"Query": "from Users"}}, 400)
+
+    desk(test)
+
+
+def test_children_project_batches_while_the_next_are_read(desk: Run, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Results keep their order, also around a call that loads; a page ends where it should, and an error is told."""
+    begun: list[bool] = []
+    begin = PlainCalls.begin
+    monkeypatch.setattr(PlainCalls, "begin", lambda *given: begun.append(begin(*given)) or begun[-1])
+    select = "from Users as u select {{ N: u.N == 1500 ? {} : String(u.N) }}".format
+
+    async def test(desk: Any) -> None:
+        metadata = {"@metadata": {"@collection": "Users"}}
+        puts = [{"Type": "PUT", "Id": f"users/{n}", "Document": {"N": n, **metadata}} for n in range(3_000)]
+        await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": puts}, 201)
+        wanted = [7 if number == 1_500 else str(number) for number in range(3_000)]
+        for page, part in (("", wanted), (" limit 1200, 1100", wanted[1_200:2_300]), (" limit 900", wanted[:900])):
+            assert [each["N"] for each in await desk.results(select("load('users/7').N") + page)] == part
+        assert any(begun)
+        assert len(await desk.results(select("missing()") + " limit 1000")) == 1_000
+        assert "missing" in (await desk.ask(select("missing()") + " limit 1000, 1000", 500))["Message"]
 
     desk(test)

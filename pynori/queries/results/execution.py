@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.base import xxh3_64_of
 
-from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH
+from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import encode
 from pynori.queries.match.rows import Found, Row
@@ -27,7 +27,7 @@ from pynori.queries.results.filtering import Filter
 from pynori.queries.results.highlights import Highlightings
 from pynori.queries.results.includes import Includes
 from pynori.queries.results.loading import load_documents
-from pynori.queries.results.projection import MetadataOnly, Projector, WholeDocuments
+from pynori.queries.results.projection import MetadataOnly, Projector, ScriptResults, WholeDocuments
 from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
@@ -149,7 +149,7 @@ class Execution:
 
     def _all_results(self, between: bytes) -> Iterator[bytes]:
         """As `results` for a page without an end, with those of a batch joined."""
-        for rows in self._batches(self._found.rows):
+        for rows in self._ahead(self._batches(self._found.rows), list):
             made: list[bytes] = []
             for result in self._rendered(rows):
                 if not result:
@@ -202,7 +202,7 @@ class Execution:
         What is left out on the way is counted as skipped just before the next result. A client that goes on behind its
         results and the skipped ones misses none.
         """
-        for rows in self._batches(self._looked_at()):
+        for rows in self._ahead(self._batches(self._looked_at()), lambda batch: [row for row, _ in batch]):
             results = iter(self._rendered([row for row, passes in rows if passes]))
             for row, passes in rows:
                 if not self._counted(passes):
@@ -264,6 +264,19 @@ class Execution:
             yield batch
             if memory.lets_batches_grow():
                 size = min(QUERY_ROWS_BATCH, size * 8)
+
+    def _ahead(
+        self, batches: Iterator[list[Item]], rows_of: Callable[[list[Item]], list[Row]]
+    ) -> Iterator[list[Item]]:
+        """The same batches. While child processes project some, the next ones are read."""
+        projector = None if self._paged_late or memory.is_limited() else self._projector
+        waiting: deque[list[Item]] = deque()
+        for batch in batches:
+            waiting.append(batch)
+            goes_on = isinstance(projector, ScriptResults) and projector.begin(rows_of(batch))
+            while len(waiting) > (SCRIPT_WORKERS_MAX if goes_on else 0):
+                yield waiting.popleft()
+        yield from waiting
 
     def _rendered(self, rows: list[Row]) -> Iterable[bytes | list[bytes] | None]:
         """What the projection makes of each row."""

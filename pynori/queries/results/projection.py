@@ -61,6 +61,9 @@ class Projector(Protocol):
 class ScriptRunner(Protocol):
     """Runs an expression in JavaScript over rows. Its names are the source's alias and those of `load`."""
 
+    def begin(self, rows: Sequence[Row]) -> bool:
+        """Begin with rows that `run` gets later, in the same order. False: the caller gains nothing by reading on."""
+
     def run(self, rows: Sequence[Row]) -> list[bytes]: ...
 
 
@@ -367,6 +370,10 @@ class ScriptResults:
     def __init__(self, runner: ScriptRunner, sources: Sources) -> None:
         self._runner = runner
         self._sources = sources
+
+    def begin(self, rows: Sequence[Row]) -> bool:
+        """As in ScriptRunner, for `render`."""
+        return self._runner.begin([row for row in rows if row.json])
 
     def render(self, rows: Sequence[Row]) -> list[bytes | list[bytes] | None]:
         texts = [row.json for row in rows]
