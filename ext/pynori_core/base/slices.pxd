@@ -4,5 +4,6 @@ A thread that wakes on a busy processor waits until the slice of the running one
 6.12 one with a shorter slice goes first. It gets no more time in all, and needs no privilege. Older kernels ignore it.
 """
 
-# For the calling thread, and not those that it starts. Does nothing unless the process has called use_short_slices.
+# For the calling thread, and not those that it starts. Does nothing unless the process has called use_short_slices,
+# nor in a thread with a lower priority than the process's first one.
 cdef void slice_shorten() noexcept nogil

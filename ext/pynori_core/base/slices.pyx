@@ -5,6 +5,7 @@ from libc.stdint cimport uint32_t, uint64_t
 cdef extern from *:
     """
     #include <sched.h>
+    #include <sys/resource.h>
     #include <sys/syscall.h>
     #include <unistd.h>
 
@@ -15,6 +16,8 @@ cdef extern from *:
         } own = {0};
         /* An operator's policy or raised priority stays: the flag would take it from the threads that follow. */
         if (syscall(SYS_sched_getattr, 0, &own, sizeof own, 0) || own.policy != SCHED_OTHER || own.nice < 0) return;
+        /* Nobody waits for a thread that stands back, such as the journal of an index. It would displace its writer. */
+        if (own.nice > getpriority(PRIO_PROCESS, (id_t)getpid())) return;
         own.flags = RESET_ON_FORK;
         own.runtime = slice_ns;
         syscall(SYS_sched_setattr, 0, &own, 0);
