@@ -9,7 +9,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.index cimport sort_bytes
 from pynori_core.trees cimport (
-    PUT_UPSERT, Cursor, cursor_init, cursor_next, cursor_seek, cursor_value, finger_get, tree_delete, tree_put,
+    PUT_UPSERT, Cursor, cursor_init, cursor_next, cursor_seek, cursor_value, finger_delete, finger_get, tree_delete,
+    tree_put,
 )
 
 cdef enum:
@@ -210,7 +211,7 @@ cdef int job_end(Reduction* reduction, const Job* job, const Value* row, bint fa
 # ---- the end
 
 cdef int reduction_end(Reduction* reduction) noexcept nogil:
-    """Drop the groups without rows, note which are broken, and sort all by key."""
+    """Drop the groups without rows, note which are broken, and sort all by key. Each tree is walked in its order."""
     cdef ChangedGroup* group
     cdef size_t index
     cdef int code = OK
@@ -222,13 +223,19 @@ cdef int reduction_end(Reduction* reduction) noexcept nogil:
         reduction.by_key[index] = SortItem(0, group.key, <uint32_t>group.key_size, <uint32_t>index)
         if group.record.rows == 0:
             code = ((partials_drop(reduction.state, group.id) if levels_of(group) else OK)
-                    or group_drop(reduction.state, group.id, group.key, group.key_size))
+                    or finger_delete(&reduction.state.groups, group.id, GROUP_SIZE))
         elif group.record.broken != group.failed:
             group.record.broken = group.failed
             code = group_write(reduction.state, group.id, &group.record, group.key, group.key_size)
         if code != OK:
             return code
-    return OK if sort_bytes(reduction.by_key, reduction.count, 0) == OK else reduce_no_memory(reduction.state)
+    if sort_bytes(reduction.by_key, reduction.count, 0) != OK:
+        return reduce_no_memory(reduction.state)
+    for index in range(reduction.count):
+        group = &reduction.groups[reduction.by_key[index].index]
+        if code == OK and group.record.rows == 0:
+            code = key_drop(reduction.state, group.key, group.key_size)
+    return code
 
 
 cdef int partials_drop(ReduceState* state, const uint8_t* group) noexcept nogil:

@@ -162,9 +162,8 @@ cdef int group_update(ReduceState* state, const uint8_t* group, const GroupRecor
     return code
 
 
-cdef int group_drop(ReduceState* state, const uint8_t* group, const uint8_t* key, size_t key_size) noexcept nogil:
+cdef int key_drop(ReduceState* state, const uint8_t* key, size_t key_size) noexcept nogil:
+    """The key of a group that is gone."""
     cdef uint8_t listed[KEY_LISTED_ROOM]
-    cdef int code = finger_delete(&state.groups, group, GROUP_SIZE)
-    if code == OK and state.next_group:
-        code = finger_delete(&state.keys, listed, key_listed(key, key_size, listed))
+    cdef int code = finger_delete(&state.keys, listed, key_listed(key, key_size, listed)) if state.next_group else OK
     return reduce_corrupt(state, b"X12 violated: no key leads to a group") if code == E_NOT_FOUND else code
