@@ -262,7 +262,7 @@ def test_a_checkpoint_syncs_in_steps_beside_commits() -> None:
                     txn.allocate(type=PLAIN)
 
         with Env.create(disk := SimDisk()) as env:
-            commit(800)
+            commit(3200)  # 25 MB
             first = disk.calls
             disk.hook(lambda _: commit(1) if commits_beside else None)
             env.checkpoint()

@@ -5,7 +5,7 @@
 3. write the newest version <= L of every dirty page, in page order; sync; read back the catalog and the roots;
 4. write both copies of the header, one after the other; sync and read back each;
 5. let slots point to the map again, retire the versions, recycle journals.
-Only after 4 may anything be forgotten. While commits go on, step 3 syncs after each batch, so that they wait less.
+Only after 4 may anything be forgotten. While commits go on, step 3 syncs every few megabytes, so that they wait less.
 """
 
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
@@ -19,6 +19,7 @@ from pynori_core.base cimport (
 
 cdef enum:
     READER_POLL_US = 500           # readers take no lock, so nobody tells when the last old one leaves
+    SYNC_STEP_PAGES = 1024         # between two syncs beside commits; smaller steps slow these and spare them no wait
     BYTES_PER_CHECKPOINTED_BYTE = 4  # journal bytes before the next checkpoint, per byte that the last one wrote
 
 cdef struct PageBatch:             # versions on their way to the data file
@@ -114,6 +115,7 @@ cdef int flush_versions(Env* env, uint64_t limit, uint64_t* pages, ErrorDetail* 
     cdef PageVersion* version
     cdef uint64_t page = scratch_next_dirty(&env.scratch, 0)
     cdef uint64_t commits = atomic_load64(&env.commits)
+    cdef uint64_t synced = 0
     cdef int result = OK
     batch.count = batch.written = 0
     while page != UINT64_MAX and result == OK:
@@ -122,7 +124,9 @@ cdef int flush_versions(Env* env, uint64_t limit, uint64_t* pages, ErrorDetail* 
                 and batch_add(env, &batch, version):
             result = batch_write(env, &batch, error)
             # A commit would wait behind all that one large sync gives to the disk.
-            if result == OK and (disk_is_shared() or atomic_load64(&env.commits) != commits):
+            if result == OK and (disk_is_shared() or (
+                    batch.written - synced >= SYNC_STEP_PAGES and atomic_load64(&env.commits) != commits)):
+                synced = batch.written
                 result = sync_step(env, error)
         page = scratch_next_dirty(&env.scratch, page + 1)
     result = result or batch_write(env, &batch, error)
