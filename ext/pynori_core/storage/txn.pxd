@@ -60,7 +60,7 @@ cdef void txn_release(Txn* txn) noexcept nogil
 # Tells the disk that these pages will be read soon. A hint: costs a system call, waits for nothing.
 cdef void txn_prefetch(Txn* txn, uint64_t page, uint32_t pages) noexcept nogil
 
-# For env.pyx. Undoes every change of the write transaction.
+# For commit.pyx. Undoes every change of the write transaction.
 cdef void txn_undo(Txn* txn) noexcept nogil
 # Ends the executing half: checks every changed page, leaves one version a page, and hands out their list (linked by
 # next).
