@@ -1,10 +1,20 @@
 """Hints: a read by id that knows where it found the row last time gives what a read without hints gives, always."""
 
+import gc
+import os
 import random
 from pathlib import Path
 
 import pytest
-from pynori_core.documents import Batch, DocumentReader, DocumentSnapshot, DocumentStore
+from pynori_core.documents import (
+    Batch,
+    DocumentReader,
+    DocumentSnapshot,
+    DocumentStore,
+    hints_memory,
+    limit_hints,
+    release_quiet_hints,
+)
 from pynori_core.writer import DocumentWriter
 
 DATABASE_ID = bytes(range(16))
@@ -84,3 +94,63 @@ def test_reads_agree_with_a_dictionary(tmp_path: Path, seed: int) -> None:
         store.close()
         store = DocumentStore.open(directory, "A")
     store.close()
+
+
+def filled(count: int) -> DocumentStore:
+    store = DocumentStore.create(None, DATABASE_ID, "A", in_memory=True)
+    writer = DocumentWriter(store)
+    write(writer, {f"users/{number}": number for number in range(count)})
+    writer.close()
+    return store
+
+
+def read_all(store: DocumentStore, count: int) -> None:
+    reader = DocumentReader(store)
+    assert [number_of(reader.get(f"users/{number}")) for number in range(count)] == list(range(count))
+
+
+def test_tables_share_a_limit_and_a_quiet_database_leaves_its_part() -> None:
+    gc.collect()
+    release_quiet_hints()
+    release_quiet_hints()
+    first, second = filled(10_000), filled(10_000)
+    limit_hints(256 * 1024)
+    try:
+        read_all(first, 10_000)
+        read_all(second, 10_000)
+        assert hints_memory() == 256 * 1024
+        release_quiet_hints()
+        read_all(first, 1)
+        release_quiet_hints()
+        assert hints_memory() == 256 * 1024
+        release_quiet_hints()
+        assert hints_memory() == 0
+        read_all(second, 10_000)
+        assert hints_memory() == 256 * 1024
+        limit_hints()
+        read_all(first, 10_000)
+        assert hints_memory() >= 512 * 1024
+    finally:
+        limit_hints()
+        first.close()
+        second.close()
+    del first, second
+    assert hints_memory() == 0
+
+
+def test_a_child_of_a_fork_counts_its_own_tables_alone() -> None:
+    inherited = filled(10_000)
+    read_all(inherited, 10_000)
+    if not (child := os.fork()):
+        try:
+            own = filled(10_000)
+            read_all(own, 10_000)
+            del inherited
+            counted = hints_memory()
+            release_quiet_hints()
+            release_quiet_hints()
+            os._exit((counted, hints_memory()) != (256 * 1024, 0))
+        finally:
+            os._exit(2)
+    assert os.waitpid(child, 0)[1] == 0
+    inherited.close()

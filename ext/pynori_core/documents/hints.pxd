@@ -5,7 +5,8 @@ the row whether it is of the wanted id: of one id at most one row is alive in a 
 the answer, and one that does not sends the reader down the tree. So nothing invalidates hints, writers do not know of
 them, and two halves of different hints, as threads may leave them, do no harm.
 
-Readers fill the table. It grows with what is read, four hints to a cache line, up to HINTS_BYTES_MAX.
+Readers fill the table, four hints to a cache line. It grows with what is read, up to HINTS_BYTES_MAX and within a limit
+for the whole process, and shrinks again when nobody reads.
 """
 
 from libc.stdint cimport uint32_t, uint64_t
@@ -14,7 +15,7 @@ from pynori_core.base cimport Mutex
 
 cdef enum:
     HINTS_BYTES_FIRST = 65536
-    HINTS_BYTES_MAX = 67108864         # of the newest table; all older ones together have a third of it
+    HINTS_BYTES_MAX = 67108864         # of one table
 
 cdef struct Hint:
     uint64_t row_id
@@ -22,7 +23,8 @@ cdef struct Hint:
     uint32_t offset                    # where its entry began in it; 0: not known
 
 cdef struct HintTable:
-    HintTable* older                   # a reader may still be looking at it; freed with the Hints
+    HintTable* older                   # the next smaller one
+    HintTable* newer                   # one that was left has no memory, but stays mapped for the readers in it
     uint64_t size_bytes
     uint64_t bucket_mask
     uint64_t filled                    # places taken; atomic
@@ -30,8 +32,11 @@ cdef struct HintTable:
 
 cdef struct Hints:
     HintTable* table                   # atomic; NULL until the first hint
-    Mutex mutex                        # who makes a table
+    Mutex mutex                        # who changes the table
     uint64_t owner                     # tells this opening of a database from all others of the process
+    uint32_t is_used                   # since the last call of release_quiet_hints; atomic
+    Hints* next                        # in the list of the process
+    Hints** link                       # what points to it there
 
 cdef void hints_init(Hints* hints) noexcept nogil
 cdef void hints_release(Hints* hints) noexcept nogil
