@@ -444,6 +444,7 @@ FILES_RESERVED_PERCENT: Final = 15  # for connections: no database or index is o
 DATABASE_REOPENS_MAX: Final = 1  # times that a database is opened again after a failed sync
 MEMORY_QUIET_MS: Final = 5_000  # without writes to speak of, after which a database or an index gives its memory back
 MEMORY_POLL_MS: Final = 500  # the same while memory is short
+MEMORY_HEAP_KEPT_SIZE_BYTES: Final = 8 * MIB  # of free memory at the end of each of the allocator's heaps
 GARBAGE_POLL_MS: Final = 500  # between two looks for a moment to collect all garbage
 GARBAGE_BUSY_BLOCKS: Final = 50_000  # objects beyond the usual ones, which tell that a large request is at work
 GARBAGE_WAIT_MS: Final = 30_000  # a collection waits so long for their end

@@ -11,8 +11,15 @@ from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
-from pynori_core.documents import release_quiet_texts, text_hits
-from pynori_core.storage import decrypted_memory, page_budget, page_memory, release_quiet_memory, set_page_budget
+from pynori_core.documents import hints_memory, limit_hints, release_quiet_hints, release_quiet_texts, text_hits
+from pynori_core.storage import (
+    decrypted_memory,
+    limit_free_heaps,
+    page_budget,
+    page_memory,
+    release_quiet_memory,
+    set_page_budget,
+)
 
 from pynori import limits
 from pynori.config import Settings
@@ -31,6 +38,8 @@ class MemoryBudget:
     def __init__(self, settings: Settings) -> None:
         self._size_bytes = budget_bytes(settings)
         set_page_budget(self._size_bytes // 2)
+        limit_hints(self._size_bytes // 8)
+        limit_free_heaps(limits.MEMORY_HEAP_KEPT_SIZE_BYTES)
 
     async def run(self) -> None:
         """Give memory back every MEMORY_QUIET_MS, and sooner while pages fill half of their part. Until cancelled."""
@@ -40,6 +49,7 @@ class MemoryBudget:
                 if page_memory() > page_budget() // 2:
                     break
             release_quiet_texts()
+            await asyncio.to_thread(release_quiet_hints)
             await asyncio.to_thread(release_quiet_memory)
 
     def families(self) -> Iterator[Metric]:
@@ -48,6 +58,7 @@ class MemoryBudget:
             ("pages_budget", "The part of the budget that changed pages share.", page_budget()),
             ("pages", "Memory that all databases and indexes hold for changed pages.", page_memory()),
             ("decrypted", "Memory that encrypted databases and indexes hold for read pages.", decrypted_memory()),
+            ("hints", "Memory that all databases hold to find documents by id again.", hints_memory()),
             ("private", "Resident memory of the process without mapped files.", resources.private_bytes()),
         ):
             yield GaugeMetricFamily(f"pynori_memory_{name}_bytes", sentence, value=value)

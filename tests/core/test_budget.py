@@ -1,7 +1,10 @@
 """Environments share one budget of memory, give it back when they are quiet, and lose nothing by either."""
 
 import contextlib
+import os
 import random
+import subprocess
+import sys
 import threading
 import time
 from collections.abc import Iterator
@@ -157,3 +160,31 @@ def test_memory_goes_while_others_write_read_and_close(tmp_path: Path, seed: int
             done.set()
             set_page_budget(0)
         releasing.result()
+
+
+BUSY_THREADS = """
+import threading
+from pynori_core.storage import limit_free_heaps, release_quiet_memory
+from pynori.runtime.resources import private_bytes
+
+def work():
+    blocks = [b"x" * (1 << 20) for _ in range(30)]
+    together.wait()
+
+limit_free_heaps(1 << 20)
+large = bytes(30 << 20)  # when it goes, glibc would raise its thresholds
+del large
+before, together = private_bytes(), threading.Barrier(4)
+threads = [threading.Thread(target=work) for _ in range(4)]
+for each in threads:
+    each.start()
+for each in threads:
+    each.join()
+release_quiet_memory()
+print(private_bytes() - before)
+"""
+
+
+@pytest.mark.skipif("LD_PRELOAD" in os.environ, reason="a sanitizer has an allocator of its own")
+def test_the_heaps_of_other_threads_keep_little_of_a_busy_moment() -> None:
+    assert int(subprocess.check_output([sys.executable, "-c", BUSY_THREADS])) < 16 * MIB

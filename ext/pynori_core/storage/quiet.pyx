@@ -9,16 +9,31 @@ cdef extern from *:
     #ifdef __GLIBC__
     #include <malloc.h>
     static void pyn_trim_heap(void) { malloc_trim(0); }
+    static void pyn_limit_heaps(int kept_bytes) {
+        mallopt(M_TRIM_THRESHOLD, kept_bytes);
+        mallopt(M_MMAP_THRESHOLD, 32 << 20);  /* its most, to which it no longer rises by itself */
+        mallopt(M_MXFAST, 0);                 /* a small block on these lists keeps all below it from the end */
+    }
     #else
     static void pyn_trim_heap(void) {}  /* musl gives free memory back by itself */
+    static void pyn_limit_heaps(int kept_bytes) { (void)kept_bytes; }
     #endif
     """
     void trim_heap "pyn_trim_heap"() noexcept nogil
+    void limit_heaps "pyn_limit_heaps"(int kept_bytes) noexcept nogil
 
 cdef enum:
     TRICKLE_SHARE = 64             # who logs less than this part of the memory that it holds counts as quiet,
     TRICKLE_HELD_BYTES = 8388608   # if it holds enough to be worth a checkpoint
     QUIET_READER_WAIT_MS = 20      # for older readers; the next call tries again
+
+
+def limit_free_heaps(int kept_bytes):
+    """Let each of the allocator's heaps keep so much free memory at its end. For a process that Pynori owns.
+
+    glibc has eight heaps for each processor, lets each keep up to 64 MB there, and trims the end of the first alone.
+    """
+    limit_heaps(kept_bytes)
 
 
 def release_quiet_memory():
