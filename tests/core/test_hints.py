@@ -138,6 +138,7 @@ def test_tables_share_a_limit_and_a_quiet_database_leaves_its_part() -> None:
     assert hints_memory() == 0
 
 
+@pytest.mark.skipif(os.environ.get("PYNORI_VARIANT") == "tsan", reason="it lets no child of a fork start threads")
 def test_a_child_of_a_fork_counts_its_own_tables_alone() -> None:
     inherited = filled(10_000)
     read_all(inherited, 10_000)

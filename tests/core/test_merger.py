@@ -308,7 +308,7 @@ def test_readers_see_whole_batches_only(writer: DocumentWriter, store: DocumentS
 
 KILLED = """
 import sys, os
-sys.path[:0] = [{ext!r}, {root!r}]
+sys.path[:] = {path!r}
 from pynori.runtime import codecs
 from pynori_core.documents import DocumentStore
 from pynori_core.writer import DocumentWriter
@@ -335,8 +335,7 @@ for number in range(4):
 @pytest.mark.parametrize("delay_ms", [150, 400])
 def test_a_kill_loses_nothing_that_was_answered(tmp_path: Path, delay_ms: int) -> None:
     """SIGKILL in mid-write: every acknowledged batch is there whole, and no batch is there in part."""
-    root = Path(__file__).resolve().parents[2]
-    script = KILLED.format(ext=str(root / "ext"), root=str(root), directory=str(tmp_path / "db"))
+    script = KILLED.format(path=sys.path, directory=str(tmp_path / "db"))
     process = subprocess.Popen([sys.executable, "-c", script], stdout=subprocess.PIPE)
     assert process.stdout is not None
     first = process.stdout.readline()

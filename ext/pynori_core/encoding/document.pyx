@@ -20,7 +20,6 @@ cdef extern from "pynori_number.h":
     size_t put_integer "pyn_put_integer"(int64_t value, uint8_t* target) noexcept nogil
     size_t put_decimal "pyn_put_decimal"(int64_t mantissa, int scale, uint8_t* target) noexcept nogil
     size_t put_double "pyn_put_double"(double value, uint8_t* target) noexcept nogil
-    const int64_t DECIMAL_END "PYN_DECIMAL_END"
 
 cdef extern from "Python.h":
     const char* PyUnicode_AsUTF8AndSize(object text, Py_ssize_t* size) except NULL

@@ -9,11 +9,11 @@ Decrypted pages (`window.pyx`) take up to half of the budget.
 Without a budget, and with a limit of its own, an environment has `scratch_bytes_max` alone.
 """
 
-from libc.stdint cimport uint64_t
+from libc.stdint cimport uint32_t, uint64_t
 
 from pynori_core.base cimport (
-    ForkMark, Mutex, atomic_load64, atomic_store64, condition_broadcast, fork_watch, max64, mutex_init, mutex_lock,
-    mutex_unlock,
+    ForkMark, Mutex, atomic_load32, atomic_load64, atomic_store64, condition_broadcast, fork_watch, max64, mutex_init,
+    mutex_lock, mutex_unlock,
 )
 
 cdef enum:
@@ -77,13 +77,15 @@ cdef bint budget_is_tight(Env* env, uint64_t size_bytes) noexcept nogil:
 cdef void budget_count(Env* env, PageVersion* version) noexcept nogil:
     """Counts the pages of a transaction that had no image in memory. For the journal step, before it publishes."""
     cdef Member* member = <Member*>env
+    cdef uint32_t flags
     if member.counted_since != env.whole_limit:
         member.counted_since = env.whole_limit
         member.pages_new = member.pages_changed = 0
     while version != NULL:
-        if version.older == NULL and not version.flags & VERSION_FREED:
-            member.pages_new += (version.flags & VERSION_FRESH) != 0
-            member.pages_changed += (version.flags & VERSION_FRESH) == 0
+        flags = atomic_load32(&version.flags)
+        if version.older == NULL and not flags & VERSION_FREED:
+            member.pages_new += (flags & VERSION_FRESH) != 0
+            member.pages_changed += (flags & VERSION_FRESH) == 0
         version = version.next
 
 

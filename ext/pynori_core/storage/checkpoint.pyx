@@ -204,7 +204,7 @@ cdef int read_back(Env* env, uint64_t page, uint64_t limit, const uint8_t** imag
     """Compares a page that was just written with its image, which is left in `image`; NULL when it was not written."""
     cdef PageVersion* version
     image[0] = NULL
-    if page >= env.pager.file_pages or scratch_slot(&env.scratch, page) == NULL:
+    if page >= atomic_load64(&env.pager.file_pages) or scratch_slot(&env.scratch, page) == NULL:
         return OK
     version = version_at(env, page, limit)
     if version == NULL or not atomic_load32(&version.flags) & VERSION_FLUSHED or version.data == NULL:

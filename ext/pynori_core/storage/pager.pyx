@@ -38,12 +38,16 @@ cdef void pager_identify(Pager* pager, const uint8_t* env_id) noexcept nogil:
 
 
 cdef int pager_map(Pager* pager, ErrorDetail* error) noexcept nogil:
+    return pager_map_for(pager, pager.file_pages, error)
+
+
+cdef int pager_map_for(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept nogil:
     cdef PagerMap* map = <PagerMap*>calloc(1, sizeof(PagerMap))
     cdef int result
     if map == NULL:
         return disk_error(error, ENOMEM, b"map", DATA_NAME, 0)
     map.size_bytes = PAGER_WINDOW_BYTES_MIN
-    while map.size_bytes < (pager.file_pages << PAGE_SHIFT) * 2:
+    while map.size_bytes < (pages << PAGE_SHIFT) * 2:
         map.size_bytes *= 2
     if pager.cipher == NULL:
         result = pager.disk.map(pager.file, map.size_bytes, &map.base)
@@ -99,7 +103,7 @@ cdef int pager_grow(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept n
     if result != 0:
         return disk_error(error, result, b"grow", DATA_NAME, target << PAGE_SHIFT)
     if pager.map != NULL and target << PAGE_SHIFT > pager.map.size_bytes:
-        result = pager_map_larger(pager, target, error)
+        result = pager_map_for(pager, target, error)
         if result != OK:
             return result
     atomic_store64(&pager.file_pages, target)
@@ -109,15 +113,6 @@ cdef int pager_grow(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept n
 cdef int pager_allocate(Pager* pager, uint64_t pages) noexcept nogil:
     cdef int result = 0 if pager.seals == NULL else seals_grow(<Seals*>pager.seals, pages)
     return result or pager.disk.allocate(pager.file, pages << PAGE_SHIFT)
-
-
-cdef int pager_map_larger(Pager* pager, uint64_t pages, ErrorDetail* error) noexcept nogil:
-    cdef uint64_t before = pager.file_pages
-    cdef int result
-    pager.file_pages = pages
-    result = pager_map(pager, error)
-    pager.file_pages = before
-    return result
 
 
 # Page images.
@@ -153,7 +148,7 @@ cdef int pager_check_image(Pager* pager, uint64_t page, const uint8_t* data, Err
     if not page_type_known(header.type):
         return corrupt(page, b"has an unknown type", error)
     if page_traits(header.type).run:
-        if header.run_pages == 0 or header.run_pages > pager.file_pages - page:
+        if header.run_pages == 0 or header.run_pages > atomic_load64(&pager.file_pages) - page:
             return corrupt(page, b"is a run that leaves the file", error)
         return OK
     if header.hash != hash64(data + 8, PAGE_SIZE - 8, page_seed(pager, page)):

@@ -201,13 +201,14 @@ cdef void encode_run_page(PageWriter* writer, PageVersion* version) noexcept nog
     cdef uint64_t offset = <uint64_t>(version.data - version.run.data) if version.run != NULL else 0
     cdef const PageHeader* header = <const PageHeader*>(version.data - offset)
     cdef uint64_t end = sizeof(PageHeader) + header.value_size
-    cdef uint32_t start = 0 if version.flags & VERSION_RAW else HASH_SIZE
+    cdef uint32_t start = 0 if atomic_load32(&version.flags) & VERSION_RAW else HASH_SIZE
     if end > offset:
         range_add(writer, start, <uint32_t>(end - offset) if end - offset < PAGE_SIZE else PAGE_SIZE)
 
 
 cdef void encode_version(Share* share, PageWriter* writer, PageVersion* version) noexcept nogil:
     cdef PageVersion* older = version.older
+    cdef uint32_t flags = atomic_load32(&version.flags)
     writer.entry = <PageEntry*>writer.position
     writer.position += sizeof(PageEntry)
     writer.range = NULL
@@ -215,12 +216,12 @@ cdef void encode_version(Share* share, PageWriter* writer, PageVersion* version)
     writer.entry.page = version.page
     writer.entry.range_count = 0
     writer.entry.flags = ENTRY_WHOLE
-    if version.run != NULL or version.flags & VERSION_RAW \
+    if version.run != NULL or flags & VERSION_RAW \
             or not page_traits((<const PageHeader*>version.data).type).by_ranges:
-        if version.flags & VERSION_RAW:
+        if flags & VERSION_RAW:
             writer.entry.flags |= ENTRY_RAW
         encode_run_page(writer, version)
-    elif version.flags & VERSION_FRESH or older == NULL \
+    elif flags & VERSION_FRESH or older == NULL \
             or atomic_load32(&older.flags) & VERSION_FREED \
             or older.logged_whole <= share.whole_limit:
         encode_page(writer, version, ZEROS)

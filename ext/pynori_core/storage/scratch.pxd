@@ -65,7 +65,7 @@ cdef struct PageVersion:           # 128 bytes, two cache lines; the second one 
     RunBuffer* run                 # owner of `data`, or NULL when the pool is
     PageVersion* next              # in the list of its transaction, later in the retire queue or the pool
     uint32_t savepoint             # savepoint number at its last copy, see txn_savepoint
-    uint32_t flags                 # VersionFlag; changed atomically once the transaction is sealed
+    uint32_t flags                 # VersionFlag; atomic once it is linked into a slot
     uint16_t note_count            # or NOTES_ALL
     uint16_t padding
     # Outside of these it is the same as the version below it, of another transaction: ascending, apart from each other.

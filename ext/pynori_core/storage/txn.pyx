@@ -423,7 +423,7 @@ cdef void unlink_version(Env* env, PageVersion* version) noexcept nogil:
     cdef void** slot = scratch_slot(&env.scratch, version.page)
     if version.older != NULL:
         atomic_store_pointer(slot, version.older)
-    elif version.flags & VERSION_MAP_VERIFIED:
+    elif atomic_load32(&version.flags) & VERSION_MAP_VERIFIED:
         atomic_store_pointer(slot, <void*>SLOT_VERIFIED)
     else:
         atomic_store_pointer(slot, <void*>SLOT_UNVERIFIED)
@@ -502,7 +502,7 @@ cdef void txn_release(Txn* txn) noexcept nogil:
 cdef bint image_sound(Txn* txn, PageVersion* version) noexcept nogil:
     """What every page must satisfy is asserted once more before it is written."""
     cdef const PageHeader* header = <const PageHeader*>version.data
-    if version.flags & VERSION_RAW:
+    if atomic_load32(&version.flags) & VERSION_RAW:
         return True
     if header.page != version.page or header.txn_id != txn.id \
             or header.env_id_short != (<Env*>txn.env).pager.env_id_short:
@@ -553,16 +553,16 @@ cdef int txn_finish(Txn* txn, PageVersion** first, uint64_t* pages) noexcept nog
 cdef bint finish_version(Env* env, PageVersion* version) noexcept nogil:
     """True: it stays, above a version of an older transaction. False: it lies below one that stays, or says nothing."""
     cdef PageVersion* older = version.older
-    if version.flags & VERSION_COVERED:
+    if atomic_load32(&version.flags) & VERSION_COVERED:
         scratch_drop_data(&env.scratch, version)
         return False
     while older != NULL and older.txn_id == version.txn_id:
-        older.flags |= VERSION_COVERED
-        if older.older == NULL and older.flags & VERSION_MAP_VERIFIED:
-            version.flags |= VERSION_MAP_VERIFIED
+        atomic_or32(&older.flags, VERSION_COVERED)     # readers look at the flags on their way down
+        if older.older == NULL and atomic_load32(&older.flags) & VERSION_MAP_VERIFIED:
+            atomic_or32(&version.flags, VERSION_MAP_VERIFIED)
         older = older.older
     atomic_store_pointer(<void**>&version.older, older)
-    if version.flags & VERSION_FREED and older == NULL:
+    if atomic_load32(&version.flags) & VERSION_FREED and older == NULL:
         unlink_version(env, version)
         return False
     return True

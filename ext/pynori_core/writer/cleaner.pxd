@@ -32,7 +32,7 @@ cdef struct CleanPass:
 cdef struct Cleaner:
     uint64_t documents                 # as of the last transaction
     uint64_t tombstones
-    uint64_t dead                      # rows that are stored and not alive
+    uint64_t dead                      # rows that are stored and not alive; atomic
     uint64_t deleted                   # of them, those that nothing replaced; tombstones, when the database was opened
     bint counted
     uint64_t due                       # dead rows to delete beside the writing, saved up for a step

@@ -3,7 +3,7 @@
 from libc.stdint cimport uint64_t
 from libc.string cimport memset
 
-from pynori_core.base cimport E_NOT_FOUND, OK, atomic_add64, max64, min64
+from pynori_core.base cimport E_NOT_FOUND, OK, atomic_add64, atomic_store64, max64, min64
 from pynori_core.documents cimport rows_counted_all
 from pynori_core.storage cimport TreeHeader
 from pynori_core.trees cimport CLEAN_BAR_ALL, CLEAN_BAR_STRICT, table_clean, tree_header
@@ -19,7 +19,7 @@ cdef void cleaner_count(Cleaner* cleaner, Table* items, const DatabaseState* sta
     cdef const TreeHeader* header = tree_header(&items.rows)
     cdef uint64_t alive = rows_counted_all(state)
     cdef uint64_t kept = alive - state.tombstones - state.versions     # extensions weigh as documents do
-    cleaner.dead = header.entries - alive if header != NULL and header.entries > alive else 0
+    atomic_store64(&cleaner.dead, header.entries - alive if header != NULL and header.entries > alive else 0)
     if not cleaner.counted:
         cleaner.counted = True
         cleaner.deleted = state.tombstones
