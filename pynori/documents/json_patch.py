@@ -93,7 +93,7 @@ def apply_operation(document: Any, operation: PatchOperation) -> Any:
 
 
 def apply_add(document: Any, operation: PatchOperation) -> Any:
-    return add(document, operation.path, operation.value)
+    return add(document, operation.path, fixed(operation.value))
 
 
 def apply_remove(document: Any, operation: PatchOperation) -> Any:
@@ -104,9 +104,9 @@ def apply_remove(document: Any, operation: PatchOperation) -> Any:
 
 def apply_replace(document: Any, operation: PatchOperation) -> Any:
     if not operation.path:
-        return operation.value
+        return fixed(operation.value)
     holder, key = locate(document, operation.path)
-    holder[key] = operation.value
+    holder[key] = fixed(operation.value)
     return document
 
 
@@ -120,7 +120,7 @@ def apply_move(document: Any, operation: PatchOperation) -> Any:
 
 
 def apply_copy(document: Any, operation: PatchOperation) -> Any:
-    return add(document, operation.path, closed(resolve(document, operation.source))[""])
+    return add(document, operation.path, fixed(resolve(document, operation.source)))
 
 
 def apply_test(document: Any, operation: PatchOperation) -> Any:
@@ -147,6 +147,11 @@ def opened(value: Any) -> Any:
 def closed(value: Any) -> Document:
     """A copy in the engine's form, under the empty name."""
     return Document.from_python({"": value})
+
+
+def fixed(value: Any) -> Any:
+    """The value in a form that later operations cannot change."""
+    return closed(value)[""] if isinstance(value, dict | list) else value
 
 
 def add(document: Any, path: tuple[str, ...], value: Any) -> Any:

@@ -79,10 +79,6 @@ class CheckCommand:
 class DocumentPatch(Protocol):
     """A patch without a script: changes the JSON of a document. Raises PynoriError."""
 
-    @property
-    def is_long(self) -> bool:
-        """Whether it belongs in a thread, however small the document is."""
-
     def apply(self, document: bytes) -> bytes: ...
 
 

@@ -15,6 +15,7 @@ from functools import partial
 from pynori_core.base import EngineError, bytes_of
 from pynori_core.documents import Batch, CommandResult, guid
 
+from pynori.documents.json_patch import JsonPatch
 from pynori.documents.kinds import ExtensionCommand
 from pynori.documents.patch import (
     CREATED,
@@ -129,7 +130,8 @@ class Patcher:
             result.writes = outcome.writes
             result.loads = [id for id, _ in outcome.references]
         else:
-            result.document = await gil.run(is_large or script.is_long, partial(script.apply, before))
+            is_long = is_large or (isinstance(script, JsonPatch) and script.is_long)
+            result.document = await gil.run(is_long, partial(script.apply, before))
         is_large = is_large or len(result.document) > LOOP_BODY_SIZE_BYTES_MAX
         if found is not None and not await gil.run(is_large, partial(is_modified, before, result.document)):
             result.status = NOT_MODIFIED

@@ -11,8 +11,8 @@ cdef extern from *:
     static void pyn_trim_heap(void) { malloc_trim(0); }
     static void pyn_limit_heaps(int kept_bytes) {
         mallopt(M_TRIM_THRESHOLD, kept_bytes);
-        mallopt(M_MMAP_THRESHOLD, 32 << 20);  /* its most, to which it no longer rises by itself */
-        mallopt(M_MXFAST, 0);                 /* a small block on these lists keeps all below it from the end */
+        mallopt(M_MMAP_THRESHOLD, 32 << 20);  /* the highest value; the call above ends its own growth */
+        mallopt(M_MXFAST, 0);                 /* one small free block on a fast list would stop the trimming */
     }
     #else
     static void pyn_trim_heap(void) {}  /* musl gives free memory back by itself */

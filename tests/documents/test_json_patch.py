@@ -1,0 +1,35 @@
+"""Patches that a program makes itself, without a request."""
+
+import json
+
+import uvloop
+
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.json_patch import JsonPatch, PatchOperation
+from pynori.documents.patch import PatchCommand
+
+
+def test_a_patch_leaves_its_own_values_as_they_are() -> None:
+    patch = JsonPatch([
+        PatchOperation("add", ("a",), value=[]), PatchOperation("add", ("a", "-"), value=1),
+        PatchOperation("replace", ("b",), value={"c": []}), PatchOperation("add", ("b", "c", "-"), value=2),
+    ])  # fmt: skip
+    for _ in range(2):
+        assert json.loads(patch.apply(b'{"b":0}')) == {"a": [1], "b": {"c": [2]}}
+
+
+def test_any_object_with_apply_is_a_patch() -> None:
+    class Doubling:
+        def apply(self, document: bytes) -> bytes:
+            return document.replace(b'"n":1', b'"n":2')
+
+    async def main() -> None:
+        database = await Database.create(None, "db", DatabaseOptions())
+        batch = database.batch()
+        batch.put("a", b'{"n":1}')
+        await database.submit(batch)
+        await database.prepare([PatchCommand("a", Doubling())])
+        assert database.get("a").body["n"] == 2
+        await database.close()
+
+    uvloop.run(main())
