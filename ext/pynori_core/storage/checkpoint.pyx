@@ -41,6 +41,7 @@ cdef void journal_give(Env* env) noexcept nogil:
     mutex_lock(&env.mutex)
     env.journal_busy = False
     condition_broadcast(&env.changed)
+    journal_thread_call(env)
     mutex_unlock(&env.mutex)
 
 

@@ -207,6 +207,7 @@ cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
     if sealed.done != NULL:
         env.visitors += 1          # env_commit goes on waiting in here
     condition_broadcast(&env.changed)
+    journal_thread_call(env)
     mutex_unlock(&env.mutex)
     return OK
 
@@ -381,6 +382,17 @@ cdef void step_locked(Env* env) noexcept nogil:
         sealed.done[0] = True
     env.journal_busy = False
     condition_broadcast(&env.changed)
+    journal_thread_call(env)
+
+
+cdef inline bint journal_thread_has_work(const Env* env) noexcept nogil:
+    return not env.journal_busy and env.queue_count != 0 and env.queue[env.queue_first].done == NULL
+
+
+cdef void journal_thread_call(Env* env) noexcept nogil:
+    """The mutex is held. A commit that its caller writes itself wakes nobody: a wake-up may take its processor."""
+    if env.closing or journal_thread_has_work(env):
+        condition_broadcast(&env.journal_work)
 
 
 cdef void* journal_thread_main(void* argument) noexcept nogil:
@@ -388,11 +400,11 @@ cdef void* journal_thread_main(void* argument) noexcept nogil:
     slice_shorten()
     mutex_lock(&env.mutex)
     while True:
-        if not env.journal_busy and env.queue_count != 0 and env.queue[env.queue_first].done == NULL:
+        if journal_thread_has_work(env):
             step_locked(env)
         elif env.closing and env.queue_count == 0:
             break
-        elif not condition_wait_ms(&env.changed, &env.mutex, JOURNAL_THREAD_IDLE_MS) \
+        elif not condition_wait_ms(&env.journal_work, &env.mutex, JOURNAL_THREAD_IDLE_MS) \
                 and env.queue_count == 0 and not env.writer_active:
             break
     env.journal_thread_running = False

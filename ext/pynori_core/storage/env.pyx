@@ -35,6 +35,7 @@ cdef void release(Env* env) noexcept nogil:
         env.disk.release(env.disk)
     elif env.locked:
         env.disk.unlock(env.disk)
+    condition_destroy(&env.journal_work)
     condition_destroy(&env.changed)
     mutex_destroy(&env.mutex)
     free(env.largest_free)
@@ -61,6 +62,7 @@ cdef Env* env_new(const EnvOptions* options, ErrorDetail* error) noexcept nogil:
         return NULL
     mutex_init(&env.mutex)
     condition_init(&env.changed)
+    condition_init(&env.journal_work)
     env.own_disk = options.disk == NULL
     env.disk = options.disk
     env.read_only = options.read_only
@@ -312,6 +314,7 @@ cdef int close_begin(Env* env, ErrorDetail* error) noexcept nogil:
             error_set(error, E_BUSY, "%u read transactions are still open", readers(env))
     if result == OK:
         condition_broadcast(&env.changed)
+        journal_thread_call(env)
         while env.queue_count != 0 or env.journal_busy or env.checkpoint_running or env.visitors != 0:
             condition_wait(&env.changed, &env.mutex)
     mutex_unlock(&env.mutex)

@@ -5,7 +5,8 @@ Who may change what:
 - the journal step (who set journal_busy): `journal` appends, `encoder`, published state, `whole_limit`, and pages of
   the data file that were never used;
 - the checkpoint (who set checkpoint_running): `header`, what lies in the data file, recycling of journals.
-Flags and the queue are guarded by `mutex`; whoever changes one of them broadcasts `changed`.
+Flags and the queue are guarded by `mutex`; whoever changes one of them broadcasts `changed`. The journal's thread
+sleeps through that: `journal_thread_call` wakes it when it has work.
 """
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
@@ -103,6 +104,7 @@ cdef struct Env:
     bint journal_thread_running
     bint journal_thread_started    # to be joined
     Thread journal_thread
+    Condition journal_work         # only that thread waits here
 
     bint checkpoint_running
     ReaderSlot* checkpoint_reader  # its registration, which is no read transaction; changed under the mutex
