@@ -163,6 +163,23 @@ cdef int cursor_value_ahead(Cursor* cursor, int steps, Value* value) noexcept no
     return tree_value(cursor.tree, cursor.leaf, cursor.path.slots[leaf_level] + steps, value)
 
 
+cdef const uint8_t* cursor_ask_leaf(Cursor* cursor, bint backwards) noexcept nogil:
+    """Ask memory for the head of the next leaf of the same parent. Its bytes, unchecked; NULL: they are not at hand."""
+    cdef int level = cursor.path.depth - 2
+    cdef const uint8_t* page = page_hinted(cursor.tree.txn, cursor.path.pages[level]) if level >= 0 else NULL
+    cdef int position
+    if page == NULL:
+        return NULL
+    position = cursor.path.slots[level] + (-1 if backwards else 1)
+    if not 0 <= position <= <int>page_count(page):
+        return NULL
+    page = page_hinted(cursor.tree.txn, branch_child(page, position))
+    if page != NULL:
+        prefetch(page)
+        prefetch(page + SLOTS_START)
+    return page
+
+
 cdef int near_child(Cursor* cursor, const void* key, size_t key_size) noexcept nogil:
     """Step to the leaf of the same parent that must hold the key; E_NOT_FOUND when the parent cannot tell."""
     cdef int level = cursor.path.depth - 2

@@ -104,6 +104,8 @@ cdef struct RowScan:
     uint64_t group                 # private: of `members`
     uint64_t members[8]            # private: the group's members that were not visited yet
     Cursor cursor                  # private: at the current row
+    const uint8_t* leaf            # private: of the row before
+    const uint8_t* next_leaf       # private: behind it, only to ask memory for; NULL: not known
 
 # The first scan_next answers with the first member at or after row_id (backwards: at or before).
 cdef int scan_start(RowScan* scan, Table* table, uint64_t set_id, uint64_t row_id, bint backwards) noexcept nogil

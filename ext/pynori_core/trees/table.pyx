@@ -443,6 +443,7 @@ cdef int scan_start(RowScan* scan, Table* table, uint64_t set_id, uint64_t row_i
     scan.group = group
     memset(scan.members, 0, BITMAP_SIZE)
     cursor_init(&scan.cursor, &table.rows)
+    scan.leaf = scan.next_leaf = NULL
     code = scan_group(scan, group)
     if code == OK and scan.group == group:
         members_bound(scan.members, row_id, backwards)
@@ -465,7 +466,22 @@ cdef int scan_next(RowScan* scan) noexcept nogil:
     code = cursor_find_near(&scan.cursor, key, sizeof(key))
     if unlikely(code == E_NOT_FOUND):
         return tree_corrupt(&scan.table.rows, scan.table.rows.last_page, "a member of a set is not there")
-    return cursor_value(&scan.cursor, &scan.row) if code == OK else code
+    code = code or cursor_value(&scan.cursor, &scan.row)
+    if code == OK:
+        scan_ask(scan)
+    return code
+
+
+cdef inline void scan_ask(RowScan* scan) noexcept nogil:
+    """With each row, ask memory for the same lines of the next leaf. A scan begins with that in its second leaf."""
+    cdef size_t offset = <size_t>scan.cursor.key - <size_t>scan.cursor.leaf
+    cdef size_t end = min(offset + scan.row.size + CACHE_LINE, <size_t>PAGE_SIZE)
+    if scan.cursor.leaf != scan.leaf:
+        scan.next_leaf = NULL if scan.leaf == NULL else cursor_ask_leaf(&scan.cursor, scan.backwards)
+        scan.leaf = scan.cursor.leaf
+    while scan.next_leaf != NULL and offset < end:
+        prefetch(scan.next_leaf + offset)
+        offset += CACHE_LINE
 
 
 # Cleaning
