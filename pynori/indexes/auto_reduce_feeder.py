@@ -57,7 +57,7 @@ class AutoReduceFeeder:
         self._entries: EntryWriter | None = None
 
     def start(self, writer: IndexWriter) -> None:
-        self._groups = ReduceStore(writer)
+        self._groups = ReduceStore(writer, only_counts=not self._sums)
         self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
 
     def feed(

@@ -2,11 +2,13 @@
 
 import json
 import random
+from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
+from pynori_core.base import CorruptError
 from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore
 from pynori_core.index import IndexStore
 from pynori_core.reduce import GroupPaths, ReduceStore, SumReduce
@@ -90,6 +92,54 @@ def test_groups_are_the_sums_of_their_rows(seed: int, native: bool, tmp_path: Pa
             assert results == sums_of(documents)
     with Env.open(tmp_path / "index", read_only=True) as env, env.read() as txn:
         assert check_index(txn) == []
+
+
+@pytest.mark.parametrize("began_with_rows", [False, True])
+@pytest.mark.parametrize("seed", range(3))
+def test_groups_count_their_rows_without_keeping_them(seed: int, began_with_rows: bool, tmp_path: Path) -> None:
+    """Random changes give the same counts as with rows, and an index that has rows goes on with them."""
+    rng, count = random.Random(seed), SumReduce(0)
+    keys = [b"huge"] * 30 + [f"key {number}".encode() for number in range(600)] + [b"long" * 5000]
+    documents: dict[str, list[bytes]] = {}
+    results: dict[bytes, int] = {}
+    with IndexStore.create(tmp_path / "index") as store:
+        for round in range(8):
+            with store.write() as writer:
+                reduced = ReduceStore(writer, only_counts=round > 0 or not began_with_rows)
+                for _ in range(rng.choice([1, 40, 900])):
+                    id, own = f"d/{rng.randrange(500)}", sorted(rng.choices(keys, k=rng.choice([0, 1, 1, 2, 4])))
+                    rows = [(key, count.pack(1, [])) for key in rng.sample(own, len(own))]
+                    assert reduced.put(id, rows) == (own != documents.get(id, []))
+                    documents[id] = own
+                for group in reduced.reduce(count):
+                    results[group.key] = 0 if group.result is None else count.unpack(group.result)[0]
+                expected = Counter(key for own in documents.values() for key in own)
+                assert +Counter(results) == expected and reduced.group_count == len(expected)
+                assert reduced.row_count == (expected.total() if began_with_rows else 0)
+    with Env.open(tmp_path / "index", read_only=True) as env, env.read() as txn:
+        assert check_index(txn) == []
+
+
+def test_an_index_that_only_counts_takes_no_other_rows() -> None:
+    """They would be dropped."""
+    with IndexStore.create(None) as store, store.write() as writer:
+        ReduceStore(writer, only_counts=True)
+        with pytest.raises(ValueError, match="only counts"):
+            ReduceStore(writer)
+
+
+@pytest.mark.parametrize("groups", [bytes(7), (1).to_bytes(8, "big") * 2, (2).to_bytes(8, "big")])
+def test_wrong_groups_of_a_counted_document_are_damage(groups: bytes, tmp_path: Path) -> None:
+    """The check names them, and so does the next change of the document."""
+    with IndexStore.create(tmp_path / "index") as store, store.write() as writer:
+        ReduceStore(writer, only_counts=True).put("d/1", [(b"key", SumReduce(0).pack(1, []))])
+    with Env.open(tmp_path / "index") as env:
+        with env.write() as txn:
+            txn.tree(b"reduce_counted").put(b"d/1", groups)
+        with env.read() as txn:
+            assert check_index(txn)[0].startswith("X16 violated")
+    with IndexStore.open(tmp_path / "index") as store, pytest.raises(CorruptError), store.write() as writer:
+        ReduceStore(writer, only_counts=True).delete("d/1")
 
 
 def test_a_change_reduces_its_chunk_and_the_path_above() -> None:

@@ -13,7 +13,7 @@ from pynori_core.storage cimport Txn
 from pynori_core.trees cimport Cursor, Finger, Tree, Value
 
 cdef enum:
-    INDEX_FORMAT = 3                   # earlier ones are read as they are: they only lack some flags
+    INDEX_FORMAT = 4                   # earlier ones are read as they are: they only lack some flags
     FIELDS_MAX = 4096                  # of one index
     FIELD_NAME_SIZE_MAX = 512          # bytes of UTF-8
     FIELD_ALL = 0                      # in terms: the pseudo field whose presence lists all entries; fields begin at 1

@@ -34,7 +34,12 @@ class ReduceStore:
     """The rows and partial results of an index, within one of its writers: they are committed together."""
 
     reduced_count: int  # groups that `reduce` has reduced, yielded or not
-    def __init__(self, writer: IndexWriter) -> None: ...
+    def __init__(self, writer: IndexWriter, *, only_counts: bool = False) -> None:
+        """only_counts: each row is that of `SumReduce(0)` for one, so a new index need not keep them.
+
+        Raises: ValueError without it for an index that began with it.
+        """
+
     def put(self, document_id: str, rows: Sequence[tuple[bytes, bytes]]) -> bool:
         """Replace the (key, row) pairs that a document gives. Whether anything changed.
 

@@ -145,6 +145,10 @@ cdef bint job_next(const Reduction* reduction, Job* job) noexcept nogil:
 
 cdef int job_rows(Reduction* reduction, const Job* job) noexcept nogil:
     cdef const ChangedGroup* group = &reduction.groups[job.group]
+    cdef Value count = Value(<const uint8_t*>&group.record, sizeof(group.record.rows), 0)  # a row of no sums
+    if reduction.state.only_counts:
+        reduction.row_count = 0
+        return row_add(reduction, &count)
     if job.level == LEVEL_WHOLE:
         return rows_collect(reduction, group.id, levels_of(group), 0, group.record.next_row)
     return rows_collect(reduction, group.id, job.level - 1, job.chunk * CHUNK, (job.chunk + 1) * CHUNK)

@@ -86,11 +86,16 @@ cdef int mapped_apply(ReduceState* state, bint* changed, uint64_t* emptied) noex
         document = &state.gathered[index]
         by_id[index] = SortItem(0, state.bytes.data + document.offset, document.key_size, <uint32_t>index)
     code = sort_bytes(by_id, state.gathered_count, 0) or groups_find(state)
-    for index in range(state.gathered_count):
-        code = code or document_match(state, &by_id[index])
-    code = code or groups_apply(state, changed)
-    for index in range(state.gathered_count):
-        code = code or document_write(state, &by_id[index], emptied)
+    if state.only_counts:
+        for index in range(state.gathered_count):
+            code = code or document_count(state, &by_id[index], emptied)
+        code = code or groups_apply(state, changed)
+    else:
+        for index in range(state.gathered_count):
+            code = code or document_match(state, &by_id[index])
+        code = code or groups_apply(state, changed)
+        for index in range(state.gathered_count):
+            code = code or document_write(state, &by_id[index], emptied)
     free(by_id)
     mapped_clear(state)
     return reduce_no_memory(state) if code == E_NO_MEMORY else code
@@ -98,6 +103,7 @@ cdef int mapped_apply(ReduceState* state, bint* changed, uint64_t* emptied) noex
 
 cdef SortItem* rows_sort(ReduceState* state, bint by_key) noexcept nogil:
     """The mapped rows by their keys, or else by group and number, in state.spare. NULL: no memory."""
+    cdef uint32_t size = <uint32_t>GROUP_NUMBER_SIZE if state.only_counts else <uint32_t>ROW_KEY_SIZE
     cdef const MappedRow* row
     cdef SortItem* items
     cdef size_t index
@@ -108,7 +114,7 @@ cdef SortItem* rows_sort(ReduceState* state, bint by_key) noexcept nogil:
     for index in range(state.mapped_count):
         row = &state.mapped[index]
         items[index].data = state.bytes.data + row.offset if by_key else <uint8_t*>row
-        items[index].size = row.key_size if by_key else <uint32_t>ROW_KEY_SIZE
+        items[index].size = row.key_size if by_key else size
         items[index].index = <uint32_t>index
     return items if sort_bytes(items, state.mapped_count, 0) == OK else NULL
 
@@ -171,6 +177,59 @@ cdef int document_match(ReduceState* state, const SortItem* id) noexcept nogil:
     return OK
 
 
+cdef int document_count(ReduceState* state, const SortItem* id, uint64_t* emptied) noexcept nogil:
+    """Where rows are only counted: write the groups of a document. Unless all its old rows stay, all leave."""
+    cdef const MappedDocument* document = &state.gathered[id.index]
+    cdef size_t size = document.count * GROUP_NUMBER_SIZE
+    cdef uint8_t* numbers
+    cdef Value old
+    cdef size_t index
+    cdef int code = finger_get(&state.documents, id.data, id.size, &old)
+    if code == E_NOT_FOUND:
+        old.size = 0
+    elif code != OK:
+        return code
+    if document.count > 1:
+        qsort(state.mapped + document.first, document.count, sizeof(MappedRow), mapped_compare)
+    if old.size == size and counted_stay(state.mapped + document.first, &old):
+        return OK
+    code = counted_leave(state, &old)
+    if code != OK or size == 0:
+        emptied[0] += code == OK
+        return code or finger_delete(&state.documents, id.data, id.size)
+    numbers = finger_reserve(&state.documents, id.data, id.size, size)
+    if numbers == NULL:
+        return state.trees.txn.error.code
+    for index in range(document.count):
+        memcpy(numbers + index * GROUP_NUMBER_SIZE, state.mapped[document.first + index].group, GROUP_NUMBER_SIZE)
+    return OK
+
+
+cdef bint counted_stay(MappedRow* rows, const Value* old) noexcept nogil:
+    """Whether the rows are in the old groups; then they are no longer new."""
+    cdef size_t index
+    for index in range(old.size // GROUP_NUMBER_SIZE):
+        if memcmp(rows[index].group, old.data + index * GROUP_NUMBER_SIZE, GROUP_NUMBER_SIZE) != 0:
+            return False
+    for index in range(old.size // GROUP_NUMBER_SIZE):
+        store64_be(rows[index].number, 0)
+    return True
+
+
+cdef int counted_leave(ReduceState* state, const Value* old) noexcept nogil:
+    cdef MappedRow* row
+    cdef size_t index
+    if old.size % GROUP_NUMBER_SIZE:
+        return reduce_corrupt(state, b"X16 violated: the groups of a document are no list")
+    for index in range(old.size // GROUP_NUMBER_SIZE):
+        row = mapped_add(state)
+        if row == NULL:
+            return E_NO_MEMORY
+        memset(row, 0, sizeof(MappedRow))
+        memcpy(row.group, old.data + index * GROUP_NUMBER_SIZE, GROUP_NUMBER_SIZE)
+    return OK
+
+
 cdef int groups_apply(ReduceState* state, bint* changed) noexcept nogil:
     cdef const SortItem* rows = rows_sort(state, False)
     cdef size_t start = 0
@@ -187,6 +246,7 @@ cdef int group_apply(ReduceState* state, const SortItem* rows, size_t count, bin
     """Write the mapped rows of one group, and its record."""
     cdef const MappedRow* first = &state.mapped[rows.index]
     cdef GroupRecord record, before
+    cdef MappedRow* row
     cdef Value key
     cdef size_t index
     cdef int code = group_read(state, first.group, &record, &key)
@@ -199,14 +259,30 @@ cdef int group_apply(ReduceState* state, const SortItem* rows, size_t count, bin
         memset(&record, 0, sizeof(GroupRecord))
     before = record
     for index in range(count):
-        code = row_apply(state, &state.mapped[rows[index].index], &record, changed)
+        row = &state.mapped[rows[index].index]
+        code = row_count(row, &record) if state.only_counts else row_apply(state, row, &record, changed)
         if code == E_NOT_FOUND:
             return reduce_corrupt(state, b"X11 violated: a row of a document is not there")
+        if code != OK:
+            return code
+    if state.only_counts and record.rows != before.rows:
+        changed[0] = True
+        code = dirty_note(state, first.group, 0)
         if code != OK:
             return code
     if not known:
         return group_write(state, first.group, &record, state.bytes.data + first.offset, first.key_size)
     return group_update(state, first.group, &record, &key) if memcmp(&before, &record, sizeof(GroupRecord)) else OK
+
+
+cdef inline int row_count(const MappedRow* row, GroupRecord* record) noexcept nogil:
+    if row.key_size:
+        record.rows += load64_be(row.number) == UINT64_MAX
+    elif record.rows:
+        record.rows -= 1
+    else:
+        return E_NOT_FOUND
+    return OK
 
 
 cdef inline int row_apply(ReduceState* state, MappedRow* row, GroupRecord* record, bint* changed) noexcept nogil:

@@ -3,6 +3,8 @@
 Its trees lie beside those of the index, in the same environment and transaction. Groups and their rows are numbered
 upwards, so new ones are appended, and only the tree of keys is written at random. An index of an earlier format has
 no such tree: there a group is the hash of its key. FORMAT.md of pynori/indexes describes keys and values.
+
+An index that only counts keeps no rows: a document names its groups, and the record of a group has their number.
 """
 
 from libc.stddef cimport size_t
@@ -63,6 +65,7 @@ cdef struct ReduceState:
     ReduceTrees trees
     Finger documents, rows, groups, keys
     uint64_t next_group                # 0: groups are hashes
+    bint only_counts                   # trees.documents is "reduce_counted"; rows and partial results stay empty
     uint32_t recent[1024]              # RECENT_CHUNKS: by group, where its last chunk may be in `dirty`
     DirtyChunk* dirty                  # malloc'd
     size_t dirty_count

@@ -8,7 +8,7 @@ from pynori_core.base cimport (
     output_release, store64, store64_be,
 )
 from pynori_core.trees cimport (
-    INLINE_SIZE_MAX, Cursor, Value, cursor_init, cursor_last, finger_delete, finger_get, finger_init, finger_put,
+    INLINE_SIZE_MAX, Cursor, Tree, Value, cursor_init, cursor_last, finger_delete, finger_get, finger_init, finger_put,
     finger_reserve, tree_create, tree_open,
 )
 
@@ -21,10 +21,20 @@ cdef enum:
 
 # ---- trees
 
+cdef int documents_open(Txn* txn, ReduceState* state) noexcept nogil:
+    """An index keeps the kind of tree that it began with; `only_counts` chooses that of a new one."""
+    cdef Tree* documents = &state.trees.documents
+    cdef int code = tree_open(txn, b"reduce_counted", 14, documents)
+    if code == E_NOT_FOUND and state.only_counts and tree_open(txn, b"reduce_documents", 16, documents) == E_NOT_FOUND:
+        code = tree_create(txn, b"reduce_counted", 14, 0, documents)
+    state.only_counts = code == OK
+    return tree_create(txn, b"reduce_documents", 16, 0, documents) if code == E_NOT_FOUND else code
+
+
 cdef int reduce_open(Txn* txn, ReduceState* state) noexcept nogil:
     cdef ReduceTrees* trees = &state.trees
     cdef Cursor last
-    cdef int code = (tree_create(txn, b"reduce_documents", 16, 0, &trees.documents)
+    cdef int code = (documents_open(txn, state)
                      or tree_create(txn, b"reduce_rows", 11, 0, &trees.rows)
                      or tree_create(txn, b"reduce_groups", 13, 0, &trees.groups)
                      or tree_create(txn, b"reduce_partials", 15, 0, &trees.partials))

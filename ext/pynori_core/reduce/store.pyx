@@ -28,12 +28,15 @@ cdef enum:
 cdef class ReduceStore:
     """The rows and partial results of an index, within one of its writers."""
 
-    def __cinit__(self, IndexWriter writer not None):
+    def __cinit__(self, IndexWriter writer not None, *, bint only_counts=False):
         output_init(&self.state.bytes, 0)
         output_init(&self.state.spare, 0)
         writer.live()
         self.writer = writer
+        self.state.only_counts = only_counts
         writer.checked(reduce_open(&writer.txn.memory, &self.state))
+        if self.state.only_counts and not only_counts:
+            raise ValueError("this index only counts its rows")
         if self.state.next_group:
             writer.trees.state.format = INDEX_FORMAT
 

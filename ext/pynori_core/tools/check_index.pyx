@@ -1,4 +1,4 @@
-"""Check of what an index promises: X1 to X14 of pynori/indexes/FORMAT.md, over one snapshot; and its terms as lines.
+"""Check of what an index promises: X1 to X16 of pynori/indexes/FORMAT.md, over one snapshot; and its terms as lines.
 
 Postings and records are compared by sums of hashes over all (field, term, entry): memory stays small, and only a field
 whose sums differ is searched for what is wrong. A finding names the invariant and the place; the walk goes on after it.
@@ -368,23 +368,29 @@ cdef class IndexChecker:
         return place < block.count and ids[place] == id
 
     cdef int rows(self) except -1:
-        """X10 to X13, when there are rows at all."""
+        """X10 to X13 and X16, when there are rows at all."""
         cdef Tree trees[4]
+        cdef Tree counted
+        cdef bint only_counts = tree_open(self.txn, b"reduce_counted", 14, &counted) == OK
         cdef list there = []
         cdef int index = 0
         cdef uint64_t led
         for name in (b"reduce_documents", b"reduce_rows", b"reduce_groups", b"reduce_partials"):
             there.append(tree_open(self.txn, <const char*>name, len(name), &trees[index]) == OK)
             index += 1
-        if not any(there):
+        if not (only_counts or any(there)):
             return 0
-        if not all(there):
+        if there[0] == only_counts or not all(there[1:]):
             self.finding("X10 violated: some of the trees of rows are not there")
             return 0
+        if only_counts:
+            if tree_header(&trees[1]).entries or tree_header(&trees[3]).entries:
+                self.finding("X16 violated: an index that only counts has rows")
+            return self.groups(&trees[2], &trees[1], self.counts(&counted))
         led = self.document_rows(&trees[0], &trees[1])
         if led != tree_header(&trees[1]).entries:
             self.finding(f"X11 violated: documents have {led} rows, {tree_header(&trees[1]).entries} are there")
-        self.groups(&trees[2], &trees[1])
+        self.groups(&trees[2], &trees[1], None)
         self.partials(&trees[3], &trees[2])
         return 0
 
@@ -414,8 +420,30 @@ cdef class IndexChecker:
         self.failed(code)
         return led
 
-    cdef int groups(self, Tree* groups, Tree* rows) except -1:
-        """Both trees are in the order of groups: one walk over each."""
+    cdef dict counts(self, Tree* documents):
+        """How often documents name each group, by its number."""
+        cdef dict counts = {}
+        cdef Cursor cursor
+        cdef Value value
+        cdef size_t index
+        cdef int code
+        cursor_init(&cursor, documents)
+        code = cursor_first(&cursor)
+        while code == OK and len(self.findings) < FINDINGS_MAX:
+            code = cursor_value(&cursor, &value)
+            if code != OK:
+                break
+            if value.size == 0 or value.size % GROUP_NUMBER_SIZE:
+                self.finding(f"X16 violated: the groups of {self.text(cursor.key, cursor.key_size)} are no list")
+            for index in range(value.size // GROUP_NUMBER_SIZE):
+                number = load64_be(value.data + index * GROUP_NUMBER_SIZE)
+                counts[number] = counts.get(number, 0) + 1
+            code = cursor_next(&cursor)
+        self.failed(code)
+        return counts
+
+    cdef int groups(self, Tree* groups, Tree* rows, dict counts) except -1:
+        """Both trees are in the order of groups: one walk over each. counts: stand for the rows, unless None."""
         cdef Cursor cursor, row
         cdef Value value
         cdef const GroupRecord* record
@@ -444,13 +472,19 @@ cdef class IndexChecker:
                 count += 1
                 last = load64_be(row.key + GROUP_SIZE)
                 row_code = cursor_next(&row)
-            if count != record.rows or (count and last >= record.next_row):
+            if counts is not None:
+                count = counts.pop(load64_be(cursor.key), 0)
+                if count != record.rows:
+                    self.finding(f"X16 violated: documents name a group {count} times, its record says {record.rows}")
+            elif count != record.rows or (count and last >= record.next_row):
                 self.finding(f"X12 violated: a group has {count} rows up to {last}, its record says {record.rows} "
                              f"below {record.next_row}")
             code = cursor_next(&cursor)
         self.failed(code)
         if not self.failed(row_code) and row_code == OK and not self.findings:
             self.finding("X12 violated: a row belongs to no group")
+        if counts and not self.findings:
+            self.finding("X16 violated: a document names a group that is not there")
         return 0
 
     cdef int partials(self, Tree* partials, Tree* groups) except -1:
