@@ -55,7 +55,7 @@ def ready(desk, text, **parameters):
     """The answer by a ready plan, or None."""
     body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
     queries = desk.api.server.databases.find("db").ready_queries
-    found = queries.answer(body) or queries.answer(body)
+    found = [queries.answer(body) for _ in range(4)][-1]  # noted, planned, handed over, native
     return found and json.loads(found[0])
 
 
@@ -160,6 +160,48 @@ def test_a_plan_follows_writes_and_its_index(desk):
         assert ready(desk, BY_AGE, age=1)["IndexName"] == wider
         await indexes.delete(wider)
         assert ready(desk, BY_AGE, age=1) is None
+
+    desk(test)
+
+
+@pytest.mark.parametrize(
+    "spelling",
+    [
+        '{"Query":"%s","QueryParameters":{"age":AGE}}',
+        '{ "QueryParameters":\n {"age": AGE} , "Query": "%s" }',
+        '{"Query":"%s","QueryParameters" : {"age":AGE}}',
+        '{"Query":"%s","QueryParameters":{"age":1},"Start":AGE}',
+        '{"Query":"%s","QueryParameters":{"age":AGE},"QueryParameters":{"age":1}}',
+        '{"Query":"%s","QueryParameters":{"age":1},"QueryParameters":{"age":AGE}}',
+        '{"Query":"%s","X":{"QueryParameters":{"age":AGE}},"\\u0051ueryParameters":{"age":1}}',
+    ],
+)
+def test_a_request_is_known_by_its_bytes_only_where_they_mean_the_same(desk, spelling):
+    """Each is asked between others with the same beginning and end."""
+
+    async def test(desk):
+        for number in range(6):
+            await desk.put(f"users/{number}", "Users", Age=1 + number // 4)
+        await desk.ask(BY_AGE, p={"age": 1})
+        queries = desk.api.server.databases.find("db").ready_queries
+        for age in "1111222211":
+            ready(desk, BY_AGE, age=2)
+            body = (spelling % BY_AGE).replace("AGE", age).encode()
+            general = await desk.api.json("POST", "/databases/db/queries?metadataOnly=false", body)
+            for found in [queries.answer(body) for _ in range(4)][1:]:
+                assert json.loads(found[0]) | TIMES == general | TIMES, body
+
+    desk(test)
+
+
+def test_a_known_request_is_not_decoded_again(desk, monkeypatch):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1, Took="00:00:01")
+        await desk.ask("from Users where Age = 1 and Took = 1")
+        took = "from Users where Took = $ticks"
+        assert ready(desk, BY_AGE, age=2)["TotalResults"] == ready(desk, took, ticks=2)["TotalResults"] == 0
+        monkeypatch.setattr("pynori.queries.ready._decode", None)
+        assert ready(desk, BY_AGE, age=1)["TotalResults"] == ready(desk, took, ticks=10**7)["TotalResults"] == 1
 
     desk(test)
 

@@ -1,7 +1,7 @@
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Final, Self, final, overload
+from typing import Final, Protocol, Self, final, overload
 
 from pynori_core.base import CorruptError
 from pynori_core.documents import DocumentSnapshot, DocumentStore, StoredDocument
@@ -178,6 +178,39 @@ class ReadyQuery:
 
         Raises LookupError, OverflowError, TypeError, ValueError or EngineError for whatever is not the plain case.
         """
+
+# ---- requests
+
+class _Known(Protocol):
+    native: ReadyQuery
+    seed: int
+    facts: bytes
+    until_ms: float
+    commits: int
+    changes: int
+
+class _Changing(Protocol):
+    changes: int
+
+@final
+class ReadyRequest:
+    def __init__(self, known: _Known, behind: bytes) -> None:
+        """behind: the bytes after the parameters. It holds until `until_ms`, while commits and changes stay."""
+
+class ReadyRequests:
+    """Base of those of one database. A subclass defines `answer_other(body)`, and `rest(known)` for a failed run."""
+
+    requests: Final[dict[bytes, ReadyRequest]]  # by the bytes up to the first `name`, with it
+    def __init__(
+        self, documents: DocumentStore, name: bytes, size_bytes_max: int,
+        decode: Callable[[bytes], dict[str, object] | None], now_ms: Callable[[], float], indexes: _Changing,
+    ) -> None: ...
+    @property
+    def commits(self) -> int:
+        """Grows with each change of the documents."""
+
+    def answer(self, body: bytes) -> tuple[bytes, int] | None:
+        """The answer to the body of a request, and its result etag; None: it takes the general way."""
 
 # ---- named
 

@@ -3,7 +3,7 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint32_t, uint64_t
 
-from pynori_core.base cimport OK
+from pynori_core.base cimport E_NOT_FOUND, OK, atomic_load64, atomic_or64
 
 cdef extern from "Python.h":
     void* PyEval_SaveThread() noexcept
@@ -13,6 +13,7 @@ cdef enum:
     ALL_MAX = 8                        # conditions of one page
     COUNTED_MAX = 4096                 # entries that are counted to compare two conditions; beyond that both are many
     SHORT_MATCHES = 512                # so few are looked at sooner than the interpreter's lock is had again
+    SPAN_FIELDS = 32                   # of IndexSnapshot.spans
 
 CONDITIONS_MAX = ALL_MAX
 
@@ -46,7 +47,23 @@ cdef int condition_read(IndexSnapshot snapshot, condition, TermTest* test) excep
         bound_beginning(flags, condition[1], test)
     else:
         bound_range(flags, condition[1], condition[2], condition[3], condition[4], test)
+    if test.reach == REACH_BOTH and not may_have_spans(snapshot, test.field):
+        test.reach = REACH_OWN
     return 0
+
+
+cdef bint may_have_spans(IndexSnapshot snapshot, uint32_t field) except -1:
+    """A number also means the span of so many ticks. Few fields have any, and a snapshot looks once."""
+    cdef View view
+    cdef int code
+    if field >= SPAN_FIELDS:
+        return True
+    if not atomic_load64(&snapshot.spans) >> (2 * field) & 1:
+        snapshot.enter(&view)
+        code = kind_find(&view.trees, field, TERM_SPAN)
+        snapshot.leave(&view, OK if code == E_NOT_FOUND else code)
+        atomic_or64(&snapshot.spans, <uint64_t>(3 if code == OK else 1) << (2 * field))
+    return atomic_load64(&snapshot.spans) >> (2 * field) & 2
 
 
 cdef int conditions_add(IndexSnapshot snapshot, Conditions* asked, condition) except -1:

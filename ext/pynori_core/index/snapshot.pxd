@@ -27,6 +27,7 @@ cdef class IndexSnapshot:
     cdef list known                    # IndexFields, or None: not read yet
     cdef uint64_t state                # SnapshotState and calls inside, atomic
     cdef uint64_t deadline_ns          # see IndexTrees
+    cdef uint64_t spans                # two bits for each of the first fields: it was looked at, it has spans; atomic
     cdef object __weakref__
 
     cdef int enter(self, View* view) except -1
