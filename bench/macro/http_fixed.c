@@ -2,7 +2,7 @@
 
        http_fixed SIZE --ServerUrl=http://127.0.0.1:PORT
 
-   The body has SIZE bytes. No server that looks at its requests can be faster on one thread. */
+   The body has SIZE bytes. It reads no request and keeps no data. */
 #define _GNU_SOURCE
 #include <arpa/inet.h>
 #include <netinet/tcp.h>

@@ -207,7 +207,7 @@ class ReadyRequests:
     ) -> None: ...
     @property
     def commits(self) -> int:
-        """Grows with each change of the documents."""
+        """Grows with each commit of the documents. A snapshot that begins later sees at least these."""
 
     def answer(self, body: bytes) -> tuple[bytes, int] | None:
         """The answer to the body of a request, and its result etag; None: it takes the general way."""

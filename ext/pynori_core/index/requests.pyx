@@ -5,7 +5,7 @@ from libc.stdint cimport uint64_t
 from libc.string cimport memcmp
 
 from pynori_core.documents cimport DocumentStore, store_enter_or_raise, store_leave
-from pynori_core.storage cimport env_user_txn
+from pynori_core.storage cimport env_last_txn
 
 from pynori_core.base import Closed
 
@@ -73,7 +73,7 @@ cdef class ReadyRequests:
 cdef uint64_t commits_of(DocumentStore documents) except? 0:
     cdef uint64_t commits
     store_enter_or_raise(documents)
-    commits = env_user_txn(documents.env)
+    commits = env_last_txn(documents.env)
     store_leave(documents)
     return commits
 

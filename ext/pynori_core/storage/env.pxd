@@ -45,5 +45,6 @@ cdef void env_end_read(Txn* txn) noexcept nogil
 
 cdef void env_statistics(Env* env, EnvStatistics* out) noexcept nogil
 cdef const uint8_t* env_id(Env* env) noexcept nogil                   # 16 bytes
+cdef uint64_t env_last_txn(Env* env) noexcept nogil                   # the commit that a new read transaction sees
 cdef uint64_t env_user_txn(Env* env) noexcept nogil                   # last user transaction number that was committed
 cdef const uint8_t* env_key(Env* env) noexcept nogil                  # EnvOptions.key, for a copy; until it is closed

@@ -398,6 +398,10 @@ cdef const uint8_t* env_id(Env* env) noexcept nogil:
     return env.pager.env_id
 
 
+cdef uint64_t env_last_txn(Env* env) noexcept nogil:
+    return atomic_load64(&env.published_txn)
+
+
 cdef uint64_t env_user_txn(Env* env) noexcept nogil:
     return atomic_load64(&env.published_user_txn)
 

@@ -477,7 +477,8 @@ cdef inline void scan_ask(RowScan* scan) noexcept nogil:
     cdef size_t offset = <size_t>scan.cursor.key - <size_t>scan.cursor.leaf
     cdef size_t end = min(offset + scan.row.size + CACHE_LINE, <size_t>PAGE_SIZE)
     if scan.cursor.leaf != scan.leaf:
-        scan.next_leaf = NULL if scan.leaf == NULL else cursor_ask_leaf(&scan.cursor, scan.backwards)
+        if scan.leaf != NULL:
+            scan.next_leaf = cursor_ask_leaf(&scan.cursor, scan.backwards)
         scan.leaf = scan.cursor.leaf
     while scan.next_leaf != NULL and offset < end:
         prefetch(scan.next_leaf + offset)
