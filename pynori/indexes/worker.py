@@ -41,11 +41,14 @@ class IndexThreads:
     """The threads that run the batches of all databases of a process. Used from one event loop.
 
     When all threads are busy, batches wait here. Those of high priority go first, then normal ones, then low ones;
-    equals take turns.
+    equals take turns. A batch gets the thread that has worked last, whose memory is warm.
     """
 
     def __init__(self, executor: ThreadPoolExecutor | None = None) -> None:
-        self._executor = executor or ThreadPoolExecutor(limits.INDEX_THREADS, "pynori-index", _stand_back)
+        self._executors = [
+            executor or ThreadPoolExecutor(1, "pynori-index", _stand_back) for _ in range(limits.INDEX_THREADS)
+        ]
+        self._idle = self._executors.copy()  # the last one has worked last
         self._script_executor = executor or ThreadPoolExecutor(limits.SCRIPT_THREADS_MAX, "pynori-index", _stand_back)
         self._for_scripts: WeakValueDictionary[str, IndexThreads] = WeakValueDictionary()
         self._free = limits.INDEX_THREADS
@@ -73,9 +76,11 @@ class IndexThreads:
                 if turn.done() and not turn.cancelled():
                     self._release()
                 raise
+        executor = self._idle.pop()
         try:
-            return await asyncio.get_running_loop().run_in_executor(self._executor, call)
+            return await asyncio.get_running_loop().run_in_executor(executor, call)
         finally:
+            self._idle.append(executor)
             self._release()
 
     def _release(self) -> None:
@@ -88,8 +93,8 @@ class IndexThreads:
         self._free += 1
 
     def close(self) -> None:
-        self._executor.shutdown(wait=False)
-        self._script_executor.shutdown(wait=False)
+        for executor in (*self._executors, self._script_executor):
+            executor.shutdown(wait=False)
 
 
 def _stand_back() -> None:

@@ -39,7 +39,8 @@ class MemoryBudget:
         self._size_bytes = budget_bytes(settings)
         set_page_budget(self._size_bytes // 2)
         limit_hints(self._size_bytes // 8)
-        limit_free_heaps(limits.MEMORY_HEAP_KEPT_SIZE_BYTES)
+        is_ample = self._size_bytes >= limits.MEMORY_AMPLE_SIZE_BYTES
+        limit_free_heaps(limits.MEMORY_HEAP_KEPT_AMPLE_SIZE_BYTES if is_ample else limits.MEMORY_HEAP_KEPT_SIZE_BYTES)
 
     async def run(self) -> None:
         """Give memory back every MEMORY_QUIET_MS, and sooner while pages fill half of their part. Until cancelled."""

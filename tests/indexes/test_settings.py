@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import threading
 from collections.abc import Awaitable, Callable
 
 import pytest
@@ -124,6 +125,25 @@ def test_default_analyzers(run: Run) -> None:
         assert await shop.ids(index, "Text", "running") == []
 
     run(steps)
+
+
+def test_batches_in_a_row_stay_on_one_thread() -> None:
+    """Also when several threads have been started."""
+    names = []
+
+    def batch() -> BatchOutcome:
+        names.append(threading.get_ident())
+        return BatchOutcome(IndexProgress(), [], 0)
+
+    async def main() -> None:
+        threads = IndexThreads()
+        await asyncio.gather(*(threads.run(batch, "Normal") for _ in range(limits.INDEX_THREADS)))
+        for _ in range(6):
+            await threads.run(batch, "Normal")
+        threads.close()
+
+    asyncio.run(main())
+    assert len(set(names)) == limits.INDEX_THREADS and len(set(names[-6:])) == 1
 
 
 def test_batches_wait_by_priority() -> None:
