@@ -87,6 +87,9 @@ class Known:
 class ReadyQueries(ReadyRequests):
     """Those of one database. Belongs to its event loop."""
 
+    unreadable = UNREADABLE
+    unanswered = UNANSWERED
+
     def __init__(self, database: Database, indexes: Indexes, clock: Clock) -> None:
         super().__init__(
             database.store, PARAMETERS, QUERY_SHORT_TEXT_SIZE_MAX, _decode_parameters, clock.monotonic_ms, indexes

@@ -177,15 +177,17 @@ def test_a_plan_follows_writes_and_its_index(desk):
     ],
 )
 def test_a_request_is_known_by_its_bytes_only_where_they_mean_the_same(desk, spelling):
-    """Each is asked between others with the same beginning and end."""
+    """The first spelling of a request is handed over. The last ages follow a plain body with the same beginning."""
 
     async def test(desk):
         for number in range(6):
             await desk.put(f"users/{number}", "Users", Age=1 + number // 4)
         await desk.ask(BY_AGE, p={"age": 1})
         queries = desk.api.server.databases.find("db").ready_queries
-        for age in "1111222211":
-            ready(desk, BY_AGE, age=2)
+        for number, age in enumerate("12121212"):
+            if number == 4:
+                await desk.put("orders/1", "Orders")
+                ready(desk, BY_AGE, age=2)
             body = (spelling % BY_AGE).replace("AGE", age).encode()
             general = await desk.api.json("POST", "/databases/db/queries?metadataOnly=false", body)
             for found in [queries.answer(body) for _ in range(4)][1:]:
@@ -202,6 +204,28 @@ def test_a_known_request_is_not_decoded_again(desk, monkeypatch):
         assert ready(desk, BY_AGE, age=2)["TotalResults"] == ready(desk, took, ticks=2)["TotalResults"] == 0
         monkeypatch.setattr("pynori.queries.ready._decode", None)
         assert ready(desk, BY_AGE, age=1)["TotalResults"] == ready(desk, took, ticks=10**7)["TotalResults"] == 1
+
+    desk(test)
+
+
+def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides_no_defect(desk, monkeypatch):
+    async def test(desk):
+        await desk.put("users/1", "Users", Age=1)
+        await desk.ask(BY_AGE, p={"age": 1})
+        opened = desk.api.server.databases.find("db")
+        queries = opened.ready_queries
+        body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
+        assert ready(desk, BY_AGE, age=1) and queries.requests
+        assert queries.answer(body.replace(b"1}", b"1,}")) is None and queries.requests
+        with monkeypatch.context() as patched, pytest.raises(TypeError, match="no single value"):
+            patched.setattr(type(queries), "unanswered", ())
+            queries.answer(body.replace(b"1}", b"[1]}"))
+        assert queries.answer(body.replace(b"1}", b"[1]}")) is None and not queries.requests
+        assert ready(desk, BY_AGE, age=1) and queries.requests
+        changes = opened.indexes.changes
+        await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
+        opened.indexes.changes = changes
+        assert queries.answer(body) is None
 
     desk(test)
 

@@ -1,7 +1,7 @@
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import Final, Protocol, Self, final, overload
+from typing import ClassVar, Final, Protocol, Self, final, overload
 
 from pynori_core.base import CorruptError
 from pynori_core.documents import DocumentSnapshot, DocumentStore, StoredDocument
@@ -200,6 +200,8 @@ class ReadyRequest:
 class ReadyRequests:
     """Base of those of one database. A subclass defines `answer_other(body)`, and `rest(known)` for a failed run."""
 
+    unreadable: ClassVar[tuple[type[Exception], ...]]  # of the subclass: what `decode` raises for wrong JSON
+    unanswered: ClassVar[tuple[type[Exception], ...]]  # likewise: what a run raises beyond the plain case
     requests: Final[dict[bytes, ReadyRequest]]  # by the bytes up to the first `name`, with it
     def __init__(
         self, documents: DocumentStore, name: bytes, size_bytes_max: int,

@@ -29,7 +29,7 @@ cdef class ReadyRequest:
 
 
 cdef class ReadyRequests:
-    """Base of those of one database. The Python half defines `answer_other` and `rest`, and fills `requests`."""
+    """Base of those of one database. The Python half fills `requests`, and defines what is not defined here."""
     cdef readonly dict requests        # by the bytes up to the first `name`, with it
     cdef DocumentStore documents
     cdef bytes name
@@ -60,11 +60,11 @@ cdef class ReadyRequests:
             return self.answer_other(body)
         try:
             parameters = self.decode(body[begin:len(body) - len(request.behind)])
-        except Exception:
+        except self.unreadable:
             return self.answer_other(body)     # more than the parameters differ
         try:
             return request.query.run(parameters or {}, request.seed, request.facts)
-        except Exception:
+        except self.unanswered:
             self.requests.pop(body[:begin], None)
             self.rest(request.known)
             return None
@@ -78,13 +78,13 @@ cdef uint64_t commits_of(DocumentStore documents) except? 0:
     return commits
 
 
-cdef bint request_holds(ReadyRequests known, ReadyRequest request, bytes body, Py_ssize_t begin) except -1:
+cdef bint request_holds(ReadyRequests owner, ReadyRequest request, bytes body, Py_ssize_t begin) except -1:
     cdef Py_ssize_t end = len(body) - len(request.behind)
     if end < begin or memcmp(<const char*>body + end, <const char*>request.behind, len(request.behind)) != 0:
         return False
-    if <double>known.now_ms() >= request.until_ms or known.indexes.changes != request.changes:
+    if <double>owner.now_ms() >= request.until_ms or owner.indexes.changes != request.changes:
         return False
     try:
-        return commits_of(known.documents) == request.commits
+        return commits_of(owner.documents) == request.commits
     except Closed:
         return False

@@ -88,7 +88,7 @@ cdef int mapped_apply(ReduceState* state, bint* changed, uint64_t* emptied) noex
     code = sort_bytes(by_id, state.gathered_count, 0) or groups_find(state)
     if state.only_counts:
         for index in range(state.gathered_count):
-            code = code or document_count(state, &by_id[index], emptied)
+            code = code or counted_document(state, &by_id[index], emptied)
         code = code or groups_apply(state, changed)
     else:
         for index in range(state.gathered_count):
@@ -177,8 +177,8 @@ cdef int document_match(ReduceState* state, const SortItem* id) noexcept nogil:
     return OK
 
 
-cdef int document_count(ReduceState* state, const SortItem* id, uint64_t* emptied) noexcept nogil:
-    """Where rows are only counted: write the groups of a document. Unless all its old rows stay, all leave."""
+cdef int counted_document(ReduceState* state, const SortItem* id, uint64_t* emptied) noexcept nogil:
+    """Write the groups of a document whose rows are only counted. Its old rows either all stay or all leave."""
     cdef const MappedDocument* document = &state.gathered[id.index]
     cdef size_t size = document.count * GROUP_NUMBER_SIZE
     cdef uint8_t* numbers
@@ -206,7 +206,7 @@ cdef int document_count(ReduceState* state, const SortItem* id, uint64_t* emptie
 
 
 cdef bint counted_stay(MappedRow* rows, const Value* old) noexcept nogil:
-    """Whether the rows are in the old groups; then they are no longer new."""
+    """Whether the rows are in the old groups. If so, they get a number, which marks them as counted."""
     cdef size_t index
     for index in range(old.size // GROUP_NUMBER_SIZE):
         if memcmp(rows[index].group, old.data + index * GROUP_NUMBER_SIZE, GROUP_NUMBER_SIZE) != 0:
@@ -260,7 +260,7 @@ cdef int group_apply(ReduceState* state, const SortItem* rows, size_t count, bin
     before = record
     for index in range(count):
         row = &state.mapped[rows[index].index]
-        code = row_count(row, &record) if state.only_counts else row_apply(state, row, &record, changed)
+        code = counted_row(row, &record) if state.only_counts else row_apply(state, row, &record, changed)
         if code == E_NOT_FOUND:
             return reduce_corrupt(state, b"X11 violated: a row of a document is not there")
         if code != OK:
@@ -275,7 +275,7 @@ cdef int group_apply(ReduceState* state, const SortItem* rows, size_t count, bin
     return group_update(state, first.group, &record, &key) if memcmp(&before, &record, sizeof(GroupRecord)) else OK
 
 
-cdef inline int row_count(const MappedRow* row, GroupRecord* record) noexcept nogil:
+cdef inline int counted_row(const MappedRow* row, GroupRecord* record) noexcept nogil:
     if row.key_size:
         record.rows += load64_be(row.number) == UINT64_MAX
     elif record.rows:

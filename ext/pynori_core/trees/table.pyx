@@ -473,7 +473,7 @@ cdef int scan_next(RowScan* scan) noexcept nogil:
 
 
 cdef inline void scan_ask(RowScan* scan) noexcept nogil:
-    """With each row, ask memory for the same lines of the next leaf. A scan begins with that in its second leaf."""
+    """With each row, ask memory for the same lines of the next leaf. A scan of one leaf asks for nothing."""
     cdef size_t offset = <size_t>scan.cursor.key - <size_t>scan.cursor.leaf
     cdef size_t end = min(offset + scan.row.size + CACHE_LINE, <size_t>PAGE_SIZE)
     if scan.cursor.leaf != scan.leaf:
