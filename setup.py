@@ -32,8 +32,10 @@ VARIANTS = {
     "asan": ([*DEBUG_FLAGS, *SANITIZE], ["-fsanitize=address,undefined"]),
     "tsan": (["-O1", "-g", "-fno-omit-frame-pointer", "-fsanitize=thread"], ["-fsanitize=thread"]),
     # The sanitizers' runtime is in the fuzzer's executable, which loads these modules.
-    "fuzz": ([*DEBUG_FLAGS, *SANITIZE, "-fsanitize=fuzzer-no-link", "-Wno-unknown-warning-option"],
-             ["-fsanitize=fuzzer-no-link", "-shared"]),
+    "fuzz": (
+        [*DEBUG_FLAGS, *SANITIZE, "-fsanitize=fuzzer-no-link", "-Wno-unknown-warning-option"],
+        ["-fsanitize=fuzzer-no-link", "-shared"],
+    ),
     "cov": (["-O0", "-g", "--coverage", "-fprofile-update=atomic", "-fprofile-abs-path"], ["--coverage"]),
 }
 VARIANT = os.environ.get("PYNORI_VARIANT", "release")
@@ -45,8 +47,12 @@ SHARED = "pynori_core.cython_runtime"
 
 variant_compile_args, variant_link_args = VARIANTS[VARIANT]
 compile_args = [
-    "-std=c11", "-fno-strict-aliasing", "-Wno-unused-function", "-fstack-protector-strong",
-    "-Wformat", "-Werror=format-security",  # as Debian builds: what fails there fails here
+    "-std=c11",
+    "-fno-strict-aliasing",
+    "-Wno-unused-function",
+    "-fstack-protector-strong",
+    "-Wformat",
+    "-Werror=format-security",  # as Debian builds: what fails there fails here
 ]
 link_args = ["-pthread", "-Wl,-z,relro,-z,now"]
 # No code names its functions: pynori.runtime.codecs looks them up.

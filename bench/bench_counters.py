@@ -1,6 +1,6 @@
 """Counters and expiry on a real disk: increments beside puts, reads of a document with many counters, one sweep.
 
-    python bench/bench_counters.py [--writes 64000]
+python bench/bench_counters.py [--writes 64000]
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """What revisions cost a put of 1 KB on a real disk, as ratios to a database that has never had any.
 
-    python bench/bench_revisions.py [--writes 1600]
+python bench/bench_revisions.py [--writes 1600]
 """
 
 from __future__ import annotations

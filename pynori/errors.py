@@ -110,9 +110,7 @@ class InvalidQuery(BadRequest):
         shown = text[shown_start : shown_start + 120].split("\n", 1)[0].replace("\t", " ").rstrip()
         shown = shown.encode("utf-8", "replace").decode()  # half a surrogate pair has no UTF-8
         caret = " " * (position - shown_start) + "^"
-        return cls(
-            f"line {line}, column {column}: found {found}, expected {expected}\n{shown}\n{caret}", line, column
-        )
+        return cls(f"line {line}, column {column}: found {found}, expected {expected}\n{shown}\n{caret}", line, column)
 
 
 class QuerySyntaxError(InvalidQuery):

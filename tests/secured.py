@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 
 from pynori.config import Settings
-from pynori.http.listener import Listener, listen
-from pynori.runtime.address import Address
+from pynori.http.connection.listener import Listener, listen
+from pynori.runtime.net.address import Address
 from pynori.security.contexts import new_context, trust
 from pynori.security.credentials import Credential
 from pynori.security.issuing import issue, make_authority

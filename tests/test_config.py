@@ -149,7 +149,9 @@ def test_ravendb_settings_without_meaning_are_noted() -> None:
     """Settings of RavenDB's sections pass with a note each, from the command line and from a file; licences do too."""
     loaded = load(
         [
-            "--Etl.MaxBatchSizeInMb=64", "--PublicServerUrl.Tcp=tcp://a:1", "--Cluster.OperationTimeoutInSec=30",
+            "--Etl.MaxBatchSizeInMb=64",
+            "--PublicServerUrl.Tcp=tcp://a:1",
+            "--Cluster.OperationTimeoutInSec=30",
             "--License.Eula.Accepted=true",
         ],
         {"RAVEN_Setup_Mode": "None", "RAVEN_ARGS": "x", "PYNORI_SETTINGS": '{"Setup.Mode": "None"}'},

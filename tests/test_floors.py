@@ -162,14 +162,14 @@ def test_no_circles_of_modules() -> None:
     assert not wrong, "\n".join(wrong)
 
 
-@pytest.mark.parametrize("package", ["cluster", "queries"])
+@pytest.mark.parametrize("package", ["cluster", "http", "queries", "runtime", "server"])
 def test_folders_go_one_way(package: str) -> None:
     """Each folder of these packages counts as one module, and uses only what lies below it."""
     folders = {path.name for path in (SERVER / package).iterdir() if path.is_dir()}
 
     def folder_of(module: str) -> str:
         parts = module.split(".")
-        return ".".join(parts[:3]) if len(parts) > 3 and parts[2] in folders else module
+        return ".".join(parts[:3]) if len(parts) > 2 and parts[2] in folders else module
 
     uses: dict[str, set[str]] = {}
     for module, imported in package_imports(SERVER / package).items():
@@ -184,7 +184,7 @@ def test_raft_and_swim_are_pure() -> None:
     cluster = SERVER / "cluster"
     groups = (
         ("pynori.cluster.raft", sorted((cluster / "raft").glob("*.py"))),
-        ("pynori.cluster.swim_types", [cluster / "swim.py", cluster / "swim_types.py"]),
+        ("pynori.cluster.membership.swim_types", sorted((cluster / "membership").glob("swim*.py"))),
     )
     for own, paths in groups:
         assert paths

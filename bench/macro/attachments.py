@@ -1,6 +1,6 @@
 """A large attachment through a server: time, the server's own memory, and the disk after a second document names it.
 
-    python bench/macro/attachments.py [--megabytes 1024] [--url http://127.0.0.1:0]
+python bench/macro/attachments.py [--megabytes 1024] [--url http://127.0.0.1:0]
 """
 
 from __future__ import annotations

@@ -35,14 +35,19 @@ local count = 0
 local tag = ""
 function init(args) math.randomseed(os.time()) tag = tostring(math.random(1, 1000000000)) end
 """
-PYNORI_PUTS = TAG + """
+PYNORI_PUTS = (
+    TAG
+    + """
 local value = '{"Object":"' .. string.rep("x", 100) .. '"}'
 function request()
   count = count + 1
   return wrk.format("PUT", "/databases/db/cmpxchg?index=0&key=" .. tag .. "/" .. count, nil, value)
 end
 """
-ETCD_PUTS = TAG + """
+)
+ETCD_PUTS = (
+    TAG
+    + """
 local letters = "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/"
 local value = string.rep("eHh4", 33)
 -- Keys are base64 texts; one of 16 letters is its own 12 bytes.
@@ -54,6 +59,7 @@ function request()
   return wrk.format("POST", "/v3/kv/put", nil, '{"key":"' .. key .. '","value":"' .. value .. '"}')
 end
 """
+)
 
 
 @contextlib.contextmanager
@@ -103,8 +109,9 @@ def pynori(directory: Path) -> Iterator[str]:
         answer("PUT", f"{urls[0]}/admin/databases?name=db&replicationFactor=1", {"DatabaseName": "db"})
         for url in urls[1:]:
             answer("PUT", f"{urls[0]}/admin/cluster/node?url={url}")
-        wait_for("a cluster of Pynori", lambda: len(
-            answer("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 3)  # type: ignore[index]
+        wait_for(
+            "a cluster of Pynori", lambda: len(answer("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 3
+        )  # type: ignore[index]
         yield urls[0]
 
 

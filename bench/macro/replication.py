@@ -172,8 +172,7 @@ def main() -> None:
             wait_for("a node", lambda url=url: answer("GET", f"{url}/build/version"))
         answer("PUT", f"{urls[0]}/admin/databases?name=alone&replicationFactor=1", {"DatabaseName": "alone"})
         answer("PUT", f"{urls[0]}/admin/cluster/node?url={urls[1]}")
-        wait_for("a cluster", lambda: len(
-            answer("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 2)  # type: ignore[index]
+        wait_for("a cluster", lambda: len(answer("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 2)  # type: ignore[index]
         record = {"DatabaseName": "pair", "Topology": {"Members": ["A", "B"]}}
         answer("PUT", f"{urls[0]}/admin/databases?name=pair&replicationFactor=2", record)
         throughput(urls, given.documents, body)

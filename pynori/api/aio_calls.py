@@ -11,7 +11,7 @@ from typing import Any, ParamSpec, Self, TypeVar
 
 from pynori import limits
 from pynori.api.watch import Change, Watch
-from pynori.runtime.pool import Pool
+from pynori.runtime.scheduling.threads import Pool
 
 T = TypeVar("T")
 P = ParamSpec("P")

@@ -24,7 +24,7 @@ from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
 from pynori.documents.statistics import DatabaseStatistics
 from pynori.documents.watching import ChangePage
 from pynori.errors import InvalidArgument, from_engine
-from pynori.runtime.threads import run_aside
+from pynori.runtime.scheduling.threads import run_aside
 
 HANDED_OVER = "the batch was handed over already; begin a new one"
 

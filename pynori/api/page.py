@@ -22,10 +22,10 @@ import pynori
 from pynori import limits
 from pynori.api.backend import Backend, Query
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
-from pynori.runtime import threads
-from pynori.runtime.address import SERVER, Address
-from pynori.runtime.pages import PAGE_FIELDS, START, page_files
+from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.rand import SystemRand
+from pynori.runtime.scheduling import threads
+from pynori.runtime.studio_files import PAGE_FIELDS, START, page_files
 
 PAGE_SIZE_DEFAULT = 100
 QUERY_SIZE_BYTES_MAX = limits.MIB

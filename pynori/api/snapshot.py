@@ -95,9 +95,7 @@ def check_scan(
             raise InvalidArgument("a scan with newest_first takes no prefix, for it does not go in order of ids")
 
 
-def begin_changes(
-    snapshot: SnapshotSource, since: int, *, limit: int | None, ends_snapshot: bool
-) -> Scan[Item]:
+def begin_changes(snapshot: SnapshotSource, since: int, *, limit: int | None, ends_snapshot: bool) -> Scan[Item]:
     """The scan that the arguments of `Database.changes` ask for."""
     if since < 0 or (limit is not None and limit < 0):
         raise InvalidArgument("since and limit must not be negative")

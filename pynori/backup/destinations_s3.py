@@ -23,9 +23,9 @@ import msgspec
 from pynori import limits
 from pynori.backup.destinations_base import Destination, Entry, Sink, checked_name
 from pynori.errors import InvalidArgument, StorageFailed
-from pynori.runtime import jobs, threads
-from pynori.runtime.address import PORTS, Address
 from pynori.runtime.extras import require_extra
+from pynori.runtime.net.address import PORTS, Address
+from pynori.runtime.scheduling import jobs, threads
 
 if TYPE_CHECKING:
     from obstore.store import S3Credential, S3Store

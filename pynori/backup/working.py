@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from pynori.errors import OperationCanceled
-from pynori.runtime.threads import stand_back
+from pynori.runtime.scheduling.threads import stand_back
 
 T = TypeVar("T")
 Check = Callable[[], object]  # called between two steps; it raises to end the work

@@ -23,9 +23,9 @@ from pynori.backup.samples import fits_samples, take_samples
 from pynori.backup.source import Moment, Source
 from pynori.backup.working import Check, go_on
 from pynori.errors import with_our_errors
-from pynori.runtime import threads
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand
+from pynori.runtime.scheduling import threads
 from pynori.security.keys import Key
 
 _now_ms = SystemClock().monotonic_ms

@@ -17,8 +17,8 @@ def command(folder: Path) -> None:
 
     FOLDER is the folder of the log, or the data directory that holds it.
     """
-    from pynori.server.audit import FILES, verify
-    from pynori.server.data_directory import AUDIT
+    from pynori.server.process.data_directory import AUDIT
+    from pynori.server.security.audit import FILES, verify
 
     try:
         files = sorted(folder.glob(FILES)) or sorted((folder / AUDIT).glob(FILES))

@@ -15,8 +15,8 @@ from pynori.backup.destinations_s3 import settings_at
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
 from pynori.client.http import HttpClient, with_query
-from pynori.runtime import threads
-from pynori.runtime.address import parse_database_address, with_scheme
+from pynori.runtime.net.address import parse_database_address, with_scheme
+from pynori.runtime.scheduling import threads
 
 KEY_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 

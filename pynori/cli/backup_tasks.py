@@ -15,7 +15,7 @@ from pynori.cli.place import ending_on_errors
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, database_path, with_query
-from pynori.queries.timespan import timespan_text
+from pynori.runtime.durations import timespan_text
 from pynori.security.keys import key_in
 
 SERVER_WIDE = "/admin/configuration/server-wide"

@@ -20,8 +20,8 @@ from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, with_query
 from pynori.client.tls import variable_of
 from pynori.errors import AlreadyExists, PynoriError
-from pynori.runtime.address import SERVER
 from pynori.runtime.extras import require_extra
+from pynori.runtime.net.address import SERVER
 from pynori.security.files import write_private
 
 ROUTE = "/admin/certificates"

@@ -44,7 +44,7 @@ def compact_closed(directory: Path) -> tuple[int, int]:
 
     from pynori.embed.store import DEFINITIONS, INDEXES
     from pynori.runtime.folders import sync_directory
-    from pynori.server.compaction import size_bytes
+    from pynori.server.databases.compaction import size_bytes
 
     target = directory.with_name(f".compacting-{directory.name}")
     if target.exists():

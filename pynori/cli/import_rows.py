@@ -135,7 +135,7 @@ def _import_rows(
 ) -> None:
     collection, id_field = reader.options.collection, reader.options.id_field
     if database is None:
-        from pynori.server.imports import LocalTarget
+        from pynori.server.services.imports import LocalTarget
 
         with dumps.folder_at(given, create) as folder:
             run = ImportRun(

@@ -14,7 +14,7 @@ from pynori.cli.terminal import end, say
 from pynori.runtime.folders import sync_directory
 from pynori.security.key_ring import KEYS, KeyRing
 from pynori.security.keys import Key
-from pynori.server.data_directory import DataDirectory
+from pynori.server.process.data_directory import DataDirectory
 
 
 @click.group

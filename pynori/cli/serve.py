@@ -28,11 +28,11 @@ from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
 from pynori.errors import BadSetting, CannotStart, PynoriError
 from pynori.runtime import log, resources
-from pynori.runtime.address import Address, is_loopback
-from pynori.runtime.sockets import require_free
+from pynori.runtime.net.address import Address, is_loopback
+from pynori.runtime.net.sockets import require_free
 
 if TYPE_CHECKING:
-    from pynori.http.listener import Listener
+    from pynori.http.connection.listener import Listener
 
 
 class ServeCommand(click.Command):
@@ -81,10 +81,10 @@ async def _serve(loaded: Loaded) -> None:
     from pynori_core.storage import share_disk
 
     from pynori.http import listen
-    from pynori.runtime.fair_pool import FairPool
-    from pynori.runtime.garbage import FullCollections
-    from pynori.server.memory import MemoryBudget
-    from pynori.server.sample import load_sample
+    from pynori.runtime.scheduling.fair_pool import FairPool
+    from pynori.runtime.scheduling.garbage import FullCollections
+    from pynori.server.process.memory import MemoryBudget
+    from pynori.server.sample.trading_house import load_sample
     from pynori.server.server import Server
 
     gc.freeze()  # a full collection holds up every request, so it leaves out the modules
@@ -138,7 +138,7 @@ async def _probes(main: Listener, url: str | None) -> AsyncIterator[str | None]:
     if url is None:
         yield None
         return
-    from pynori.http.probes import listen_for_probes
+    from pynori.http.connection.probes import listen_for_probes
 
     address = Address.parse(url)
     with _named("Health.Url", address, "--health-url"):

@@ -15,8 +15,8 @@ from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.client.tls import client_tls, variable_of
 from pynori.errors import BadRequest
 from pynori.limits import CLIENT_TIMEOUT_MS
-from pynori.runtime.address import SERVER
-from pynori.runtime.sockets import ClientTls, HandshakeFailed
+from pynori.runtime.net.address import SERVER
+from pynori.runtime.net.sockets import ClientTls, HandshakeFailed
 
 Verb = TypeVar("Verb", bound=Callable[..., Any])
 

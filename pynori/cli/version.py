@@ -16,7 +16,7 @@ PROTOCOL = "7.2"
 @AS_JSON
 def command(as_json: bool) -> None:
     """Print the versions of program, file format and protocol."""
-    from pynori.server.data_directory import FORMAT
+    from pynori.server.process.data_directory import FORMAT
 
     numbers = {
         "pynori": pynori.__version__,

@@ -31,7 +31,7 @@ from pynori.client.node import Call, Reply
 from pynori.client.router import Router
 from pynori.documents.watching import ChangePage
 from pynori.errors import InvalidArgument, OperationFailed
-from pynori.runtime.address import is_secure
+from pynori.runtime.net.address import is_secure
 
 HILO = "@hilo"
 MISSING = b'{"Results":[null]}'

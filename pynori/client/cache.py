@@ -17,7 +17,7 @@ from pynori.client.node import Call, Reply
 from pynori.client.router import Router
 from pynori.documents.watching import ChangePage
 from pynori.errors import PynoriError
-from pynori.runtime import threads
+from pynori.runtime.scheduling import threads
 
 ENTRY_SIZE_BYTES = 1_000  # beside its texts
 

@@ -17,7 +17,7 @@ from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
 from pynori.client.tls import client_tls
 from pynori.errors import Conflict, DatabaseDoesNotExist, Forbidden, InvalidArgument, NodesNotReachable, WrongKey
-from pynori.runtime.address import SERVER, Address, parse_database_address
+from pynori.runtime.net.address import SERVER, Address, parse_database_address
 
 
 class Instance(msgspec.Struct, rename="pascal"):

@@ -11,9 +11,9 @@ from urllib.parse import quote, urlencode
 import msgspec
 
 from pynori import limits
-from pynori.runtime.address import Address, with_scheme
-from pynori.runtime.exchange import Connection
-from pynori.runtime.sockets import ClientTls, dial_blocking
+from pynori.runtime.net.address import Address, with_scheme
+from pynori.runtime.net.http_connection import Connection
+from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 JSON = "application/json; charset=utf-8"
 

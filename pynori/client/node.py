@@ -15,9 +15,9 @@ import msgspec
 from pynori import limits
 from pynori.documents.watching import Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
-from pynori.runtime.address import Address
-from pynori.runtime.exchange import Connection
-from pynori.runtime.sockets import ClientTls, dial_blocking
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.http_connection import Connection
+from pynori.runtime.net.sockets import ClientTls, dial_blocking
 
 # Properties of an error's body, and the attributes that they stand for.
 ATTRIBUTES = {

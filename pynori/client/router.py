@@ -21,9 +21,9 @@ from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.documents.watching import Counts, counts_of, covers, merged
 from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Forbidden, Overloaded, PynoriError
-from pynori.runtime import threads
-from pynori.runtime.address import Address
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.net.address import Address
+from pynori.runtime.scheduling import threads
 
 BALANCES: dict[str, ReadBalance] = {"None": "none", "RoundRobin": "round_robin", "FastestNode": "fastest"}
 REFUSED = (408, 410, 503)  # the node has changed nothing, and another may do better

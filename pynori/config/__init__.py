@@ -2,7 +2,7 @@
 
 from pynori.config.options import OPTIONS, SWITCH, Kind, Option, Settings
 from pynori.config.sources import Loaded, load
-from pynori.runtime.address import is_loopback
+from pynori.runtime.net.address import is_loopback
 
 EXIT_BAD_SETTING = 78  # EX_CONFIG: service units do not start a server again that ends with it
 

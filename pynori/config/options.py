@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from pynori import limits
-from pynori.runtime.address import SECURE, SERVER, Address, require_plain, with_scheme
+from pynori.runtime.net.address import SECURE, SERVER, Address, require_plain, with_scheme
 
 
 @dataclass(frozen=True, slots=True)

@@ -25,7 +25,7 @@ import msgspec
 from pynori.config.file import read_settings_file
 from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
-from pynori.runtime.address import Address, is_loopback
+from pynori.runtime.net.address import Address, is_loopback
 
 # Names under which the command line and the environment name the settings file.
 FILE_NAMES = ("settings", "config", "config-path", "c")

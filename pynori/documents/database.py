@@ -60,8 +60,8 @@ from pynori.js.scripts import Scripts
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
-from pynori.runtime.query_memory import QueryMemory
 from pynori.runtime.rand import Rand, SystemRand
+from pynori.runtime.scheduling.query_memory import QueryMemory
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
@@ -282,8 +282,7 @@ class Database:
 
     @with_our_errors
     def position(self, name: str) -> int:
-        """The number that `Batch.set_position` noted last under a name; 0: none. It says how far an outsider has read.
-        """
+        """The number that `Batch.set_position` noted last under a name; 0: none. It says how far one has read."""
         return self._store.position(name)
 
     @property
@@ -305,9 +304,7 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
 
-    def load(
-        self, ids: Sequence[str], *, includes: Sequence[str] = (), metadata_only: bool = False
-    ) -> LoadedDocuments:
+    def load(self, ids: Sequence[str], *, includes: Sequence[str] = (), metadata_only: bool = False) -> LoadedDocuments:
         """Several documents and what they include, as a ready body."""
         try:
             return self._reader.load(list(ids), list(includes), metadata_only)
@@ -422,8 +419,7 @@ class Database:
 
     @property
     def failure(self) -> PynoriError | None:
-        """The reason why nothing can be written since a sync has failed; None while all is well, and once it is closed.
-        """
+        """Why nothing can be written since a sync has failed; None while all is well, and once it is closed."""
         try:
             found = self._store.failure
         except EngineError:
@@ -519,9 +515,7 @@ class Database:
         with self._beyond_size_limit():
             return self.submit(batch)
 
-    def put(
-        self, id: str, body: bytes, expected_change_vector: str | None = None
-    ) -> asyncio.Future[CommandResult]:
+    def put(self, id: str, body: bytes, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
         """Store a document. expected_change_vector: None, do not care; "", must not exist."""
         batch = Batch()
         future: asyncio.Future[CommandResult] = self._loop.create_future()

@@ -180,8 +180,7 @@ def resolve(document: Any, path: tuple[str, ...]) -> Any:
 
 
 def locate(document: Any, path: tuple[str, ...]) -> tuple[Any, Any]:
-    """The object or array that holds the value at a path, and its key there. Raises InvalidArgument when it is missing.
-    """
+    """The object or array that holds the value at a path, and its key there. Raises InvalidArgument if missing."""
     if not path:
         raise InvalidArgument("this JSON patch operation cannot be applied to the whole document")
     holder = document

@@ -44,10 +44,10 @@ from pynori.limits import (
     PREPARE_TRIES_MAX,
     PREPARE_TURN_MS,
 )
-from pynori.runtime import gil
 from pynori.runtime.clock import Clock
-from pynori.runtime.fair_pool import work_for
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.fair_pool import work_for
+from pynori.runtime.scheduling.jobs import Job
 
 
 class Preparer:

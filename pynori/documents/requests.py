@@ -40,8 +40,8 @@ from pynori.errors import ConcurrencyError, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
 from pynori.js.scripts import Scripts
 from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYTES_MAX
-from pynori.runtime import gil
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.jobs import Job
 
 Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand | ExtensionCommand
 Results = list[CommandResult | PatchResult]

@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 
 from pynori import limits
-from pynori.runtime import threads
 from pynori.runtime.clock import Clock, SystemClock, wire_time
+from pynori.runtime.scheduling import threads
 
 KINDS = (
     "DatabaseRecord", "Documents", "RevisionDocuments", "Tombstones", "Conflicts", "Identities", "Indexes",

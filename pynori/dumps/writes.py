@@ -16,7 +16,7 @@ from pynori.documents.kinds import Flag
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.errors import BadRequest, Conflict, OperationCanceled, OperationFailed, with_our_errors
-from pynori.runtime.loop_thread import OnLoop
+from pynori.runtime.scheduling.loop_thread import OnLoop
 
 REFUSALS = (BadRequest, Conflict, OperationFailed)  # about one item; any other error ends an import
 

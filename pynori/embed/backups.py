@@ -17,10 +17,10 @@ from pynori.backup.files import Summary
 from pynori.backup.order import BackupOrder
 from pynori.backup.source import Moment, Source
 from pynori.backup.writing import Backup
-from pynori.cluster.backed_up_records import backed_up
-from pynori.cluster.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
-from pynori.cluster.records import RESTORING_ON, complete, group_id
-from pynori.cluster.store import SMALL_TABLES, Store
+from pynori.cluster.consensus.store import SMALL_TABLES, Store
+from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
+from pynori.cluster.model.records import RESTORING_ON, complete, group_id
+from pynori.cluster.state.backed_up_records import backed_up
 from pynori.embed.definitions import FolderDefinitions, data_directory_of
 from pynori.embed.store import INDEXES, NODE_TAG
 from pynori.errors import DatabaseInUse, OperationFailed

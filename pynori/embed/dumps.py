@@ -23,7 +23,7 @@ from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.runtime.clock import SystemClock
-from pynori.runtime.loop_thread import LoopThread
+from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.security.keys import Key
 
 Result = TypeVar("Result")

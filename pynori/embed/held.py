@@ -35,7 +35,7 @@ from pynori.documents.watching import ChangePage, changes_after
 from pynori.embed.ids import NewIds
 from pynori.embed.store import MEMORY
 from pynori.errors import DatabaseClosed, PynoriError, from_engine, with_our_errors
-from pynori.runtime import threads
+from pynori.runtime.scheduling import threads
 
 if TYPE_CHECKING:
     from pynori.embed.queries import EmbeddedQueries

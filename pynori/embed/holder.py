@@ -23,7 +23,8 @@ from pynori.api.unanswered import result_of, shows
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import Held
 from pynori.errors import DatabaseClosed, InternalError, InvalidArgument, OutcomeNotKnown, PynoriError, with_our_errors
-from pynori.runtime import local, threads
+from pynori.runtime.net import local_sockets
+from pynori.runtime.scheduling import threads
 from pynori.security.keys import check_value
 
 # Calls that the backend answers as they come, and those that `Guest` has.
@@ -37,14 +38,14 @@ OF_GUEST = frozenset(("ask", "begin_scan", "begin_snapshot", "changes_after", "o
 class Holder(Held):
     """lock: that of the folder, which it keeps until its files are closed."""
 
-    def __init__(self, store: DocumentStore, directory: Path, options: Options, lock: local.FileLock) -> None:
+    def __init__(self, store: DocumentStore, directory: Path, options: Options, lock: local_sockets.FileLock) -> None:
         super().__init__(store, directory, options)
         self._folder_lock = lock
         self._socket_path = directory.resolve() / SOCKET
         self._guests: dict[Channel, threading.Thread] = {}
         self._stopping = threading.Event()
         try:
-            self._listener = local.listen(self._socket_path)
+            self._listener = local_sockets.listen(self._socket_path)
             self._acceptor = threads.start("holder", self._accept)
         except (OSError, RuntimeError):  # a file system without sockets, or a full one: others are refused
             self._stopping.set()
@@ -83,7 +84,7 @@ class Holder(Held):
     def _accept(self) -> None:
         while not self._stopping.is_set():
             try:
-                channel = Channel(local.accept(self._listener))
+                channel = Channel(local_sockets.accept(self._listener))
                 self._guests = {each: thread for each, thread in self._guests.items() if thread.is_alive()}
                 self._guests[channel] = threads.start("guest", Guest(self, channel).serve)
             except (OSError, RuntimeError):  # it stops, or the process lacks descriptors or threads

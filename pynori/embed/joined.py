@@ -35,10 +35,11 @@ from pynori.errors import (
     StorageFailed,
     WrongKey,
 )
-from pynori.runtime import local, threads
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.folders import sync_directory
+from pynori.runtime.net import local_sockets
 from pynori.runtime.rand import SystemRand
+from pynori.runtime.scheduling import threads
 from pynori.security.keys import check_value
 
 T = TypeVar("T")
@@ -72,11 +73,11 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
     """The open files or a channel to their holder, and the id of the database. Raises: DatabaseInUse, OSError."""
     deadline_ms = _now_ms() + options.timeout_ms
     while _now_ms() < deadline_ms:
-        if (lock := local.FileLock.take(directory)) is not None:
+        if (lock := local_sockets.FileLock.take(directory)) is not None:
             holder = _hold(directory, options, create, lock)
             return holder, holder.id
         with contextlib.suppress(ConnectionError, FileNotFoundError, TimeoutError, BlockingIOError):
-            channel = Channel(local.connect(directory / SOCKET, options.timeout_ms))
+            channel = Channel(local_sockets.connect(directory / SOCKET, options.timeout_ms))
             version, id, *more = channel.receive()
             if version != VERSION:
                 raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
@@ -89,7 +90,7 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
     raise DatabaseInUse(_silent(directory, options))
 
 
-def _hold(directory: Path, options: Options, create: bool, lock: local.FileLock) -> Holder:
+def _hold(directory: Path, options: Options, create: bool, lock: local_sockets.FileLock) -> Holder:
     deadline_ms = _now_ms() + limits.HOLDER_GRACE_MS
     try:
         while True:
@@ -125,7 +126,7 @@ class Joined(Backend):
         self._held: Held | None = None
         self._is_closed = False
         self._idle = [channel]
-        self._slots: list[tuple[int, local.FileLock]] = []  # that no write uses now
+        self._slots: list[tuple[int, local_sockets.FileLock]] = []  # that no write uses now
         self._snapshots: WeakSet[JoinedSnapshot] = WeakSet()
 
     def close(self) -> None:
@@ -231,14 +232,14 @@ class Joined(Backend):
         finally:
             self._slots.append((slot, lock))
 
-    def _slot(self) -> tuple[int, local.FileLock]:
+    def _slot(self) -> tuple[int, local_sockets.FileLock]:
         """A number that no other write of any process has now."""
         with contextlib.suppress(IndexError):
             return self._slots.pop()
         folder = self._directory / SLOTS
         with _disk_errors(folder):
             folder.mkdir(0o700, exist_ok=True)
-            return next((slot, lock) for slot in count() if (lock := local.FileLock.take(folder / str(slot))))
+            return next((slot, lock) for slot in count() if (lock := local_sockets.FileLock.take(folder / str(slot))))
 
     def snapshot(self) -> SnapshotSource:
         def there(channel: Channel) -> SnapshotSource:

@@ -31,7 +31,7 @@ from pynori.queries.request import from_body
 from pynori.queries.running import RunningQueries
 from pynori.queries.service import Prepared, prepare
 from pynori.runtime.clock import SystemClock
-from pynori.runtime.loop_thread import LoopThread
+from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.vectors.embedder import Embedder
 
 T = TypeVar("T")

@@ -13,12 +13,12 @@ from pynori.backup.files import Piece
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
-from pynori.cluster.records import DEFAULTS
+from pynori.cluster.model.records import DEFAULTS
 from pynori.embed.definitions import data_directory_of, save_definitions
 from pynori.embed.store import INDEXES, make_store
 from pynori.errors import AlreadyExists, InvalidArgument, with_our_errors
 from pynori.runtime.folders import sync_directory
-from pynori.runtime.local import FileLock
+from pynori.runtime.net.local_sockets import FileLock
 
 # Fields of a record that a folder keeps in its own way, or does not miss.
 _KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", "Revisions")

@@ -1,13 +1,13 @@
 """`docs/http.md` from the table of routes.
 
-    python -m pynori.http.api > docs/http.md
+python -m pynori.http.api > docs/http.md
 """
 
 from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pynori.http.request import Body, Route
+from pynori.http.core.request import Body, Route
 from pynori.http.routes import ROUTES
 
 HEAD = """\
@@ -65,9 +65,7 @@ def table(title: str, routes: Sequence[Route]) -> str:
     lines = [f"## {title}", "", "| method | path | needs | body | what it does |", "| --- | --- | --- | --- | --- |"]
     for route in routes:
         body = "" if route.body is Body.NONE else route.body.value
-        lines.append(
-            f"| {route.method} | `{route.path}` | {route.permission.text} | {body} | {description(route)} |"
-        )
+        lines.append(f"| {route.method} | `{route.path}` | {route.permission.text} | {body} | {description(route)} |")
     return "\n".join(lines) + "\n"
 
 

@@ -51,8 +51,7 @@ def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Dat
 
 
 def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, Any]:
-    """The definition without the parts that change in place. Two definitions that share an environment have it equal.
-    """
+    """The definition without the parts that change in place. Definitions that share an environment have it equal."""
     content = {name: value for name, value in definition.to_json().items() if name not in IN_PLACE}
     if isinstance(definition, IndexDefinition) and definition.analyzers:
         content["Analyzers"] = dict(definition.analyzers)

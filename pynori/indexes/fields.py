@@ -157,9 +157,7 @@ class FieldOptions:
 
     def over(self, general: FieldOptions) -> FieldOptions:
         """These options, with those of `general` where these are not given."""
-        missing = {
-            each.name: getattr(general, each.name) for each in fields(self) if getattr(self, each.name) is None
-        }
+        missing = {each.name: getattr(general, each.name) for each in fields(self) if getattr(self, each.name) is None}
         return replace(self, **missing)
 
     @property

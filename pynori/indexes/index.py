@@ -344,9 +344,11 @@ class Index:
             return self._database.last_etag
         names = self._names(self._database.collection_etags())
         etags = [self.progress.etag_of(name) for name in names]
-        etags += [self.progress.references.get(each, 0) for each in self.feeder.loaded_collections if each] if (
-            self.feeder is not None
-        ) else []
+        etags += (
+            [self.progress.references.get(each, 0) for each in self.feeder.loaded_collections if each]
+            if (self.feeder is not None)
+            else []
+        )
         return min(etags, default=0)
 
     # ------------------------------------------------------------ waiting

@@ -30,7 +30,7 @@ from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
-from pynori.runtime.tasks import Tasks
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.text.filters import lower
 from pynori.vectors.embedder import NO_EMBEDDER
 

@@ -51,7 +51,7 @@ from pynori.js.engine import ProgramRunner
 from pynori.js.index_scripts import EntryField, JavaScriptMap, entry_fields
 from pynori.limits import SCRIPT_LOAD_ROUNDS_MAX
 from pynori.linq.lower import MapDefinition, MapSource, parse_map
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:

@@ -21,9 +21,7 @@ class Definitions(Protocol):
 
     def settings(self, db: str) -> Mapping[str, str | None]: ...
 
-    async def change_indexes(
-        self, command: str, fields: Mapping[str, Any], version: int = 1
-    ) -> tuple[int, Any]: ...
+    async def change_indexes(self, command: str, fields: Mapping[str, Any], version: int = 1) -> tuple[int, Any]: ...
 
 
 class IndexRecord:

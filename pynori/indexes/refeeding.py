@@ -96,8 +96,7 @@ class Refeeding:
 def _changed_items(
     documents: DocumentSnapshot, collection: str, since: int
 ) -> tuple[list[tuple[str, int]], int | None]:
-    """(id, etag) of what was written, deleted or left a collection behind an etag; and where to go on, None at the end.
-    """
+    """(id, etag) of what was written, deleted or left a collection after an etag; where to go on, None at the end."""
     count = min(limits.INDEX_BATCH_DOCUMENTS_MAX, limits.INDEX_REFED_DOCUMENTS_MAX)
     departed = [(id, etag) for etag, id, _ in documents.departed_since(collection, since, count=count)]
     until = departed[-1][1] if len(departed) == count else None

@@ -56,8 +56,7 @@ class WorkSettings:
 def work_settings(
     configuration: Mapping[str, str], database: Mapping[str, str | None], is_auto: bool = False
 ) -> WorkSettings:
-    """The settings of a definition, else those of its database. Values of the database that mean nothing are skipped.
-    """
+    """The settings of a definition, else those of its database. Invalid values of the database are skipped."""
     found: dict[str, int] = {}
     for source in (database, configuration):
         for key, value in source.items():

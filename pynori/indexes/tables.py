@@ -1,5 +1,4 @@
-"""The definitions in a database's record: checks those of a record from outside, and reads those of the cluster's own.
-"""
+"""The definitions in a database's record: checks those of a record from outside, and reads the cluster's own."""
 
 from __future__ import annotations
 

@@ -30,8 +30,8 @@ from pynori.indexes.progress import IndexingError
 from pynori.indexes.settings import WorkSettings
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
-from pynori.runtime.jobs import Job
-from pynori.runtime.threads import stand_back
+from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.scheduling.threads import stand_back
 
 RANKS = {"High": 0, "Normal": 1, "Low": 2}
 STOPS = "the index stops"

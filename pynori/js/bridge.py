@@ -26,7 +26,7 @@ from pynori.limits import (
     SCRIPT_PART_SIZE_BYTES,
     SCRIPT_REPEATS,
 )
-from pynori.runtime import gil, jobs
+from pynori.runtime.scheduling import gil, jobs
 
 # The JSON of a document with its metadata by its id, or None when there is none.
 Load = Callable[[str], bytes | None]
@@ -208,9 +208,7 @@ class _Calls:
         return runner.run_fetching(self._program, input.call().text, fetch)
 
 
-def supply(
-    input: Input, asked: Sequence[str], fetched: dict[str, bytes], load: Load
-) -> JavaScriptError | None:
+def supply(input: Input, asked: Sequence[str], fetched: dict[str, bytes], load: Load) -> JavaScriptError | None:
     """Put the documents that a call asked for into its input; returns an error when that cannot be done."""
     if len(input.loaded) + len(asked) > SCRIPT_LOADS_MAX:
         return JavaScriptError(f"the script loads more than SCRIPT_LOADS_MAX ({SCRIPT_LOADS_MAX}) documents")

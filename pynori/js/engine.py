@@ -34,8 +34,8 @@ from pynori.limits import (
     SCRIPT_TIME_MS_MAX,
     SCRIPT_WRITES_MAX,
 )
-from pynori.runtime import jobs
 from pynori.runtime.rand import SystemRand
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori.js.null_safe import NullSafe

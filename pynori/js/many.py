@@ -25,7 +25,7 @@ from pynori.limits import (
     SCRIPT_SHORT_CALLS_MAX,
     SCRIPT_SHORT_INPUT_SIZE_MAX,
 )
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 
 Answers = Callable[[], Sequence[bytes | JavaScriptError]]  # waits for the calls of some parts
 

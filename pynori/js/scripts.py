@@ -31,7 +31,7 @@ from pynori.limits import (
     SCRIPT_THREADS_MAX,
     SCRIPT_WORKERS_MAX,
 )
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling.jobs import Job
 
 RUNNING_KINDS = ("map", "reduce")  # their sources run when they are compiled; those of other kinds do not
 
@@ -44,9 +44,7 @@ class Scripts:
     """The engine of this process and its children: a Runner that chooses between them."""
 
     def __init__(self, server_time_ms: int = SCRIPT_SERVER_TIME_MS_MAX, limits: ScriptLimits | None = None) -> None:
-        self.engine = ScriptEngine(
-            ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, is_guarded=True)
-        )
+        self.engine = ScriptEngine(ScriptLimits(server_time_ms, SCRIPT_SHORT_MEMORY_SIZE_BYTES_MAX, is_guarded=True))
         self.workers = ScriptWorkers(limits)
         self._short: OrderedDict[Program, bool] = OrderedDict()  # what is known of programs
         self._threads = ThreadPoolExecutor(SCRIPT_THREADS_MAX, "pynori-script")

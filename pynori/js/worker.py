@@ -41,7 +41,6 @@ from pynori.js.engine import (
     ScriptTooSlow,
     definition_error,
 )
-from pynori.js.shares import Shares
 from pynori.limits import (
     MIB,
     SCRIPT_FETCH_COST_BYTES,
@@ -55,8 +54,9 @@ from pynori.limits import (
     SCRIPT_WORKER_WAIT_MS,
     SCRIPT_WORKERS_MAX,
 )
-from pynori.runtime import jobs
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.scheduling import jobs
+from pynori.runtime.scheduling.script_shares import Shares
 
 FLUSH_MS = 5  # answers wait no longer for company
 PIPE_SIZE_BYTES = 64 * 1024

@@ -28,8 +28,11 @@ NATIVE: Final = Option("Native", "")  # the class of the engine's functions, whi
 ENGLISH: Final = Option("the culture en-US", "en-US")
 FIELD_OPTIONS: Final = frozenset(("Storage", "Indexing", "TermVector"))  # members of CreateFieldOptions
 # The arguments `stored` and `analyzed` of CreateField as its options.
-FIELD_FLAGS: Final = library.Method(("stored", "analyzed"), """new {
-    Storage = stored ? "Yes" : null, Indexing = analyzed == null ? null : analyzed ? "Search" : "Exact" }""")
+FIELD_FLAGS: Final = library.Method(
+    ("stored", "analyzed"),
+    """new {
+    Storage = stored ? "Yes" : null, Indexing = analyzed == null ? null : analyzed ? "Search" : "Exact" }""",
+)
 
 
 class CallLowering(Scope):

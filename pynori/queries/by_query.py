@@ -23,7 +23,7 @@ from pynori.queries.json_text import decode, encode
 from pynori.queries.service import Prepared
 from pynori.queries.threads import QueryThreads
 from pynori.rql.ast import FunctionDeclaration, Path, Query
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori.documents.database import Database

@@ -7,8 +7,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from pynori.runtime import jobs
-from pynori.runtime.query_memory import Account, Loan
+from pynori.runtime.scheduling import jobs
+from pynori.runtime.scheduling.query_memory import Account, Loan
 
 ENTRY_SIZE_BYTES: Final = 8  # of an entry in a set, or of its number in a column
 ORDERED_SIZE_BYTES: Final = 64  # of an entry while it is sorted

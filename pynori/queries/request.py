@@ -14,7 +14,7 @@ import msgspec
 
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
-from pynori.queries.timespan import timespan_ms
+from pynori.runtime.durations import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
 

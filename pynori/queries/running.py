@@ -9,7 +9,7 @@ import itertools
 from typing import TYPE_CHECKING, Any
 
 from pynori.errors import OperationCanceled
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
     from datetime import datetime

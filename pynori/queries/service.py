@@ -33,9 +33,9 @@ from pynori.queries.timings import Timings, span, timings_of
 from pynori.queries.values import Values
 from pynori.rql.ast import Query
 from pynori.rql.parser import parse
-from pynori.runtime import gil
 from pynori.runtime.clock import Clock
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot

@@ -24,10 +24,9 @@ from pynori.limits import (
     QUERY_THREADS_MAX,
     QUERY_TIME_MS_DEFAULT,
 )
-from pynori.queries.pace import Pace
-from pynori.queries.shares import QueryShares
 from pynori.runtime.clock import Clock
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.scheduling.query_threads import Pace, QueryShares
 
 Result = TypeVar("Result")
 
@@ -69,8 +68,7 @@ class QueryThreads:
         )
 
     async def answer(self, text: str, clock: Clock, call: Callable[[], Result], job: Job | None = None) -> Result:
-        """Run the call that answers a query: on the event loop when answers to this text are short, else in a thread.
-        """
+        """Run the call that answers a query: on the event loop when runs of this text are short, else in a thread."""
         job = job or Job()
         self.shares.note(job.owner)
         text = job.owner + text

@@ -11,8 +11,8 @@ import msgspec
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.errors import Unavailable
-from pynori.runtime.address import Address, without_users
-from pynori.runtime.sockets import ClientTls
+from pynori.runtime.net.address import Address, without_users
+from pynori.runtime.net.sockets import ClientTls
 
 
 async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | None = None) -> str:

@@ -20,8 +20,8 @@ from pynori.replication.messages import Accepted
 from pynori.replication.outgoing import INTERNAL
 from pynori.replication.session import Receiver
 from pynori.runtime import log
-from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
+from pynori.runtime.net.channel import Channel
 
 
 class IncomingLink:

@@ -23,10 +23,10 @@ from pynori.replication.discovery import find_instance
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
 from pynori.runtime import log
-from pynori.runtime.address import is_secure
-from pynori.runtime.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.clock import Clock
-from pynori.runtime.sockets import ClientTls, only_nodes
+from pynori.runtime.net.address import is_secure
+from pynori.runtime.net.channel import Channel, ChannelClosed, connect, packed
+from pynori.runtime.net.sockets import ClientTls, only_nodes
 
 Message = TypeVar("Message")
 OPERATION = "replication"
@@ -224,9 +224,7 @@ class OutgoingLink:
         if database.last_etag - sender.position <= limits.REPLICATION_STEP_ITEMS:
             found = self._items(sender, limits.REPLICATION_STEP_ITEMS)
         else:
-            found = await self._loop.run_in_executor(
-                None, self._items, sender, limits.REPLICATION_BATCH_ITEMS_MAX
-            )
+            found = await self._loop.run_in_executor(None, self._items, sender, limits.REPLICATION_BATCH_ITEMS_MAX)
         if found.waiting_ticks:
             self._delay.hold(found.waiting_ticks, database.last_etag)
         if found.contents:

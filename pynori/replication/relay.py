@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from pynori import limits
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
 from pynori.errors import OperationFailed
-from pynori.runtime.sockets import ClientTls, only_nodes
+from pynori.runtime.net.sockets import ClientTls, only_nodes
 
 
 async def relay(url: str, tls: ClientTls | None, path: str, query: Mapping[str, object]) -> bytes | None:

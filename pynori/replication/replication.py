@@ -14,10 +14,10 @@ from pynori.replication.conflicts import ConflictRules
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import INTERNAL, VERSION, Destination, OutgoingLink
 from pynori.replication.resolver import Resolver
-from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
-from pynori.runtime.sockets import ClientTls
-from pynori.runtime.tasks import Tasks
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.scheduling.tasks import Tasks
 
 
 class Replication:

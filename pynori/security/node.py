@@ -2,7 +2,7 @@
 
 A node shows clients its newest credential. It shows other nodes the newest one that all of them know, so a node that
 was down during a renewal still finds its cluster. The data directory keeps both, since the file of the settings may
-hold neither. `server/renewal.py` decides when they change; pynori/cluster/PROTOCOL.md has the steps.
+hold neither. `server/security/renewal.py` decides when they change; pynori/cluster/PROTOCOL.md has the steps.
 """
 
 from __future__ import annotations
@@ -14,8 +14,8 @@ from collections.abc import Callable
 from pynori.config import Settings
 from pynori.errors import CannotStart, InvalidArgument
 from pynori.runtime.clock import Clock
-from pynori.runtime.sockets import ClientTls
-from pynori.runtime.tls import NODE_PROTOCOL, Session
+from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.net.tls import NODE_PROTOCOL, Session
 from pynori.security.certificates import Certificate, fingerprint
 from pynori.security.contexts import new_context, read_authorities, trust
 from pynori.security.credentials import Credential, load_credential

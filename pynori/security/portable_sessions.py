@@ -9,7 +9,7 @@ from typing import Any
 
 from OpenSSL import SSL, crypto
 
-from pynori.runtime.tls import PIECE_SIZE_BYTES, Session
+from pynori.runtime.net.tls import PIECE_SIZE_BYTES, Session
 from pynori.security.contexts import CIPHERS
 from pynori.security.credentials import Credential
 

@@ -14,7 +14,7 @@ import ssl
 import sys
 from collections.abc import Callable
 
-from pynori.runtime.tls import Session
+from pynori.runtime.net.tls import Session
 from pynori.security.contexts import new_context
 from pynori.security.credentials import Credential
 

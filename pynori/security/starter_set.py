@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from pynori.errors import AlreadyExists
-from pynori.runtime.address import SERVER
+from pynori.runtime.net.address import SERVER
 from pynori.runtime.rand import SystemRand
 from pynori.security.certificates import Certificate
 from pynori.security.credentials import load_credential

@@ -10,9 +10,9 @@ from __future__ import annotations
 from typing import Any
 
 from pynori import limits
-from pynori.server import open_files
-from pynori.server.disk_watch import DiskSpace
+from pynori.server.process import open_files
 from pynori.server.server import Server
+from pynori.server.services.disk_watch import DiskSpace
 
 NO_MAJORITY = (
     "cluster: this node hears of no majority; documents are served, but databases, indexes, identities and "

@@ -14,45 +14,45 @@ from pynori_core.base import EngineError
 
 import pynori
 from pynori import limits
-from pynori.cluster.nodes import Nodes
 from pynori.cluster.state import ClusterState
+from pynori.cluster.state.nodes import Nodes
 from pynori.config import Settings
 from pynori.documents.database import DatabaseOptions
 from pynori.errors import BadRequest, CannotStart, from_engine
 from pynori.js.scripts import Scripts
 from pynori.queries.threads import QueryThreads
 from pynori.runtime import log
-from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
+from pynori.runtime.net.channel import Channel
 from pynori.runtime.rand import Rand, SystemRand
-from pynori.runtime.tasks import Tasks
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
-from pynori.server import database_keys
-from pynori.server.audit import AuditLog
-from pynori.server.backups.metrics import backup_families
-from pynori.server.backups.scheduler import Backups
-from pynori.server.data_directory import AUDIT, DataDirectory
-from pynori.server.databases import Databases
-from pynori.server.disk_watch import DiskWatch
-from pynori.server.imports import Imports
-from pynori.server.loading import UnloadRules
-from pynori.server.log_configuration import LogConfiguration
-from pynori.server.master_key import open_ring
-from pynori.server.operations import Operations
-from pynori.server.pressure import PressureWatch
-from pynori.server.scrubber import Scrubber
-from pynori.server.server_metrics import server_families
-from pynori.server.supervision import Supervision, run_expiry
-from pynori.server.tenants.settings import default_limits
+from pynori.server.base.operations import Operations
+from pynori.server.databases import keys
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.loading import UnloadRules
+from pynori.server.parts.tenants.settings import default_limits
+from pynori.server.process.data_directory import AUDIT, DataDirectory
+from pynori.server.process.log_configuration import LogConfiguration
+from pynori.server.process.pressure import PressureWatch
+from pynori.server.security.audit import AuditLog
+from pynori.server.security.master_key import open_ring
+from pynori.server.services.backups.metrics import backup_families
+from pynori.server.services.backups.scheduler import Backups
+from pynori.server.services.disk_watch import DiskWatch
+from pynori.server.services.imports import Imports
+from pynori.server.services.metrics import server_families
+from pynori.server.services.scrubber import Scrubber
+from pynori.server.services.supervision import Supervision, run_expiry
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
 
 if TYPE_CHECKING:
     from pynori.security.node import NodeTls
-    from pynori.server.certificate_health import CertificateHealth
-    from pynori.server.renewal import Renewal
+    from pynori.server.security.certificate_health import CertificateHealth
+    from pynori.server.security.renewal import Renewal
 
 
 class Server:
@@ -122,7 +122,7 @@ class Server:
             "state": state.accept_state,
             "join": self.nodes.accept,
             "replication": self.databases.accept,
-            database_keys.OPERATION: self.databases.keys.accept,
+            keys.OPERATION: self.databases.keys.accept,
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases)
         self.metrics.add_source(lambda: server_families(self.databases, self.state, self.disk_watch))
@@ -141,8 +141,8 @@ class Server:
             self._secure(tls)
 
     def _secure(self, tls: NodeTls) -> None:
-        from pynori.server.certificate_health import CertificateHealth
-        from pynori.server.renewal import OPERATION, Renewal
+        from pynori.server.security.certificate_health import CertificateHealth
+        from pynori.server.security.renewal import OPERATION, Renewal
 
         self.state.secure_with(tls.client)
         self.renewal = self.nodes.introductions = Renewal(tls, self.state, self.settings, self.clock, self.tasks)
@@ -170,7 +170,11 @@ class Server:
             if tls is not None:
                 await _restore_tls(tls, ring, settings, clock)
             state = await ClusterState.open(
-                system, clock, rand, settings.election_timeout_ms, settings.probe_period_ms,
+                system,
+                clock,
+                rand,
+                settings.election_timeout_ms,
+                settings.probe_period_ms,
                 None if ring is None else ring.system,
             )
             if settings.node_id is not None:
@@ -264,7 +268,7 @@ def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
     except BadRequest as error:
         raise CannotStart(error.message) from None
     from pynori.security.node import NodeTls
-    from pynori.server.certificate_health import check_at_start
+    from pynori.server.security.certificate_health import check_at_start
 
     tls = NodeTls(settings, clock)
     if not os.path.exists(settings.data_dir):  # then nothing is stored, and a refusal leaves no directory
@@ -273,7 +277,7 @@ def _tls(settings: Settings, clock: Clock) -> NodeTls | None:
 
 
 async def _restore_tls(tls: NodeTls, ring: KeyRing | None, settings: Settings, clock: Clock) -> None:
-    from pynori.server.certificate_health import check_at_start
+    from pynori.server.security.certificate_health import check_at_start
 
     if not settings.run_in_memory:
         await tls.restore(None if ring is None else ring.system)

@@ -15,7 +15,7 @@ from pynori_core.base import xxh3_64_of
 
 from pynori.errors import OperationFailed
 from pynori.limits import EMBEDDING_CALL_TEXTS_MAX, EMBEDDING_QUESTIONS_KEPT, EMBEDDING_UNWRITTEN_KEPT
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 from pynori.vectors.values import SINGLE, Vector, read_vector
 
 Embed = Callable[[list[str]], Iterable[Iterable[float]]]

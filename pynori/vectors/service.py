@@ -10,7 +10,7 @@ import msgspec
 
 from pynori.errors import OperationFailed
 from pynori.limits import EMBEDDING_ANSWER_SIZE_BYTES_MAX, EMBEDDING_TIMEOUT_MS
-from pynori.runtime.sockets import post_to_service
+from pynori.runtime.net.sockets import post_to_service
 
 _ABOUT_THE_TEXT: Final = (400, 413, 422)  # statuses
 _ABOUT_THE_KEY: Final = (401, 403)  # their bodies may quote it

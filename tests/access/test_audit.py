@@ -13,7 +13,7 @@ from pynori import limits
 from pynori.cli.main import cli
 from pynori.errors import CannotStart
 from pynori.runtime.clock import ManualClock
-from pynori.server.audit import AuditLog
+from pynori.server.security.audit import AuditLog
 from tests.access.conftest import CERTIFICATES, Client, Node, audit_lines, eventually
 from tests.http.conftest import opened_api
 

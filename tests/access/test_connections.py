@@ -15,8 +15,8 @@ from websockets.exceptions import ConnectionClosed, InvalidStatus
 
 from pynori import limits
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, VERSION
-from pynori.runtime.channel import UPGRADE
 from pynori.runtime.clock import ManualClock
+from pynori.runtime.net.channel import UPGRADE
 from tests.access.conftest import CERTIFICATES, WAIT_S, Client, Node, definition, eventually, received_by, started
 
 READ = "/databases/own/docs?id=a"

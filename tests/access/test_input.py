@@ -12,7 +12,7 @@ import pytest
 
 from pynori import limits
 from pynori.errors import Unavailable
-from pynori.http.access import Permission
+from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
 from pynori.replication.discovery import find_instance
 from tests.access.conftest import Node

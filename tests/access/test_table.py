@@ -8,11 +8,11 @@ from itertools import cycle
 
 import pytest
 
-from pynori.http.deadlines import ListenerLimits
-from pynori.http.listener import Listener
-from pynori.http.request import Body
-from pynori.http.router import Router
-from pynori.runtime.address import Address
+from pynori.http.connection.deadlines import ListenerLimits
+from pynori.http.connection.listener import Listener
+from pynori.http.core.request import Body
+from pynori.http.core.router import Router
+from pynori.runtime.net.address import Address
 from tests.access.conftest import Client, Node
 from tests.http.test_access import TABLE
 

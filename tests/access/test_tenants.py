@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.http.access import Permission
+from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
 from tests.access.conftest import Client, Node, eventually, received_by, started
 

@@ -13,7 +13,7 @@ import uvloop
 import pynori
 from pynori import errors
 from pynori.client.http import HttpClient
-from pynori.runtime.loop_thread import LoopThread
+from pynori.runtime.scheduling.loop_thread import LoopThread
 from tests.api.relay import Relay
 from tests.cluster.cluster_of_nodes import Cluster, roles, until
 from tests.embed.test_fork import in_child

@@ -9,7 +9,7 @@ from pynori.backup.destinations import Folder
 from pynori.backup.files import Summary
 from pynori.backup.writing import Backup
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.server.backup_source import source_of
+from pynori.server.services.backups.source import source_of
 
 USERS = {"@metadata": {"@collection": "Users"}}
 MAP = 'from u in docs.Users select new { u.Age, Boss = LoadDocument(u.Boss, "Users").Age }'

@@ -18,8 +18,8 @@ import pytest
 from pynori import limits
 from pynori.backup import names
 from pynori.backup.destinations import Bucket, Destination, Folder
-from pynori.http import protocol
-from pynori.http.access import Caller, Permission
+from pynori.http.connection import protocol
+from pynori.http.core.access import Caller, Permission
 from pynori.runtime.clock import SystemClock
 from pynori.security.keys import Key
 from tests.cluster.cluster_of_nodes import Cluster, Node, run, until

@@ -10,8 +10,8 @@ from typing import Any
 import uvloop
 
 from pynori.config import Settings
-from pynori.http.listener import Listener, listen
-from pynori.runtime.address import Address
+from pynori.http.connection.listener import Listener, listen
+from pynori.runtime.net.address import Address
 from pynori.server.server import Server
 
 

@@ -206,9 +206,7 @@ class Stage:
     def verb_propose_conf_change(self, directive: Directive) -> None:
         """propose-conf-change 1 [v1=true] [transition=explicit], and the steps as input: v1 l2 r3"""
         transition = _TRANSITIONS[directive.value("transition", "auto")]
-        change = MembershipChange(
-            parse_steps(directive.input), transition, is_single=directive.value("v1") == "true"
-        )
+        change = MembershipChange(parse_steps(directive.input), transition, is_single=directive.value("v1") == "true")
         self.player(directive).node.propose_change(change)
 
     def verb_read_index(self, directive: Directive) -> None:

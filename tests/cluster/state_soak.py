@@ -16,7 +16,7 @@ from itertools import zip_longest
 from pathlib import Path
 from urllib.parse import quote
 
-from pynori.cluster.store import SMALL_TABLES, Store
+from pynori.cluster.consensus.store import SMALL_TABLES, Store
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.walk.stage import Stage
 

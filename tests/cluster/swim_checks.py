@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from pynori import limits
-from pynori.cluster.swim import Swim
-from pynori.cluster.swim_types import Liveness, News, SwimKind, SwimMessage
+from pynori.cluster.membership.swim import Swim
+from pynori.cluster.membership.swim_types import Liveness, News, SwimKind, SwimMessage
 from tests.cluster.swim_world import PERIOD_MS, World
 
 LARGE = 50

@@ -32,17 +32,22 @@ _EDITS = {
     "nobody is asked for help": ("[: self._options.helpers]", "[:0]"),
     "answers to others do not count": ("subject = message.subject or message.source", "subject = message.source"),
     "helpers do not pass answers on": (
-        "self._send(SwimKind.ACK, relay.asker, relay.asker_number, relay.subject)", "pass",
+        "self._send(SwimKind.ACK, relay.asker, relay.asker_number, relay.subject)",
+        "pass",
     ),
     "helpers never say no": ("self._send(SwimKind.NACK, relay.asker, relay.asker_number, relay.subject)", "pass"),
     "relays without bound": ("or len(self._relays) >= self._options.relays_max", ""),
-    "the failed are not probed": ("        self._order = self._shuffled(self.members)\n", (
-        "        living = [each.id for each in self.members.values() if each.state is not FAILED]\n"
-        "        self._order = self._shuffled(living or self.members)\n"
-    )),
-    "the suspected are not told": ("        if member.state is not ALIVE:\n            news.append", (
-        "        if False:\n            news.append"
-    )),
+    "the failed are not probed": (
+        "        self._order = self._shuffled(self.members)\n",
+        (
+            "        living = [each.id for each in self.members.values() if each.state is not FAILED]\n"
+            "        self._order = self._shuffled(living or self.members)\n"
+        ),
+    ),
+    "the suspected are not told": (
+        "        if member.state is not ALIVE:\n            news.append",
+        ("        if False:\n            news.append"),
+    ),
     "the suspected are not looked at": ("if accuser != self.node_id:", "if False:"),
     "own health is not felt": ("self.score = min(max(self.score + change, 0), self._options.score_max)", "pass"),
     "a pause is not noticed": ("if late_ms <= self._options.period_ms / 2:", "if True:"),
@@ -51,15 +56,18 @@ _EDITS = {
     "time to refute does not shrink": ("math.log(len(member.accusers)) /", "0.0 /"),
     "time to refute does not grow with the nodes": ("max(1.0, math.log10(len(self.members) + 1))", "1.0"),
     "who leaves is remembered": ("            self._rumours.forget(gone)\n", ""),
-    "strangers are heard": ("        if source is None:\n            return\n", (
-        "        if source is None:\n"
-        "            source = self.members[message.source] = Member(message.source, now_ms)\n"
-    )),
+    "strangers are heard": (
+        "        if source is None:\n            return\n",
+        (
+            "        if source is None:\n"
+            "            source = self.members[message.source] = Member(message.source, now_ms)\n"
+        ),
+    ),
     "a table is not answered": ("        elif message.kind is SwimKind.TABLE:\n", "        elif False:\n"),
     "always the same order": ("        for position in range(len(found) - 1, 0, -1):", "        for position in ():"),
 }
 
-MUTANTS = {name: one("pynori.cluster.swim", old, new) for name, (old, new) in _EDITS.items()}
+MUTANTS = {name: one("pynori.cluster.membership.swim", old, new) for name, (old, new) in _EDITS.items()}
 
 
 def hunt(name: str) -> str:

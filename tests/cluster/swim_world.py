@@ -10,9 +10,9 @@ from collections import Counter
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from pynori.cluster import gossip
-from pynori.cluster.swim import Swim
-from pynori.cluster.swim_types import Liveness, Member, SwimMessage
+from pynori.cluster.membership import gossip
+from pynori.cluster.membership.swim import Swim
+from pynori.cluster.membership.swim_types import Liveness, Member, SwimMessage
 
 PERIOD_MS = 1_000.0
 DELAY_MS = (0.3, 30.0)  # of a message: two are often out of order

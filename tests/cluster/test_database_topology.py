@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from pynori.cluster import database_topology as dt
+from pynori.cluster.model import database_topology as dt
 from pynori.errors import InvalidArgument
 
 IDS = ("group", "transactions")

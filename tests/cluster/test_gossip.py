@@ -11,10 +11,10 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.cluster import transport
-from pynori.cluster.swim_types import Liveness
-from pynori.runtime.channel import Channel, ChannelClosed
-from pynori.server import replication
+from pynori.cluster.consensus import transport
+from pynori.cluster.membership.swim_types import Liveness
+from pynori.runtime.net.channel import Channel, ChannelClosed
+from pynori.server.parts import replication
 from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
 from tests.faults.tools import missing
 from tests.walk.network import Network, why_not
@@ -129,9 +129,7 @@ def test_a_dead_node_is_set_aside_as_before(tmp_path: Path) -> None:
     run(tmp_path, steps, **PERIODS)
 
 
-def test_who_is_back_is_connected_to_at_once(
-    tmp_path: Path, links: Links, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_who_is_back_is_connected_to_at_once(tmp_path: Path, links: Links, monkeypatch: pytest.MonkeyPatch) -> None:
     """The pause between two tries is long, but a node that is heard of is connected to before it ends."""
     monkeypatch.setattr(limits, "PEER_RETRY_MS_MIN", 30_000)
     monkeypatch.setattr(limits, "PEER_RETRY_MS_MAX", 60_000)
@@ -202,5 +200,8 @@ def _walk(stage: Stage, network: Network) -> None:
     network.heal()
     stage.wait("the leader hears of C again",
                lambda: stage.ask(1, "GET", "/admin/cluster/maintenance-stats")["C"]["Status"] == "OK")  # fmt: skip
-    stage.see("C was never moved", (there, []),
-              (stage.group(1, "Spade"), stage.ask(1, "GET", "/admin/cluster/observer/decisions")["ObserverLog"]))
+    stage.see(
+        "C was never moved",
+        (there, []),
+        (stage.group(1, "Spade"), stage.ask(1, "GET", "/admin/cluster/observer/decisions")["ObserverLog"]),
+    )

@@ -9,10 +9,10 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.cluster import database_topology, records, topology
 from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.store import Store
+from pynori.cluster.model import database_topology, records, topology
 from pynori.cluster.raft.types import Message, MessageKind
-from pynori.cluster.store import Store
 from pynori.errors import (
     DatabaseNotRelevant,
     InvalidArgument,

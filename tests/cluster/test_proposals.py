@@ -4,8 +4,8 @@ import asyncio
 
 import pytest
 
-from pynori.cluster.entries import Recent, decode_proposal
-from pynori.cluster.proposals import Proposals
+from pynori.cluster.consensus.entries import Recent, decode_proposal
+from pynori.cluster.consensus.proposals import Proposals
 from pynori.errors import RequestTimeout, Unavailable
 
 SUSPEND = ("supervisor.suspend", 1, {"suspended": True})

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.cluster.reads import ReadBarriers
+from pynori.cluster.consensus.reads import ReadBarriers
 from pynori.errors import NoLeader
 from tests.cluster.cluster_of_nodes import Cluster, run
 

@@ -3,7 +3,7 @@
 import pytest
 
 from pynori import limits
-from pynori.cluster.records import DEFAULTS, NULLABLE, check_name, complete
+from pynori.cluster.model.records import DEFAULTS, NULLABLE, check_name, complete
 from pynori.errors import InvalidName
 
 

@@ -17,9 +17,9 @@ from pynori_core.tools import check
 from pynori import limits
 from pynori.cluster.commands.table import COMMANDS
 from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Round, Store
 from pynori.cluster.raft.types import HardState, Membership
 from pynori.cluster.state import ClusterState
-from pynori.cluster.store import SMALL_TABLES, Changed, Round, Store
 from pynori.errors import (
     AlreadyExists,
     DatabaseDoesNotExist,
@@ -238,6 +238,7 @@ def test_a_node_that_cannot_apply_an_entry_stops(reason: str, monkeypatch: pytes
             with pytest.raises(StorageFailed, match="which this version lacks"):
                 await state.identities.take("shop", "users|")
         else:
+
             def broken(table: str, key: str) -> bytes | None:
                 raise OSError(5, "Input/output error")
 

@@ -10,12 +10,12 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.cluster import database_topology as dt
-from pynori.cluster.supervisor import Change, Decision
+from pynori.cluster.model import database_topology as dt
+from pynori.cluster.supervision.supervisor import Change, Decision
 from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, RaftConcurrency
-from pynori.server import replication
-from pynori.server.disk_watch import DiskSpace
+from pynori.server.parts import replication
+from pynori.server.services.disk_watch import DiskSpace
 from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
 
 PERIODS = {

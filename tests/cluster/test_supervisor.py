@@ -7,11 +7,20 @@ from typing import Any
 
 import pytest
 
-from pynori.cluster import database_topology as dt
-from pynori.cluster import vectors
-from pynori.cluster.reports import FAILED, FULL, OPEN, OPENING, InstanceReport, NodeHealth, NodeReport, Sender
-from pynori.cluster.supervisor import Change, Periods, decide
-from pynori.cluster.swim_types import Liveness, Sight
+from pynori.cluster.membership.swim_types import Liveness, Sight
+from pynori.cluster.model import change_vectors
+from pynori.cluster.model import database_topology as dt
+from pynori.cluster.supervision.reports import (
+    FAILED,
+    FULL,
+    OPEN,
+    OPENING,
+    InstanceReport,
+    NodeHealth,
+    NodeReport,
+    Sender,
+)
+from pynori.cluster.supervision.supervisor import Change, Periods, decide
 from pynori.errors import InvalidArgument
 
 PERIODS = Periods(5_000, 60_000, 900_000)
@@ -228,7 +237,7 @@ def test_what_may_go_with_a_deleted_instance() -> None:
     topology = RETIRED_B
     nodes = {"A": node(vector="A:9-a, B:3-b"), "B": node(vector=B3), "C": node(vector="A:7-a, B:4-b")}
     change = decided(topology, nodes)
-    assert change is not None and vectors.read(change.deleted["B"]) == {"a": 7, "b": 3}
+    assert change is not None and change_vectors.read(change.deleted["B"]) == {"a": 7, "b": 3}
 
 
 @pytest.mark.parametrize("seed", range(40))
@@ -289,10 +298,14 @@ def test_frames_tell_what_has_changed() -> None:
 
 def test_vectors() -> None:
     """Vectors are compared by ids, an entry that is missing counts nothing, and nonsense is refused."""
-    assert vectors.covers(vectors.read(AB), vectors.read(A3)) and not vectors.covers(vectors.read(A3), vectors.read(AB))
-    assert vectors.covers(vectors.read("X:3-a"), vectors.read(A3)) and vectors.covers({}, vectors.read(""))
-    assert vectors.common([]) == {} and vectors.common([{"a": 2, "b": 1}, {"a": 1}]) == {"a": 1}
-    assert vectors.read(vectors.write({"a": 2, "b": 1})) == {"a": 2, "b": 1}
+    assert change_vectors.covers(change_vectors.read(AB), change_vectors.read(A3)) and not change_vectors.covers(
+        change_vectors.read(A3), change_vectors.read(AB)
+    )
+    assert change_vectors.covers(change_vectors.read("X:3-a"), change_vectors.read(A3)) and change_vectors.covers(
+        {}, change_vectors.read("")
+    )
+    assert change_vectors.common([]) == {} and change_vectors.common([{"a": 2, "b": 1}, {"a": 1}]) == {"a": 1}
+    assert change_vectors.read(change_vectors.write({"a": 2, "b": 1})) == {"a": 2, "b": 1}
     for text in ("A", "A:x-b", "A:1", ":1-b", "A:1-b,,"):
         with pytest.raises(InvalidArgument):
-            vectors.read(text)
+            change_vectors.read(text)

@@ -8,8 +8,8 @@ import msgspec
 import pytest
 
 from pynori import limits
-from pynori.cluster import gossip
-from pynori.cluster.swim_types import Liveness, News, SwimKind, SwimMessage
+from pynori.cluster.membership import gossip
+from pynori.cluster.membership.swim_types import Liveness, News, SwimKind, SwimMessage
 from tests.cluster import swim_checks
 
 

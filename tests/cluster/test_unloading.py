@@ -2,8 +2,8 @@
 
 from pathlib import Path
 
-from pynori.cluster.reports import IDLE, OPEN, InstanceReport, NodeHealth, NodeReport
-from pynori.server.loading import UnloadRules
+from pynori.cluster.supervision.reports import IDLE, OPEN, InstanceReport, NodeHealth, NodeReport
+from pynori.server.databases.loading import UnloadRules
 from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
 
 

@@ -15,7 +15,7 @@ from tests.damage.runner import workplace
 from tests.damage.sample import DATA, build
 
 HERE = Path(__file__).resolve().parent
-VERSION_OFFSET = 8                 # in the file header
+VERSION_OFFSET = 8  # in the file header
 SIZE_BYTES_MAX = 100 * 1024
 
 

@@ -20,8 +20,8 @@ import uvloop
 from pynori_core.storage import Env
 
 from pynori.config import Settings
-from pynori.http.listener import listen
-from pynori.runtime.address import Address
+from pynori.http.connection.listener import listen
+from pynori.runtime.net.address import Address
 from pynori.server.server import Server
 from tests.http.conftest import Api
 from tests.queries.conftest import Desk

@@ -17,7 +17,7 @@ from tests.core.instance import Instance
 
 IDS = ("users/1", "users/2", "Orders/1", "big/1", "x")
 COLLECTIONS = ("Users", "Orders", "")
-STRAYS_MAX = 60                    # frames that may come again
+STRAYS_MAX = 60  # frames that may come again
 QUIET_ROUNDS_MAX = 40
 KINDS = ("put", "delete", "send", "stray", "resolve", "restart", "purge", "cluster", "batch")
 WEIGHTS = (30, 10, 40, 8, 5, 2, 4, 2, 6)
@@ -115,9 +115,7 @@ class ReplicationWorld:
 
     def step_purge(self, one: Instance) -> None:
         """Tombstones go that all others have accepted."""
-        accepted = [
-            other.store.position(f"replication/{one.tag}") for other in self.instances if other is not one
-        ]
+        accepted = [other.store.position(f"replication/{one.tag}") for other in self.instances if other is not one]
         batch = Batch()
         batch.purge_tombstones(min(accepted), 1000)
         one.writer.execute(batch)

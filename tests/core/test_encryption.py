@@ -22,7 +22,7 @@ from pynori_core.tools import Wreck, check
 from pynori.runtime import resources
 from pynori.security.keys import Key
 from pynori.security.sodium import unseal
-from pynori.server.open_files import needed_by
+from pynori.server.process.open_files import needed_by
 from tests.damage.sample import DATA, PAGE_SIZE, live_records, read_files
 from tests.encrypted import KEY, MARKER, files_with
 

@@ -136,6 +136,7 @@ def test_decimals_agree_with_pythons(seed: int) -> None:
 
 # ---- bytes
 
+
 def some_program() -> bytes:
     text = """from x in docs.A let n = x.a + 1 where n > 0 from i in x.list
         select new { i, t = x.list.Select(y => y * n), r = new { n }, l = LoadDocument(x.id, "B").name,
@@ -217,6 +218,7 @@ def test_arguments_of_any_kind_are_safe() -> None:
 
 
 # ---- bounds
+
 
 def numbers(count: int) -> Document:
     return Document.from_python({"n": list(range(count))})

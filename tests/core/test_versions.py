@@ -108,7 +108,8 @@ def test_a_conflict_ends(instances: list[Instance], how: str) -> None:
         assert (found is None) if how in ("delete", "resolve to nothing") else found["Name"] == "John Doe"
         assert sorted(one.items()) == sorted(a.items())
     assert (len(json.loads(DocumentReader(c.store).list_collection("Users"))["Results"])) == (
-        1 if how in ("delete", "resolve to nothing") else 2)
+        1 if how in ("delete", "resolve to nothing") else 2
+    )
 
 
 def test_two_that_resolve_to_the_same_make_the_same(instances: list[Instance]) -> None:

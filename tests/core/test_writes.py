@@ -227,8 +227,7 @@ def test_a_collection_cannot_be_changed_by_an_update(engine: Engine) -> None:
     with pytest.raises(CollectionMismatch) as caught:
         engine.put("users/1", collection="Dogs")
     assert str(caught.value) == (
-        "Changing 'users/1' from 'Users' to 'Dogs' via update is not supported. "
-        "Delete it and recreate the document."
+        "Changing 'users/1' from 'Users' to 'Dogs' via update is not supported. Delete it and recreate the document."
     )
     assert engine.put("users/1", collection="uSERS").collection == "Users"
     engine.delete("users/1")

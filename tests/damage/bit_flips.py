@@ -9,15 +9,15 @@ from tests.damage.sample import DATA, HEADER_PAGES, PAGE_SIZE, RECORD_HEADER, SE
 def stretches(sample: Sample) -> Iterator[tuple[str, int, int, bool, bool]]:
     """(file, offset, size, may be equal, may be shorter) of everything that is flipped."""
     for page in HEADER_PAGES:
-        yield DATA, page * PAGE_SIZE, SECTOR_SIZE, True, False          # the other copy is whole
+        yield DATA, page * PAGE_SIZE, SECTOR_SIZE, True, False  # the other copy is whole
     for page in sorted(sample.pages):
         yield DATA, page * PAGE_SIZE, PAGE_SIZE, False, False
     for page in sorted(sample.covered):
-        yield DATA, page * PAGE_SIZE, PAGE_SIZE, True, False            # the journal has a whole image
+        yield DATA, page * PAGE_SIZE, PAGE_SIZE, True, False  # the journal has a whole image
     for record in sample.records:
         last = record is sample.records[-1]
         bytes_size = RECORD_HEADER.size + record.stored_size
-        yield record.journal, record.offset, bytes_size, False, last    # damage of the last one looks like a torn tail
+        yield record.journal, record.offset, bytes_size, False, last  # damage of the last one looks like a torn tail
         yield record.journal, record.offset + bytes_size, record.end - record.offset - bytes_size, True, False
     # What is in no use: the next sectors of the journal, and a page that is free.
     yield sample.records[-1].journal, sample.records[-1].end, 2 * SECTOR_SIZE, True, False

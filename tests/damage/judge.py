@@ -72,7 +72,7 @@ def judge_reads(store: DocumentStore, expected: Answers, shorter: Answers, ids: 
             if failed.word in FAILURES:
                 return failed
             try:
-                answer = way()     # what was found damaged once is not trusted the second time
+                answer = way()  # what was found damaged once is not trusted the second time
             except EngineError:
                 continue
             return Verdict("wrong", f"read by {name}: the second try answers, after {error}")

@@ -128,6 +128,7 @@ def build(place: Path, seed: int = 1, documents: int = 60, large: int = 28_000) 
 
 # ---- files
 
+
 def read_files(directory: Path) -> Files:
     return {path.name: path.read_bytes() for path in directory.iterdir() if path.name != "lock"}
 
@@ -194,6 +195,7 @@ def find_pages(place: Path, sample: Sample) -> None:
 
 # ---- what a database answers
 
+
 def answers_of(place: Path, files: Files, ids: list[str]) -> Answers:
     write_files(place, files)
     store = DocumentStore.open(str(place), "A")
@@ -212,8 +214,9 @@ def ways(store: DocumentStore, ids: list[str]) -> dict[str, Any]:
         return [None if each is None else (each.id, each.etag, each.collection, each.json) for each in found]
 
     def items() -> list[Any]:
-        return [(each.kind, each.id, each.etag, each.collection, each.json)
-                for each in DocumentStream.items_since(store, 0)]
+        return [
+            (each.kind, each.id, each.etag, each.collection, each.json) for each in DocumentStream.items_since(store, 0)
+        ]
 
     made: dict[str, Any] = {
         "id": by_id,

@@ -19,7 +19,7 @@ class Structured:
 
     def __init__(self, sample: Sample, foreign: Sample, seed: int) -> None:
         self.sample = sample
-        self.foreign = foreign         # the same database in another environment
+        self.foreign = foreign  # the same database in another environment
         self.seed = seed
         self.dice = random.Random(seed)
         self.journal = sample.records[0].journal
@@ -61,6 +61,7 @@ def page_of(files: Files, page: int) -> bytes:
 
 # ---- pages
 
+
 def zeroed(make: Structured) -> Case:
     return make.with_page(make.any_page(), bytes(PAGE_SIZE), "zeroed")
 
@@ -73,8 +74,9 @@ def sector_lost(make: Structured) -> Case:
     """512 bytes are zeros, or garbage, or those of the page's older image."""
     page, offset = make.any_page(), make.dice.randrange(0, PAGE_SIZE, 512)
     content = bytearray(page_of(make.sample.files, page))
-    replacement = make.dice.choice([bytes(512), make.dice.randbytes(512),
-                                    page_of(make.sample.older, page)[offset : offset + 512]])
+    replacement = make.dice.choice(
+        [bytes(512), make.dice.randbytes(512), page_of(make.sample.older, page)[offset : offset + 512]]
+    )
     content[offset : offset + 512] = replacement
     return make.with_page(page, bytes(content), f"sector at {offset}")
 
@@ -129,11 +131,13 @@ def several(make: Structured) -> Case:
     pages = make.dice.sample(sorted(make.sample.pages), make.dice.randrange(2, len(make.sample.pages)))
     for page in pages:
         data[page * PAGE_SIZE : (page + 1) * PAGE_SIZE] = make.dice.choice(
-            [bytes(PAGE_SIZE), make.dice.randbytes(PAGE_SIZE)])
+            [bytes(PAGE_SIZE), make.dice.randbytes(PAGE_SIZE)]
+        )
     return Case(f"pages {pages}", {**make.sample.files, DATA: bytes(data)}, False)
 
 
 # ---- files
+
 
 def data_cut(make: Structured) -> Case:
     size = make.dice.randrange(0, len(make.sample.files[DATA]), make.dice.choice([1, 512, PAGE_SIZE]))
@@ -156,7 +160,7 @@ def file_missing(make: Structured) -> Case:
 
 
 def journal_renamed(make: Structured) -> Case:
-    name = f"journal.{make.dice.randrange(1, 2**make.dice.randrange(2, 64)):016x}"
+    name = f"journal.{make.dice.randrange(1, 2 ** make.dice.randrange(2, 64)):016x}"
     case = make.with_file(make.journal, None, f"renamed to {name}", name == make.journal)
     case.files[name] = make.sample.files[make.journal]
     return case
@@ -193,8 +197,12 @@ def record_damaged(make: Structured) -> Case:
     offset = make.dice.randrange(record.offset, record.offset + 128 + record.stored_size, 512)
     end = min(offset + 512, record.offset + 128 + record.stored_size)
     content[offset:end] = make.dice.choice([bytes(end - offset), make.dice.randbytes(end - offset)])
-    return make.with_file(make.journal, bytes(content), f"damaged at {offset}", content[offset:end] ==
-                          make.sample.files[make.journal][offset:end])
+    return make.with_file(
+        make.journal,
+        bytes(content),
+        f"damaged at {offset}",
+        content[offset:end] == make.sample.files[make.journal][offset:end],
+    )
 
 
 def record_moved(make: Structured) -> Case:
@@ -205,11 +213,12 @@ def record_moved(make: Structured) -> Case:
     content[target.offset : target.offset + len(piece)] = piece
     case = make.with_file(make.journal, bytes(content), f"record {source.txn_id} at the place of {target.txn_id}")
     last = make.sample.records[-1]
-    case.may_be_cut = target.offset < last.offset <= target.offset + len(piece)   # everything behind is gone
+    case.may_be_cut = target.offset < last.offset <= target.offset + len(piece)  # everything behind is gone
     return case
 
 
 # ---- headers
+
 
 def headers_swapped(make: Structured) -> Case:
     data = bytearray(make.sample.files[DATA])
@@ -221,8 +230,14 @@ def headers_swapped(make: Structured) -> Case:
 def header_replaced(make: Structured) -> Case:
     """One copy is zeros, garbage, old, or foreign; a foreign one must not win."""
     page = make.dice.choice(HEADER_PAGES)
-    source = make.dice.choice([bytes(PAGE_SIZE), make.dice.randbytes(PAGE_SIZE), page_of(make.sample.older, page),
-                               page_of(make.foreign.files, page)])
+    source = make.dice.choice(
+        [
+            bytes(PAGE_SIZE),
+            make.dice.randbytes(PAGE_SIZE),
+            page_of(make.sample.older, page),
+            page_of(make.foreign.files, page),
+        ]
+    )
     case = make.with_page(page, source, "replaced")
     case.may_be_equal = True
     return case
@@ -233,7 +248,8 @@ def headers_bad(make: Structured) -> Case:
     data = bytearray(make.sample.files[DATA])
     for page in HEADER_PAGES:
         data[page * PAGE_SIZE : (page + 1) * PAGE_SIZE] = make.dice.choice(
-            [bytes(PAGE_SIZE), make.dice.randbytes(PAGE_SIZE), page_of(make.foreign.files, page)])
+            [bytes(PAGE_SIZE), make.dice.randbytes(PAGE_SIZE), page_of(make.foreign.files, page)]
+        )
     return Case("", {**make.sample.files, DATA: bytes(data)}, False)
 
 

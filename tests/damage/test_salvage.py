@@ -30,8 +30,12 @@ class Truth:
         builder = Builder(place, random.Random(seed))
         dice = builder.dice
         for first in range(0, IDS, 50):
-            builder.put(*((f"users/{number}", "Users", dice.choice([50, 300, 900, 9_000]))
-                          for number in range(first, first + 50)))
+            builder.put(
+                *(
+                    (f"users/{number}", "Users", dice.choice([50, 300, 900, 9_000]))
+                    for number in range(first, first + 50)
+                )
+            )
         builder.put(*((f"users/{number}", "Users", 200) for number in range(0, IDS, 7)))
         builder.delete(*(f"users/{number}" for number in range(0, IDS, 11)))
         builder.store.checkpoint()
@@ -233,8 +237,9 @@ def test_journals_destroyed_or_damaged(sample: Sample, place: Path) -> None:
     journal[record.offset + 200] ^= 1
     write_files(place / "db", {**sample.files, record.journal: bytes(journal)})
     found, _, losses = salvage(place / "db")
-    assert any(f"the record of transaction {record.txn_id} at offset {record.offset} is damaged" in line
-               for line in losses)
+    assert any(
+        f"the record of transaction {record.txn_id} at offset {record.offset} is damaged" in line for line in losses
+    )
     assert any(f"transactions {record.txn_id} to {record.txn_id}" in line for line in losses)
     for id, (body, _) in found.items():
         assert body in sample.versions[id]

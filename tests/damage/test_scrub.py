@@ -20,7 +20,7 @@ def scrub_all(store: DocumentStore, step: int = 7) -> tuple[int, list[tuple[int,
         read += pages
         for first, count, why in findings:
             if found and found[-1][0] + found[-1][1] == first:
-                found[-1] = (found[-1][0], found[-1][1] + count, found[-1][2])   # the step ended within
+                found[-1] = (found[-1][0], found[-1][1] + count, found[-1][2])  # the step ended within
             else:
                 found.append((first, count, why))
         if page == 0:
@@ -91,8 +91,12 @@ def test_scrubbing_while_others_write(place: Path) -> None:
         dice = random.Random(4)
         try:
             for _ in range(60):
-                builder.put(*((f"users/{dice.randrange(40)}", "Users", dice.choice([100, 5_000, 20_000, 60_000]))
-                              for _ in range(6)))
+                builder.put(
+                    *(
+                        (f"users/{dice.randrange(40)}", "Users", dice.choice([100, 5_000, 20_000, 60_000]))
+                        for _ in range(6)
+                    )
+                )
                 if dice.randrange(3) == 0:
                     builder.store.checkpoint()
         except Exception as error:

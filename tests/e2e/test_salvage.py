@@ -15,8 +15,10 @@ def test_salvaged_documents_and_identities(serve, command_line, tmp_path: Path) 
     with serve("--data-dir", str(data)) as server:
         words = ["--database", "shop", "--collection", "Things", "--id-field", "key", "--create", "--url", server.url]
         assert command_line("import", str(file), *words).returncode == 0
-        server.call("GET", "/databases/shop/hilo/next?tag=Things&lastBatchSize=0&lastRangeAt=&identityPartsSeparator=/"
-                    "&lastMax=0")
+        server.call(
+            "GET",
+            "/databases/shop/hilo/next?tag=Things&lastBatchSize=0&lastRangeAt=&identityPartsSeparator=/&lastMax=0",
+        )
         server.call("POST", "/databases/shop/identity/seed?name=orders%7C&value=42&force=false")
         assert server.terminate()[0] == 0
     assert command_line("check", str(data)).returncode == 0

@@ -76,7 +76,7 @@ def check(volume: Volume, seed: int, acknowledged: int) -> int:
         survived = int(txn.id)
         if not acknowledged <= survived <= acknowledged + 1:
             raise AssertionError(f"seed {seed}: transaction {acknowledged} was acknowledged, {survived} survived")
-        for page, image in (crash_writer.images(seed, survived).items() if survived else ()):
+        for page, image in crash_writer.images(seed, survived).items() if survived else ():
             if txn.page(page)[64:] != image[64:]:
                 raise AssertionError(f"seed {seed}: page {page} is not as of transaction {survived}")
     return survived

@@ -1,6 +1,6 @@
 """The long run of failing calls: every disk call of the workload in every way, then every allocation.
 
-    python -m tests.faults.soak [--every N] [--operations N] [--seed N]
+python -m tests.faults.soak [--every N] [--operations N] [--seed N]
 """
 
 import argparse

@@ -172,5 +172,3 @@ def test_a_disk_that_refuses_an_index(
         status, answer = ask(server, "People", "Name = 'n9000'")
         assert (status, answer["TotalResults"]) == (200, 1), answer
         assert states(server)["People"] == "Normal"
-
-

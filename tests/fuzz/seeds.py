@@ -26,19 +26,26 @@ CHANGE_VECTORS = (
     b"A:1-AAAAAAAAAAAAAAAAAAAAAA, B:2-AQEBAQEBAQEBAQEBAQEBAQ|A:3-AAAAAAAAAAAAAAAAAAAAAA",
     b"|A:9223372036854775807-AAAAAAAAAAAAAAAAAAAAAA",
 )
-IDENTIFIERS = (b"users/1-A", "Ärger/ß".encode(), b"users/", b"users|", b"\x00", b"x" * 600,
-    b"\xc4\xb0i\xcc\x87\xc4\xb1\xc5\xbf\xe2\x84\xaa")
+IDENTIFIERS = (
+    b"users/1-A",
+    "Ärger/ß".encode(),
+    b"users/",
+    b"users|",
+    b"\x00",
+    b"x" * 600,
+    b"\xc4\xb0i\xcc\x87\xc4\xb1\xc5\xbf\xe2\x84\xaa",
+)
 ARRAYS = (b'[{"a":[1,2]},"x]",3 ,\n{}]', b'["\\"",[[]],{"b":"}"}] ', b"[]")
 REQUESTS = (
     b"GET /databases/db/docs?id=users%2F1&include=a&metadataOnly=true HTTP/1.1\r\nHost: a\r\n\r\n",
-    b"PUT /databases/db/docs?id=users%2F1 HTTP/1.1\r\nHost: a\r\nContent-Length: 7\r\n\r\n{\"a\":1}",
+    b'PUT /databases/db/docs?id=users%2F1 HTTP/1.1\r\nHost: a\r\nContent-Length: 7\r\n\r\n{"a":1}',
     b"POST /databases/db/docs HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n"
-    b"9\r\n{\"Ids\":[]\r\n1;x=y\r\n}\r\n0\r\n\r\n",
+    b'9\r\n{"Ids":[]\r\n1;x=y\r\n}\r\n0\r\n\r\n',
     b"POST /databases/db/bulk_docs HTTP/1.1\r\nHost: a\r\nExpect: 100-continue\r\nContent-Length: 73\r\n\r\n"
     b'{"Commands":[{"Id":"a/1","Type":"PUT","Document":{"a":1},"ChangeVector":""}]}',
     b"POST /databases/db/multi_get HTTP/1.1\r\nHost: a\r\nContent-Length: 60\r\n\r\n"
     b'{"Requests":[{"Url":"/databases/db/docs","Query":"?id=a/1"}]}',
-    b"GET /databases/db/stats HTTP/1.1\r\nHost: a\r\nConnection: close\r\nIf-None-Match: \"A:1\"\r\n\r\n",
+    b'GET /databases/db/stats HTTP/1.1\r\nHost: a\r\nConnection: close\r\nIf-None-Match: "A:1"\r\n\r\n',
     b"POST /databases/db/docs HTTP/1.1\r\nHost: a\r\nContent-Encoding: gzip\r\nContent-Length: 3\r\n\r\n\x1f\x8b\x08",
     b"GET / HTTP/1.0\r\n\r\nGET /build/version HTTP/1.1\r\nHost: a\r\n\r\n",
     b"GET /databases/db/changes HTTP/1.1\r\nHost: a\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\r\n",
@@ -60,7 +67,19 @@ LINQ = (
     "from u in docs.Users select",
 )
 EDGES = (
-    0, 1, 0x7F, 0x80, 0xFF, 0x7FFF, 0x8000, 0xFFFF, 0x7FFFFFFF, 0x80000000, 0xFFFFFFFF, (1 << 63) - 1, (1 << 64) - 1,
+    0,
+    1,
+    0x7F,
+    0x80,
+    0xFF,
+    0x7FFF,
+    0x8000,
+    0xFFFF,
+    0x7FFFFFFF,
+    0x80000000,
+    0xFFFFFFFF,
+    (1 << 63) - 1,
+    (1 << 64) - 1,
 )
 PATCHES = 600  # one field each
 EXPRESSIONS = 30

@@ -43,9 +43,9 @@ from pynori_core.writer import DocumentWriter
 from pynori.config import Settings
 from pynori.documents.database import DatabaseOptions
 from pynori.errors import PynoriError
-from pynori.http.listener import Listener, ListenerLimits
-from pynori.http.protocol import Connection
-from pynori.http.router import Router
+from pynori.http.connection.listener import Listener, ListenerLimits
+from pynori.http.connection.protocol import Connection
+from pynori.http.core.router import Router
 from pynori.http.routes import ROUTES
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.feeders import make_feeder
@@ -54,11 +54,11 @@ from tests.core.json_oracle import judge
 from tests.fuzz.images import Image, parse_patches, write_documents
 
 MEMORY_FILESYSTEM = "/dev/shm"
-FILE_SIZE_BYTES_MAX = 64 << 20     # a record may ask for any length of the data file; the disk refuses more than this
+FILE_SIZE_BYTES_MAX = 64 << 20  # a record may ask for any length of the data file; the disk refuses more than this
 CODEC = JsonCodec()
 
 
-signal.signal(signal.SIGXFSZ, signal.SIG_IGN)     # as Python does when it is not embedded: the limit is an error
+signal.signal(signal.SIGXFSZ, signal.SIG_IGN)  # as Python does when it is not embedded: the limit is an error
 
 
 # ---- text and documents

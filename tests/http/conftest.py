@@ -14,11 +14,11 @@ import pytest
 import uvloop
 
 from pynori.config import Settings
-from pynori.http.listener import Listener, ListenerLimits, listen
-from pynori.http.request import Route
-from pynori.http.router import Router
-from pynori.runtime.address import Address
-from pynori.runtime.turns import Turns
+from pynori.http.connection.listener import Listener, ListenerLimits, listen
+from pynori.http.core.request import Route
+from pynori.http.core.router import Router
+from pynori.runtime.net.address import Address
+from pynori.runtime.scheduling.turns import Turns
 from pynori.security.contexts import new_context, trust
 from pynori.server.server import Server
 

@@ -9,10 +9,10 @@ from typing import Any
 
 import pytest
 
-from pynori.http import protocol
-from pynori.http.access import Caller, Permission
-from pynori.http.request import Request, Route
-from pynori.http.response import Response
+from pynori.http.connection import protocol
+from pynori.http.core.access import Caller, Permission
+from pynori.http.core.request import Request, Route
+from pynori.http.core.response import Response
 from pynori.http.routes import ROUTES
 from tests.http.conftest import Answer
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 
 from pynori.http.api import describe, description
-from pynori.http.router import Router
+from pynori.http.core.router import Router
 from pynori.http.routes import ROUTES
 
 ROOT = Path(__file__).resolve().parent.parent.parent

@@ -16,8 +16,8 @@ from pynori.documents.attachment_check import check
 from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import CHUNK_SIZE_BYTES, UNUSED, USED
 from pynori.documents.kinds import Kind, note_command
-from pynori.http.body import BodyStream
-from pynori.http.multipart import Parts
+from pynori.http.core.body import BodyStream
+from pynori.http.core.multipart import Parts
 
 DB = "/databases/db"
 FILE = f"{DB}/attachments?id=a&name="

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
-from pynori.http.access import Permission
-from pynori.http.request import Body, Request, Route
-from pynori.http.response import Response, field
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Body, Request, Route
+from pynori.http.core.response import Response, field
 from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, REQUEST_HEADERS_MAX, REQUEST_LINE_SIZE_BYTES_MAX
 
 FOLDER = Path(__file__).parent / "testdata" / "attacks"

@@ -10,7 +10,7 @@ import zlib
 import pytest
 
 from pynori.errors import BadRequest, PayloadTooLarge
-from pynori.http.body import BodyBroken, BodyStream, BufferedBody
+from pynori.http.core.body import BodyBroken, BodyStream, BufferedBody
 from pynori.limits import STREAM_BUFFER_SIZE_BYTES_MAX
 
 MIB = 1024 * 1024
@@ -41,6 +41,7 @@ def test_size_counts_what_was_made() -> None:
 
 def test_stream_of_gzip_with_flushes() -> None:
     """What a client has flushed can be read before the stream ends."""
+
     async def main() -> None:
         packer = zlib.compressobj(wbits=31)
         stream = BodyStream(gzip=True, on_read=lambda: None)

@@ -9,7 +9,7 @@ from pynori_core.base import let_go
 from pynori_core.encoding import count_values
 
 from pynori import limits
-from pynori.http import body_values
+from pynori.http.core import body_values
 
 DB = "/databases/db"
 

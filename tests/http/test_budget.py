@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from pynori.errors import Overloaded
-from pynori.http.budget import Budget, Claim
-from pynori.http.listener import ListenerLimits
+from pynori.http.connection.listener import ListenerLimits
 from pynori.limits import KIB, MIB
+from pynori.runtime.scheduling.memory_budget import Budget, Claim
 
 DOCS = "/databases/db/docs"
 

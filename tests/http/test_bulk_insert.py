@@ -251,7 +251,7 @@ def test_gzip_that_grows_a_thousand_times(run, open_api) -> None:
 
 def test_commits_are_small_while_another_database_is_in_use(run, open_api, monkeypatch) -> None:
     """Two inserts at once take turns, and all their documents arrive."""
-    monkeypatch.setattr("pynori.runtime.turns.Turns.is_shared", True)
+    monkeypatch.setattr("pynori.runtime.scheduling.turns.Turns.is_shared", True)
 
     async def main() -> None:
         async with open_api() as api:
@@ -289,7 +289,7 @@ def test_a_refused_batch_gives_up_its_turn(run, open_api, monkeypatch) -> None:
     async def main() -> None:
         async with open_api() as api:
             monkeypatch.setattr(Database, "submit", refuse)
-            monkeypatch.setattr("pynori.runtime.turns.Turns.take", take)
+            monkeypatch.setattr("pynori.runtime.scheduling.turns.Turns.take", take)
             (answer,) = await api.door.ask(head("/databases/db/bulk_insert") + chunk(body_of(3)) + chunk(b""))
             assert b"no room" in answer.body and not held
 

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pynori.http.commands import KINDS, BatchCommand, Delete, Put
+from pynori.http.batch.commands import KINDS, BatchCommand, Delete, Put
 
 PLACES = {
     "batch": ("bulk_docs", '{"Commands":[%s]}'),

@@ -6,15 +6,15 @@ import random
 
 import pytest
 
-from pynori.http.access import Permission
-from pynori.http.request import Body, Request, Route
-from pynori.http.response import Response
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Body, Request, Route
+from pynori.http.core.response import Response
 
 SEEDS = range(12)
 MUTATIONS = 40  # exchanges of one seed
 REQUESTS = (
-    b"GET /databases/db/docs?id=users%2F1&include=a HTTP/1.1\r\nHost: a\r\nIf-None-Match: \"x\"\r\n\r\n",
-    b"POST /whole HTTP/1.1\r\nHost: a\r\nContent-Length: 11\r\n\r\n{\"a\":[1,2]}",
+    b'GET /databases/db/docs?id=users%2F1&include=a HTTP/1.1\r\nHost: a\r\nIf-None-Match: "x"\r\n\r\n',
+    b'POST /whole HTTP/1.1\r\nHost: a\r\nContent-Length: 11\r\n\r\n{"a":[1,2]}',
     b"POST /whole HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n5\r\nhello\r\n3;x=y\r\nabc\r\n0\r\n\r\n",
     b"POST /stream HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n"
     b"Expect: 100-continue\r\n\r\n2\r\nab\r\n0\r\n\r\n",

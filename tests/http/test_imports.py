@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.server.operations import Operation
+from pynori.server.base.operations import Operation
 
 IMPORT = "/databases/db/import?collection=Rows"
 

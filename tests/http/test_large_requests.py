@@ -13,7 +13,7 @@ from pynori_core.documents import Batch, DocumentReader
 from pynori import limits
 from pynori.config.page import LIMITS, value_of
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.http.listener import ListenerLimits
+from pynori.http.connection.listener import ListenerLimits
 from pynori.js.engine import ScriptLimits
 from pynori.limits import MIB
 from pynori.runtime.resources import private_bytes

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from websockets.asyncio.client import connect
 
-from pynori.server.loading import UnloadRules
+from pynori.server.databases.loading import UnloadRules
 from tests.http.conftest import Api
 
 OnDisk = Callable[[Callable[[Api], Awaitable[None]]], None]

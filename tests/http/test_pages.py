@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from pynori.http.compression import compress
+from pynori.http.core.compression import compress
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 STUDIO = ROOT / "pynori" / "studio" / "dist"

@@ -9,8 +9,8 @@ import pytest
 
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import ConcurrencyError
+from pynori.http.batch.fast_path import plain_answer, plain_batch
 from pynori.http.handlers import batches
-from pynori.http.plain_batches import plain_answer, plain_batch
 
 DOCUMENTS = [{}, {"n": [1.5, '}"']}, {"@metadata": {"@collection": "Ä", "@id": "x"}}]
 EXTRAS = [

@@ -11,10 +11,10 @@ from collections.abc import Iterator
 import pytest
 
 from pynori.errors import OperationFailed
-from pynori.http.access import Permission
-from pynori.http.listener import ListenerLimits
-from pynori.http.request import Body, Request, Route
-from pynori.http.response import Deferred, Response, StreamResponse, json_response
+from pynori.http.connection.listener import ListenerLimits
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Body, Request, Route
+from pynori.http.core.response import Deferred, Response, StreamResponse, json_response
 from pynori.limits import ZSTD_FRAMES_MAX
 from pynori.runtime.zstd import zstd
 

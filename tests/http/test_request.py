@@ -8,8 +8,8 @@ import pytest
 
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
-from pynori.http.access import ANYBODY
-from pynori.http.request import Request, parse_query
+from pynori.http.core.access import ANYBODY
+from pynori.http.core.request import Request, parse_query
 
 
 def request(query: str = "", body: bytes = b"", **fields: str) -> Request:

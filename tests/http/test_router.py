@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 
 from pynori.errors import RouteNotFound
-from pynori.http.access import Permission
-from pynori.http.request import Request, Route
-from pynori.http.response import Response
-from pynori.http.router import Router
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request, Route
+from pynori.http.core.response import Response
+from pynori.http.core.router import Router
 from pynori.http.routes import ROUTES
 from pynori.limits import ROUTER_PATHS_MAX
 

@@ -8,8 +8,8 @@ import pytest
 from pynori_core import base as engine
 
 from pynori.errors import ConcurrencyError, DatabaseDoesNotExist, DocumentConflict, Overloaded
-from pynori.http.response import etag_field, field
-from pynori.http.shapes import error_response, humane_size
+from pynori.http.core.response import etag_field, field
+from pynori.http.core.shapes import error_response, humane_size
 
 
 def test_error_body() -> None:

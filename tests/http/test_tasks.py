@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from pynori.server.ongoing import CONNECTION_STRINGS, TASK_TYPES, TaskType
+from pynori.server.databases.ongoing import CONNECTION_STRINGS, TASK_TYPES, TaskType
 
 DATABASE = "/databases/db"
 

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from pynori.http.access import Caller, Permission
+from pynori.http.core.access import Caller, Permission
 from tests.http.conftest import Answer, Api, parse_answers
 from tests.http.test_replication import copy_of_db, done, until
 
@@ -267,7 +267,7 @@ def test_replication_from_outside_waits_for_room(run, open_api) -> None:
 
 def test_compare_exchange_values_count_for_the_size(run, open_api, monkeypatch) -> None:
     """Also when they are added up in several steps. Deleting one makes room."""
-    monkeypatch.setattr("pynori.server.tenants.size.LIMIT_VALUES_STEP", 2)
+    monkeypatch.setattr("pynori.server.parts.tenants.size.LIMIT_VALUES_STEP", 2)
 
     async def main() -> None:
         async with open_api() as api:

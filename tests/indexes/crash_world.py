@@ -400,7 +400,8 @@ def naive(kind: str, kept: dict[str, tuple[str, dict[str, Any]]]) -> State:
         names = {id: body["Name"].lower() for id, (collection, body) in kept.items() if collection == "Dogs"}
         return {
             id: {
-                "Name": [body["Name"].lower()], "Number": [body["Number"]],
+                "Name": [body["Name"].lower()],
+                "Number": [body["Number"]],
                 "Friend": [names[body["Friend"]]] if body["Friend"] in names else [],
             }
             for id, body in read.items()

@@ -14,7 +14,7 @@ from pynori import limits
 from pynori.cli import check
 from pynori.errors import OperationFailed
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
-from pynori.server.compaction import compact
+from pynori.server.databases.compaction import compact
 from tests.faults.tools import served
 from tests.indexes.shop import NAME, Shop
 
@@ -46,6 +46,7 @@ def test_killed_while_indexing(tmp_path: Path) -> None:
             assert server.call("POST", f"/databases/{NAME}/bulk_docs", {"Commands": commands})[0] == 201
         server.kill()
     with served(tmp_path) as server:
+
         def is_done() -> bool:
             _, stats, _ = server.call("GET", f"/databases/{NAME}/stats")
             return all(not each["IsStale"] for each in stats["Indexes"])

@@ -71,8 +71,11 @@ def test_a_reduce_creates_fields_and_places(run: Run) -> None:
 
     async def steps(shop: Shop) -> None:
         await shop.put_all("Sales", {f"sales/{n}": {"Town": "Kiel", "Price": 2} for n in range(300)})
-        reduce = GROUPS + """select new { Town = g.Key, Price = g.Sum(r => r.Price).Boost(2),
+        reduce = (
+            GROUPS
+            + """select new { Town = g.Key, Price = g.Sum(r => r.Price).Boost(2),
             _ = CreateField(g.Key, "By the Sea", analyzed: true), At = CreateSpatialField(54.3, 10.1) }"""
+        )
         index = await shop.define("Towns", MAP.replace("}", ", _ = 0, At = 0 }"), Reduce=reduce)
         assert await shop.stored(index) == [{"Town": "Kiel", "Price": 600}]
         for field, value in (("Kiel", "sea"), ("At#x", 10.1), ("Price", 600)):

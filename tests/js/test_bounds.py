@@ -19,8 +19,8 @@ from pynori.js import worker as worker_module
 from pynori.js.bridge import Load, call_all, document_input, load_nothing
 from pynori.js.engine import Program, ScriptLimits
 from pynori.js.scripts import Scripts
-from pynori.js.shares import Shares
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling.jobs import Job
+from pynori.runtime.scheduling.script_shares import Shares
 
 CHAIN = "this.n = 0; for (let d = load('0'); d; d = load(d.next)) { this.n++; this.last = d; }"
 

@@ -25,7 +25,7 @@ from pynori.js.null_safe import null_safe
         ("x = /[/.]a.b/.test(c.d)", "x = /[/.]a.b/?.test(c?.d)"),
         ("`a.b${c.d}${`${e.f}`}g.h`.length", "`a.b${c?.d}${`${e?.f}`}g.h`?.length"),
         ("tag.a`x${b.c}`", "tag.a`x${b?.c}`"),
-        ("'a.b'.c + \"d.e\\\"\".f", "'a.b'?.c + \"d.e\\\"\"?.f"),
+        ('\'a.b\'.c + "d.e\\"".f', '\'a.b\'?.c + "d.e\\""?.f'),
         ("a // b.c\n.d /* e.f */ .g", "a // b.c\n?.d /* e.f */ ?.g"),
         ("for (const x of [a.b]) x.y", "for (const x of [a?.b]) x?.y"),
         ("let [p, q] = a[0]; return [b.c][1]", "let [p, q] = a?.[0]; return [b?.c]?.[1]"),

@@ -178,7 +178,7 @@ def test_reduces_that_are_refused() -> None:
         ("from r in results select new { r.a }", "a reduce groups"),
         ("results.Select(r => new { r.a })", "a reduce groups"),
         ("results.GroupBy(r => r.a)", "end with 'new"),
-        ("from r in results group r by r.a into g select new { a = LoadDocument(g.Key, \"X\").n }", "cannot load"),
+        ('from r in results group r by r.a into g select new { a = LoadDocument(g.Key, "X").n }', "cannot load"),
         ("results.GroupBy(r => r.a).Select(g => new { a = LoadDocument(g.Key).n })", "cannot load"),
         ("results.SelectMany(r => r.a).GroupBy(a => a).Select(g => new { g.Key })", "before a reduce groups"),
     ):
@@ -207,7 +207,7 @@ def test_failures_when_it_runs() -> None:
         ("from u in docs.Users from x in u.zero select new { x }", "a number is no sequence"),
         ("docs.Select(u => new { a = u.list.ToDictionary(x => 1) })", "to the dictionary (line 1, column 34)"),
         ("docs.Select(u => new { a = u.name & 4 })", "cannot be combined by '&'"),
-        ("docs.Select(u => new { a = DateTime.ParseExact(\"2020/01\", \"yyyy-MM\", null) })", "date of this format"),
+        ('docs.Select(u => new { a = DateTime.ParseExact("2020/01", "yyyy-MM", null) })', "date of this format"),
         ("from u in docs.Users select new { a = (int)u.name }", "not a number"),
         ("from u in docs.Users select new { a = CreateSpatialField(u.name, 1) }", "have to be numbers"),
     ):

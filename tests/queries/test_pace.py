@@ -1,7 +1,7 @@
 """Answers without a thread: who gets them, and who loses them."""
 
 from pynori.limits import QUERY_SHORT_MS, QUERY_SHORT_RUNS, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_SHORT_TEXTS
-from pynori.queries.pace import Pace
+from pynori.runtime.scheduling.query_threads import Pace
 
 
 def test_only_texts_that_are_quick_in_the_mean_are_short() -> None:

@@ -13,10 +13,9 @@ from pynori_core.base import EngineError
 
 from pynori.errors import OperationCanceled
 from pynori.limits import QUERY_SHORT_RUNS, QUERY_THREADS
-from pynori.queries import shares
 from pynori.queries.threads import QueryThreads
-from pynori.runtime import jobs, turns
-from pynori.runtime.jobs import Job
+from pynori.runtime.scheduling import jobs, query_threads, turns
+from pynori.runtime.scheduling.jobs import Job
 from tests.queries.conftest import Desk
 from tests.queries.test_index_terms import indexed
 
@@ -50,7 +49,7 @@ def test_queries_take_turns_only_beside_a_neighbour(monkeypatch: pytest.MonkeyPa
     monkeypatch.setattr(turns, "QUERY_TURN_MS", 60_000)
 
     async def test() -> None:
-        own = shares.QueryShares(turns=1)
+        own = query_threads.QueryShares(turns=1)
         for give_back in [await own.take("busy") for _ in range(QUERY_THREADS)]:
             give_back()
         own.note("quiet")

@@ -10,14 +10,14 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.cluster import database_topology as groups
+from pynori.cluster.model import database_topology as groups
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import TimeoutExpired
 from pynori.replication.conflicts import ConflictRules
 from pynori.replication.outgoing import Destination, owner_of
 from pynori.replication.replication import Replication
 from pynori.runtime.clock import SystemClock
-from pynori.server.compaction import compact
+from pynori.server.databases.compaction import compact
 from pynori.server.server import Server
 from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from pynori import limits
-from pynori.server.task_statuses import TaskKey, publish_status
+from pynori.server.tasks.statuses import TaskKey, publish_status
 from tests.cluster.cluster_of_nodes import Cluster, run, until
 
 WAIT_S = 60

@@ -262,4 +262,3 @@ def wrong_in(world: World) -> list[str]:
         if not any(write in world.rests_on[(id, version[0])] for version in versions):
             found.append(f"{id}: the acknowledged write {write} is part of none of {versions}")
     return found
-

@@ -115,8 +115,15 @@ def values_at(value: Any, parts: tuple[str, ...]) -> Iterator[Any]:
 
 
 def kind(value: Any) -> int:
-    return 0 if value is None else 1 if isinstance(value, bool) else 2 if isinstance(value, int | float) else (
-        3 if isinstance(value, str) else 4)
+    return (
+        0
+        if value is None
+        else 1
+        if isinstance(value, bool)
+        else 2
+        if isinstance(value, int | float)
+        else (3 if isinstance(value, str) else 4)
+    )
 
 
 def related(operator: str, left: Any, right: Any) -> bool:

@@ -6,18 +6,18 @@ from pathlib import Path
 
 import pytest
 
-from pynori.runtime.address import PORTS, Address, at_host, require_plain, with_scheme
+from pynori.runtime.net.address import PORTS, Address, at_host, require_plain, with_scheme
 
 ROOT = Path(__file__).resolve().parent.parent.parent
-ADDRESSES, SOCKETS = "pynori/runtime/address.py", "pynori/runtime/sockets.py"
+ADDRESSES, SOCKETS = "pynori/runtime/net/address.py", "pynori/runtime/net/sockets.py"
 # Calls that open a socket, look a host up, or take an address apart, and the one file that makes them.
 CALLS = {
     **dict.fromkeys(("urlsplit", "urlparse"), ADDRESSES),
     **dict.fromkeys(("socket", "create_server", "create_connection", "open_connection", "start_server"), SOCKETS),
     **dict.fromkeys(("create_datagram_endpoint", "sock_connect", "getaddrinfo", "urlopen"), SOCKETS),
 }
-LOCAL = "pynori/runtime/local.py"  # its sockets lie in a folder
-INVENTED = "pynori/server/sample.py"  # its companies have home pages
+LOCAL = "pynori/runtime/net/local_sockets.py"  # its sockets lie in a folder
+INVENTED = "pynori/server/sample/trading_house.py"  # its companies have home pages
 
 
 @pytest.mark.parametrize(

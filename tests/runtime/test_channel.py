@@ -16,11 +16,11 @@ import uvloop
 
 from pynori import limits
 from pynori.errors import Forbidden
-from pynori.http.listener import Listener, ListenerLimits
-from pynori.http.router import Router
+from pynori.http.connection.listener import Listener, ListenerLimits
+from pynori.http.core.router import Router
 from pynori.http.routes import ROUTES
-from pynori.runtime.address import Address
-from pynori.runtime.channel import Channel, ChannelClosed, connect
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 
 
 class End:
@@ -65,8 +65,6 @@ async def served(accept: Callable[[dict[str, Any]], Channel]) -> AsyncIterator[s
         await asyncio.sleep(0)
 
 
-
-
 @asynccontextmanager
 async def connected() -> AsyncIterator[tuple[End, End]]:
     """Both ends of an open channel: the caller's and the server's."""
@@ -101,7 +99,7 @@ def test_frames_arrive_whole_and_in_order() -> None:
 
 def test_the_hello_reaches_the_other_side_as_it_was() -> None:
     """What the caller brings may be any JSON object, with characters of any script."""
-    hello = {"node": "B", "name": "zß水🍀 \r\n\"", "list": [1, None]}
+    hello = {"node": "B", "name": 'zß水🍀 \r\n"', "list": [1, None]}
 
     async def main() -> None:
         seen = []

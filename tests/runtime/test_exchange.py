@@ -4,8 +4,8 @@ import socket
 
 import pytest
 
-from pynori.runtime.address import Address
-from pynori.runtime.exchange import Connection
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.http_connection import Connection
 
 OK = b"HTTP/1.1 200 OK\r\n"
 PLAIN = OK + b'ETag: "7" \r\nContent-Length: 5\r\n\r\nhello'
@@ -30,7 +30,7 @@ def ends():
 ])  # fmt: skip
 def test_each_framing_gives_the_body(ends, monkeypatch, answer: bytes, is_reusable: bool, step: int) -> None:
     """In one piece, and byte by byte."""
-    monkeypatch.setattr("pynori.runtime.exchange.STREAM_CHUNK_SIZE_BYTES", step)
+    monkeypatch.setattr("pynori.runtime.net.http_connection.STREAM_CHUNK_SIZE_BYTES", step)
     connection, server = ends
     server.sendall(answer)
     server.shutdown(socket.SHUT_WR)
@@ -58,7 +58,7 @@ def test_answers_without_a_body_leave_the_connection_usable(ends) -> None:
 ], ids=["none", "short", "long", "pieces"])  # fmt: skip
 def test_the_bytes_of_a_request(ends, monkeypatch, body, sent: bytes) -> None:
     """An empty piece does not end the body."""
-    monkeypatch.setattr("pynori.runtime.exchange.STREAM_CHUNK_SIZE_BYTES", 100)
+    monkeypatch.setattr("pynori.runtime.net.http_connection.STREAM_CHUNK_SIZE_BYTES", 100)
     connection, server = ends
     server.sendall(PLAIN)
     connection.ask("POST", "/a?b", body, {"If-Match": "1"})

@@ -6,7 +6,7 @@ from contextvars import copy_context
 
 import pytest
 
-from pynori.runtime.fair_pool import FairPool, work_for
+from pynori.runtime.scheduling.fair_pool import FairPool, work_for
 
 WAIT_S = 10
 

@@ -8,7 +8,7 @@ import pytest
 
 from pynori import limits
 from pynori.runtime.clock import ManualClock
-from pynori.runtime.garbage import FullCollections
+from pynori.runtime.scheduling.garbage import FullCollections
 
 pytestmark = pytest.mark.skipif(not gc.get_threshold()[2], reason="this Python collects in increments")
 

@@ -9,9 +9,8 @@ from typing import cast
 import pytest
 import uvloop
 
-from pynori.runtime.address import Address
-from pynori.runtime.port_owner import port_owner
-from pynori.runtime.sockets import dial, dial_blocking, listen, require_free
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.sockets import dial, dial_blocking, listen, port_owner, require_free
 
 ANY_PORT = Address("http", "127.0.0.1", 0)
 

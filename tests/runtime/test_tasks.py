@@ -9,7 +9,7 @@ import pytest
 from pynori.runtime import log
 from pynori.runtime.clock import ManualClock, wire_time
 from pynori.runtime.rand import SeededRand, SystemRand, base64_id, guid
-from pynori.runtime.tasks import Tasks
+from pynori.runtime.scheduling.tasks import Tasks
 
 
 def test_failed_tasks_are_reported_and_the_rest_goes_on() -> None:

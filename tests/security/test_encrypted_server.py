@@ -14,7 +14,7 @@ from click.testing import CliRunner
 
 import pynori
 from pynori.cli.main import Verbs
-from pynori.cluster.store import Store
+from pynori.cluster.consensus.store import Store
 from pynori.documents.uploads import Uploads
 from pynori.errors import CannotStart, WrongKey
 from pynori.security.key_ring import KEYS, KeyRing
@@ -231,7 +231,7 @@ def test_a_failure_while_the_state_is_encrypted(
 
     asyncio.run(start("PUT", {"Settings": {"Note": MARKER}}, data_dir=data))
     with pytest.MonkeyPatch.context() as patch, pytest.raises(CannotStart, match="the disk fails"):
-        patch.setattr(f"pynori.cluster.store.{step}", fail)
+        patch.setattr(f"pynori.cluster.consensus.store.{step}", fail)
         asyncio.run(start("GET", **settings))
     if step != "shutil.rmtree":
         asyncio.run(start("GET", data_dir=data))

@@ -16,9 +16,9 @@ from hypothesis import HealthCheck, given, settings, strategies
 from OpenSSL import SSL
 
 from pynori import limits
-from pynori.runtime.address import Address
-from pynori.runtime.sockets import listen
-from pynori.runtime.tls import NODE_PROTOCOL, Handshakes, Session
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.sockets import listen
+from pynori.runtime.net.tls import NODE_PROTOCOL, Handshakes, Session
 from pynori.security import sessions
 from pynori.security.issuing import issue, rsa_key
 from tests.cluster.cluster_of_nodes import until

@@ -7,9 +7,9 @@ import pytest
 import uvloop
 
 from pynori.client.http import HttpClient, RequestFailed
-from pynori.http.probes import listen_for_probes
+from pynori.http.connection.probes import listen_for_probes
 from pynori.http.routes import ROUTES
-from pynori.runtime.address import Address
+from pynori.runtime.net.address import Address
 from tests.secured import Certificates, secured_server
 
 

@@ -10,7 +10,7 @@ import uvloop
 from pynori import limits
 from pynori.config import Settings
 from pynori.errors import ClusterTransactionConcurrency, NoLeader
-from pynori.server.cluster_transactions import POSITION
+from pynori.server.parts.cluster_transactions import POSITION
 from pynori.server.server import Server
 
 

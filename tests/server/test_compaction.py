@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 
 from pynori.errors import DatabaseClosed, DatabaseLoadFailure, OperationFailed
-from pynori.server.compaction import IN_MEMORY, compact
-from pynori.server.operations import Operation
+from pynori.server.base.operations import Operation
+from pynori.server.databases.compaction import IN_MEMORY, compact
 from pynori.server.server import Server
 
 WithServer = Callable[..., None]

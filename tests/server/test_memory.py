@@ -4,7 +4,7 @@ import pytest
 
 from pynori.config import Settings
 from pynori.limits import MIB
-from pynori.server import memory
+from pynori.server.process import memory
 
 
 @pytest.mark.parametrize(("budget_mb", "sizes_mb"), [(800, [400, 100, 8]), (4000, [2000, 500, 16])])

@@ -7,7 +7,7 @@ import pytest
 from pynori import limits
 from pynori.errors import InvalidArgument, InvalidQuery, OperationCanceled, OperationFailed, Overloaded
 from pynori.runtime.clock import ManualClock
-from pynori.server.operations import Operations
+from pynori.server.base.operations import Operations
 
 
 def test_states_of_an_operation() -> None:

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from pynori.server.pressure import PressureWatch
+from pynori.server.process.pressure import PressureWatch
 
 
 def test_hints_come_and_go(tmp_path: Path) -> None:

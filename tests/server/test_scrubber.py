@@ -10,8 +10,8 @@ from pynori import limits
 from pynori.config import Settings
 from pynori.runtime.clock import SystemClock
 from pynori.server import health
-from pynori.server.scrubber import Scrubber
 from pynori.server.server import Server
+from pynori.server.services.scrubber import Scrubber
 
 RATE = 1 << 40
 PAGE_SIZE = 8192

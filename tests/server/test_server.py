@@ -11,8 +11,8 @@ from prometheus_client.parser import text_string_to_metric_families
 from pynori.config import Settings
 from pynori.errors import CannotStart
 from pynori.server import health
-from pynori.server.data_directory import DataDirectory
-from pynori.server.sample import COUNTS, NAME, load_sample, sample_documents
+from pynori.server.process.data_directory import DataDirectory
+from pynori.server.sample.trading_house import COUNTS, NAME, load_sample, sample_documents
 from pynori.server.server import Server
 
 WithServer = Callable[..., None]
@@ -47,7 +47,7 @@ def test_failed_start_lets_everything_go(tmp_path: Path, monkeypatch: pytest.Mon
             async def fail(self: object) -> None:
                 raise OSError(5, "Input/output error")
 
-            patch.setattr("pynori.server.databases.Databases.open_all", fail)
+            patch.setattr("pynori.server.databases.databases.Databases.open_all", fail)
             with pytest.raises(OSError, match="Input/output"):
                 await Server.start(Settings(data_dir=tmp_path / "data"))
         await (await Server.start(Settings(data_dir=tmp_path / "data"))).stop()

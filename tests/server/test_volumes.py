@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from pynori.errors import PynoriError
-from pynori.server.disk_watch import DiskSpace, DiskWatch
 from pynori.server.server import Server
+from pynori.server.services.disk_watch import DiskSpace, DiskWatch
 
 WithServer = Callable[..., None]
 

@@ -7,10 +7,10 @@ from collections.abc import Iterator
 from contextlib import closing
 from typing import TYPE_CHECKING, Any
 
-from pynori.cluster import topology
-from pynori.cluster.compare_exchange import VALUES
+from pynori.cluster.model import topology
+from pynori.cluster.model.compare_exchange import VALUES
 from pynori.documents import attachment_check
-from pynori.server.open_database import OpenDatabase
+from pynori.server.databases.open_database import OpenDatabase
 from tests.cluster.history import violations
 from tests.core.carrying import values_of
 from tests.simulation.clients import CARRIER, TRANSACTED, seen_in

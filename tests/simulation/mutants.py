@@ -39,7 +39,7 @@ MUTANTS = {
         "            applied = await database.apply_batch(made)\n",
     ),
     "answers to other nodes leave before the round is durable": Mutant(
-        "pynori.cluster.driver",
+        "pynori.cluster.consensus.driver",
         (
             ("            await self._loop.run_in_executor(self._executor, self._store.write, work)\n",
              "            for order in (*appends, *applies):\n                for response in order.responses:\n"
@@ -49,7 +49,7 @@ MUTANTS = {
         ),
     ),
     "entries are published before they are durable": Mutant(
-        "pynori.cluster.driver",
+        "pynori.cluster.consensus.driver",
         (
             ("            await self._loop.run_in_executor(self._executor, self._store.write, work)\n",
              "            if applied is not None:\n                self._publish(applied)\n"
@@ -58,48 +58,50 @@ MUTANTS = {
         ),
     ),
     "supervisor of a deposed leader acts": Mutant(
-        "pynori.server.supervision",
+        "pynori.server.services.supervision",
         (("        term = driver.term if driver.is_leader else 0\n",
           "        term = driver.term if driver.is_leader or self._term else 0\n"),),
         missed="the state refuses decisions of another term",
     ),
     "reads are not confirmed by the leader": one(
-        "pynori.cluster.driver",
+        "pynori.cluster.consensus.driver",
         "        if self.is_alone:\n            return  # nothing is agreed on that is not applied here\n",
         "        return\n",
     ),
     "read does not wait until this node is as far as the leader": one(
-        "pynori.cluster.driver", "                await self.wait_for_index(index, limits.PROPOSAL_WAIT_MS / 1_000)\n",
+        "pynori.cluster.consensus.driver",
+        "                await self.wait_for_index(index, limits.PROPOSAL_WAIT_MS / 1_000)\n",
         "",
     ),
     "change on its way when its node stops is called refused": one(
-        "pynori.cluster.proposals",
+        "pynori.cluster.consensus.proposals",
         "            if waiting.sent_at:\n                message = f\"{reason}; it is not known",
         "            if False:\n                message = f\"{reason}; it is not known",
     ),
     "a transaction sets back what has seen it already": one(
-        "pynori.server.cluster_transactions",
+        "pynori.server.parts.cluster_transactions",
         'if counted(vectors.get(command.id, ""), group) >= number:', "if False:",
         missed="instances come to the same again; tests/cluster/test_groups.py finds it",
     ),
     "place in the transactions is not kept with the documents": one(
-        "pynori.server.cluster_transactions",
+        "pynori.server.parts.cluster_transactions",
         "        batch.set_position(POSITION, transaction.index)\n", "",
         missed="applied twice in one order comes to the same; tests/server/test_cluster_transactions.py finds it",
     ),
     "proposal is repeated as a new one": one(
-        "pynori.cluster.proposals",
+        "pynori.cluster.consensus.proposals",
         "                proposal.since = proposal.since or max(1, applied_index)\n", "",
         missed="the second application is refused by the index that a change expects",
     ),
     "group may lose its last member": one(
-        "pynori.cluster.supervisor",
+        "pynori.cluster.supervision.supervisor",
         "if reason is not None and any(self.is_fresh(other) for other in self.topology[\"Members\"] if other != tag):",
         "if reason is not None:",
         missed="tests/cluster/test_supervisor.py finds it",
     ),
     "new member need not have what its mentor has": one(
-        "pynori.cluster.supervisor", "if wanted is None or mine is None or not vectors.covers(mine, wanted):",
+        "pynori.cluster.supervision.supervisor",
+        "if wanted is None or mine is None or not change_vectors.covers(mine, wanted):",
         "if False:", missed="tests/cluster/test_supervisor.py finds it",
     ),
     "tombstones wait for nobody": one(
@@ -112,11 +114,11 @@ MUTANTS = {
         "            await asyncio.sleep(pause_ms / 1_000 if not pause_ms > 400 else 1e9)\n",
     ),
     "the whole state comes beside what was there": one(
-        "pynori.cluster.state_machine", "            table.clear()\n            table.update(loaded",
+        "pynori.cluster.consensus.state_machine", "            table.clear()\n            table.update(loaded",
         "            table.update(loaded", missed="tests/cluster/test_nodes.py finds it",
     ),
     "silent connections are kept": one(
-        "pynori.runtime.channel", "if now - self._heard_at > silence_s:", "if False:"
+        "pynori.runtime.net.channel", "if now - self._heard_at > silence_s:", "if False:"
     ),
 }  # fmt: skip
 

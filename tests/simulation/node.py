@@ -15,10 +15,10 @@ from pynori_core.base import EngineError
 
 from pynori.config import Settings
 from pynori.errors import PynoriError
-from pynori.http.listener import Listener, listen
-from pynori.runtime.address import Address
+from pynori.http.connection.listener import Listener, listen
+from pynori.runtime.net.address import Address
 from pynori.runtime.rand import SeededRand
-from pynori.server.open_database import OpenDatabase
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.server import Server
 from tests.simulation.loop import NodeLoop, Time
 from tests.simulation.network import Network

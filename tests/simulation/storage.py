@@ -26,7 +26,7 @@ from pynori_core.storage import MODES, Env, SimDisk
 from pynori_core.writer import DocumentWriter
 
 from pynori.documents.database import Database
-from pynori.server.data_directory import DataDirectory
+from pynori.server.process.data_directory import DataDirectory
 from tests.simulation.loop import NodeLoop
 
 MARK = "disk"  # a file in a folder that says which simulated disk belongs there
@@ -401,7 +401,7 @@ def simulated_engine() -> Iterator[None]:
     """As long as this lasts, servers keep their environments on the disks of the world's nodes."""
     usage = SimpleNamespace(total=1 << 40, used=1 << 39, free=1 << 39)
     with (
-        mock.patch("pynori.cluster.store.Env", _Environments),
+        mock.patch("pynori.cluster.consensus.store.Env", _Environments),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.documents.database.DocumentWriter", Writer),
         mock.patch("pynori.documents.database.Dispatcher", Dispatcher),
@@ -409,7 +409,7 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.server.server.DataDirectory", HeldDirectory),
         mock.patch.object(Database, "last_etag", _stirred(Database.last_etag)),
         mock.patch.object(Database, "change_vector", _stirred(Database.change_vector)),
-        mock.patch("pynori.server.disk_watch.shutil", SimpleNamespace(disk_usage=lambda path: usage)),
+        mock.patch("pynori.server.services.disk_watch.shutil", SimpleNamespace(disk_usage=lambda path: usage)),
     ):
         try:
             yield

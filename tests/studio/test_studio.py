@@ -13,7 +13,7 @@ from playwright.sync_api import Page, expect
 import pynori
 from tests.e2e.conftest import ROOT, ServerProcess, serve  # noqa: F401  (a fixture)
 
-MARKUP = "<b>Tom & \"Jerry's\"</b> ?#%+\\"
+MARKUP = '<b>Tom & "Jerry\'s"</b> ?#%+\\'
 VITE_NODE_MIN = (20, 19)
 
 

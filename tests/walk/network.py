@@ -95,9 +95,7 @@ class Network:
             *(f"add rule {TABLE} input ip saddr {self.host(other)} drop" for other in unheard),
         ]  # fmt: skip
         rules = "\n".join(lines) + "\n"
-        subprocess.run(
-            ["ip", "netns", "exec", self._space(node), "nft", "-f", "-"], input=rules, text=True, check=True
-        )
+        subprocess.run(["ip", "netns", "exec", self._space(node), "nft", "-f", "-"], input=rules, text=True, check=True)
 
 
 def _ip(*words: str) -> None:

@@ -290,8 +290,18 @@ class DocumentSnapshot:
     def heads_since(self, etag: int, count: int, extensions: bool = False) -> list[StreamItem]: ...
     def extension(self, kind: int, id: str, name: bytes) -> StreamItem | None: ...
     def extensions(
-        self, kind: int, id: str, prefix: bytes = b"", *, first: bytes | None = None, last: bytes | None = None,
-        descending: bool = False, start: int = 0, count: int = ..., deletions: bool = False, bodies: bool = True,
+        self,
+        kind: int,
+        id: str,
+        prefix: bytes = b"",
+        *,
+        first: bytes | None = None,
+        last: bytes | None = None,
+        descending: bool = False,
+        start: int = 0,
+        count: int = ...,
+        deletions: bool = False,
+        bodies: bool = True,
         metadata_only: bool = False,
     ) -> list[StreamItem]: ...
     def extension_count(self, kind: int, id: str, prefix: bytes = b"") -> int: ...
@@ -311,6 +321,7 @@ class SnapshotScan(Iterator[Any]):
         self, kind: type[BaseException] | None, value: BaseException | None, traceback: TracebackType | None
     ) -> None: ...
     def close(self) -> None: ...
+
 def measure_series(
     snapshot: DocumentSnapshot, id: str, name: str, low: int, high: int, count_max: int
 ) -> tuple[int, int, int]: ...

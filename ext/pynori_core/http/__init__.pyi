@@ -7,13 +7,11 @@ from pynori_core.base import WriteStart, WriteWaiter
 
 def now_us() -> float: ...
 
-
 class Moment:
     now: float
     read_head: bytes
     write_head: bytes
     draining: bool
-
 
 class Wire(WriteWaiter):
     moment: Moment
@@ -37,7 +35,11 @@ class Wire(WriteWaiter):
     def remember_read(self, prefix: bytes, answer: Callable[..., Any], state: Any, index: Any) -> None: ...
     def remember_write(self, prefix: bytes, start: WriteStart, state: Any, index: Any) -> None: ...
     def remember_query(
-        self, prefix: bytes, answer: Callable[[bytes], tuple[bytes, int] | None], plain_size_bytes: int, state: Any,
+        self,
+        prefix: bytes,
+        answer: Callable[[bytes], tuple[bytes, int] | None],
+        plain_size_bytes: int,
+        state: Any,
         index: Any,
     ) -> None: ...
     def take_query_durations(self) -> tuple[list[int], float]: ...

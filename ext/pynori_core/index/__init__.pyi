@@ -162,14 +162,25 @@ Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...]]
 @final
 class ReadyQuery:
     def __init__(
-        self, documents: DocumentStore, page: tuple[Slot, Slot, int, int], fields: tuple[Selected, ...] | None,
-        score: bytes | None, size_bytes_max: int, encode: Callable[[object], bytes],
+        self,
+        documents: DocumentStore,
+        page: tuple[Slot, Slot, int, int],
+        fields: tuple[Selected, ...] | None,
+        score: bytes | None,
+        size_bytes_max: int,
+        encode: Callable[[object], bytes],
     ) -> None:
         """page: skip and take of the text, start and size of the request. score: of results that nothing ranks."""
     def read_collection(self, name: str, id: Slot) -> None: ...
     def read_index(
-        self, index: IndexStore, txn_id: int, is_reduced: bool, choices: tuple[tuple[Slotted, ...], ...],
-        keys: list[SortKey], time_ms: float, written_as: Callable[[str], list[Scalar]],
+        self,
+        index: IndexStore,
+        txn_id: int,
+        is_reduced: bool,
+        choices: tuple[tuple[Slotted, ...], ...],
+        keys: list[SortKey],
+        time_ms: float,
+        written_as: Callable[[str], list[Scalar]],
     ) -> None: ...
     def include_at(self, paths: tuple[bytes, ...]) -> None: ...
     def rank_by(self, search: tuple[int, int, Slot, bool]) -> None: ...
@@ -204,8 +215,13 @@ class ReadyRequests:
     unanswered: ClassVar[tuple[type[Exception], ...]]  # likewise: what a run raises beyond the plain case
     requests: Final[dict[bytes, ReadyRequest]]  # by the bytes up to the first `name`, with it
     def __init__(
-        self, documents: DocumentStore, name: bytes, size_bytes_max: int,
-        decode: Callable[[bytes], dict[str, object] | None], now_ms: Callable[[], float], indexes: _Changing,
+        self,
+        documents: DocumentStore,
+        name: bytes,
+        size_bytes_max: int,
+        decode: Callable[[bytes], dict[str, object] | None],
+        now_ms: Callable[[], float],
+        indexes: _Changing,
     ) -> None: ...
     @property
     def commits(self) -> int:
@@ -440,7 +456,6 @@ class IndexSnapshot:
     def fields(self) -> list[IndexField]: ...
     def field(self, name: str) -> IndexField | None: ...
     def meta(self, key: str) -> bytes | None: ...
-
     def stop_after(self, milliseconds: float) -> None:
         """Set a deadline, after which running and later calls raise. Any thread may move it."""
 
@@ -523,9 +538,7 @@ class IndexSnapshot:
         value before all others (descending: behind them). Entries that are equal stand in the order of their ids.
         """
 
-    def sort(
-        self, within: Ids | None, keys: Sequence[SortKey], *, skip: int = 0, limit: int = ...
-    ) -> Ordered:
+    def sort(self, within: Ids | None, keys: Sequence[SortKey], *, skip: int = 0, limit: int = ...) -> Ordered:
         """As `ordered`, for several keys. Both walk terms or look at entries, as costs less.
 
         A later key decides between no value and null, and between the spellings of a moment.
@@ -575,9 +588,7 @@ class IndexSnapshot:
         `required`: only entries that have all tokens.
         """
 
-    def scores(
-        self, field: int, tokens: Sequence[tuple[str, float]], ids: Ids, *, average: float = 0
-    ) -> memoryview:
+    def scores(self, field: int, tokens: Sequence[tuple[str, float]], ids: Ids, *, average: float = 0) -> memoryview:
         """The BM25 scores of these entries, format "d"; 0 where no token matches. To add up over several fields.
 
         average: how many tokens an entry has that is neither long nor short; 0: as many as the field's on average.

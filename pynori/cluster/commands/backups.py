@@ -9,7 +9,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import Record, all_tasks
+from pynori.cluster.model.records import Record, all_tasks
 from pynori.errors import InvalidArgument, LimitExceeded
 
 SERVER_WIDE = "backups"  # a key of the table `cluster`

@@ -1,6 +1,8 @@
-"""Commands about client certificates. Each registration is a value of the table `cluster`, see TABLES.md.
+"""Commands about the certificates of clients and nodes. Each is a value of the table `cluster`, see TABLES.md.
 
 The commands themselves protect the certificates of cluster admins, so a node that is behind cannot overlook one.
+
+Nodes publish only fingerprints, so no key enters the log. PROTOCOL.md has the steps of a renewal.
 """
 
 from __future__ import annotations
@@ -10,6 +12,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import topology
 from pynori.errors import Forbidden, InvalidArgument, LimitExceeded
 
 PREFIX = "certificate/"  # of a key; the identity follows
@@ -82,3 +85,30 @@ def _check_clearance(fields: Fields, *registrations: Mapping[str, Any]) -> None:
         clearance = each["rights"]["clearance"]
         if clearance in CLUSTER_CLEARANCES and not fields["by_cluster_admin"]:
             raise Forbidden(f"only a cluster admin may give, change or remove the clearance {clearance}")
+
+
+KEY = "node_certificates"  # of the table `cluster`: {raft id as text: {serving, known, trusts, wanted}}
+
+
+def publish(view: View, fields: Fields, index: int) -> None:
+    """What a node shows, and which certificates of others it knows.
+
+    fields: node; serving, known, trusts. For a certificate that is new to the cluster also followers, the nodes that
+    are to take it if they shared the one before, and for_all: they are to take it anyway.
+    """
+    nodes = view.get(*topology.KEY)
+    entries = {
+        node: entry
+        for node, entry in (view.get("cluster", KEY) or {}).items()
+        if nodes is None or not topology.is_removed(nodes, int(node))
+    }
+    serving = fields["serving"]
+    wanted = entries.get(fields["node"], {}).get("wanted", serving)
+    if "followers" in fields:
+        for node in fields["followers"]:
+            entry = entries.get(node, {"serving": None, "known": None, "trusts": [], "wanted": None})
+            if fields["for_all"] or entry["wanted"] == wanted:
+                entries[node] = {**entry, "wanted": serving}
+        wanted = serving
+    own = {"serving": serving, "known": fields["known"], "trusts": fields["trusts"], "wanted": wanted}
+    view.put("cluster", KEY, {**entries, fields["node"]: own})

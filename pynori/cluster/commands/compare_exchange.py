@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.compare_exchange import (
+from pynori.cluster.model.compare_exchange import (
     EXPIRY,
     VALUES,
     ExchangeOutcome,

@@ -11,7 +11,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import find_name
+from pynori.cluster.model.records import find_name
 from pynori.errors import LimitExceeded
 
 KINDS = ("Analyzers", "Sorters")  # properties of the record; in lower case keys of the table `cluster`

@@ -1,4 +1,8 @@
-"""Commands that create, change and delete databases: their records, and the nodes that have instances of them."""
+"""Commands that create, change and delete databases: their records, and the nodes that have instances of them.
+
+A deleted database may have many values and transactions, so they are removed in steps. The table `purging` holds the
+ids of the groups whose values are still to be removed.
+"""
 
 from __future__ import annotations
 
@@ -6,10 +10,12 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pynori import limits
-from pynori.cluster import database_topology, topology
-from pynori.cluster.commands import backups, certificates, indexes, instance_files, purge, task_statuses, transactions
+from pynori.cluster.commands import backups, certificates, indexes, instance_files, task_statuses, transactions
+from pynori.cluster.commands.compare_exchange import forget_expiry
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import Record, instances
+from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.compare_exchange import TRANSACTIONS, VALUES
+from pynori.cluster.model.records import Record, group_id, instances
 from pynori.errors import AlreadyExists, InvalidArgument, LimitExceeded, RaftConcurrency
 
 # ---------------------------------------------------------------- create
@@ -169,4 +175,29 @@ def _forget_database(view: View, record: Record, keeps_permissions: bool = False
     view.delete(task_statuses.STATUSES, key)
     for identity in view.keys("identities", f"{key}/"):
         view.delete("identities", identity)
-    purge.forget_database(view, record)
+    _start_purge(view, record)
+
+
+def _start_purge(view: View, record: Mapping[str, Any]) -> None:
+    """A database goes. What lies in large tables follows with the command `purge`."""
+    group = group_id(record)
+    if view.get("compare_exchange_counts", group) or view.get("cluster_transactions", group):
+        view.put("purging", group, True)
+    view.delete("cluster_transactions", group)
+    view.delete("compare_exchange_counts", group)
+    view.delete("transactions_applied", group)
+
+
+def purge(view: View, fields: Fields, index: int) -> bool:
+    """Remove some of what a group that is gone has left. fields: group. Returns whether that was all."""
+    group: str = fields["group"]
+    left = limits.COMPARE_EXCHANGE_PURGE_STEP
+    for table in (VALUES, TRANSACTIONS):
+        for key in view.first_keys(table, f"{group}/", left):
+            if table == VALUES:
+                forget_expiry(view, key)
+            view.delete(table, key)
+            left -= 1
+    if left:
+        view.delete("purging", group)
+    return left > 0

@@ -12,7 +12,7 @@ from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import find_name
+from pynori.cluster.model.records import find_name
 from pynori.errors import IndexDoesNotExist, IndexNotCreated, IndexNotDeleted, LimitExceeded, OperationFailed
 
 # Fields of a definition that change in place; by the property names of the record.

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import group_id, instances
+from pynori.cluster.model.records import group_id, instances
 
 
 def unmade(note: Any, record: Mapping[str, Any]) -> list[str]:

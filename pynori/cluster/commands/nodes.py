@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pynori.cluster import topology
 from pynori.cluster.commands import databases
 from pynori.cluster.commands.view import Fields, View
+from pynori.cluster.model import topology
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.errors import RaftConcurrency
 

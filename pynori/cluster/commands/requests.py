@@ -14,7 +14,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cluster.commands.view import View
-from pynori.cluster.compare_exchange import ExchangeOutcome
+from pynori.cluster.model.compare_exchange import ExchangeOutcome
 from pynori.errors import InvalidArgument
 
 TABLE = "requests"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from pynori import limits
 from pynori.cluster.commands import databases, instance_files
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import Record
+from pynori.cluster.model.records import Record
 from pynori.errors import OperationFailed, RaftConcurrency
 
 SETTINGS = "supervisor"  # key of the table `cluster`

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.records import all_tasks, group_id
+from pynori.cluster.model.records import all_tasks, group_id
 
 STATUSES = "task_statuses"  # a table
 ONE_TIME = 0  # in the place of a task's id: the last backup by hand

@@ -9,7 +9,7 @@ import msgspec
 
 from pynori.cluster.commands import compare_exchange
 from pynori.cluster.commands.view import Fields, View
-from pynori.cluster.compare_exchange import (
+from pynori.cluster.model.compare_exchange import (
     GUARD_PREFIX,
     TRANSACTIONS,
     DocumentCommand,
@@ -19,7 +19,7 @@ from pynori.cluster.compare_exchange import (
     transaction_place,
     value_place,
 )
-from pynori.cluster.records import Record, group_id, instances
+from pynori.cluster.model.records import Record, group_id, instances
 from pynori.errors import ClusterTransactionConcurrency
 
 Violation = tuple[str, dict[str, Any]]  # a message, and its shape for clients

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Protocol
 
-from pynori.cluster.records import Record
+from pynori.cluster.model.records import Record
 from pynori.errors import DatabaseDoesNotExist
 
 Fields = Mapping[str, Any]  # of a command

@@ -148,9 +148,7 @@ def step_candidate(raft: RaftState, message: Message) -> None:
     Raises: ProposalDropped for proposals, as nobody leads.
     """
     kind = message.kind
-    own_response = (
-        MessageKind.PRE_VOTE_RESPONSE if raft.role == Role.PRE_CANDIDATE else MessageKind.VOTE_RESPONSE
-    )
+    own_response = MessageKind.PRE_VOTE_RESPONSE if raft.role == Role.PRE_CANDIDATE else MessageKind.VOTE_RESPONSE
     take = LEADER_KINDS.get(kind)
     if take is not None:
         raft.become_follower(message.term, message.source)

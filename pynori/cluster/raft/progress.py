@@ -1,11 +1,11 @@
 """One follower as the leader sees it: how far its log agrees, what is on the way to it, how fast it may be fed.
 
-    probe      one append at a time until the place is known where both logs agree
-    replicate  appends are sent ahead of their acknowledgements, as many as the window allows
-    snapshot   a snapshot is on its way, nothing else is sent
+probe      one append at a time until the place is known where both logs agree
+replicate  appends are sent ahead of their acknowledgements, as many as the window allows
+snapshot   a snapshot is on its way, nothing else is sent
 
-    probe --acknowledged--> replicate --refused or unreachable--> probe
-    probe, replicate --entry no longer in the log--> snapshot --acknowledged or reported--> probe
+probe --acknowledged--> replicate --refused or unreachable--> probe
+probe, replicate --entry no longer in the log--> snapshot --acknowledged or reported--> probe
 """
 
 from collections import deque

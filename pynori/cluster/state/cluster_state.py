@@ -11,12 +11,12 @@ from pathlib import Path
 from typing import Any
 
 from pynori import limits
-from pynori.cluster import topology
-from pynori.cluster.commands import certificates, node_certificates
+from pynori.cluster.commands import certificates
 from pynori.cluster.commands.supervisor import SETTINGS
-from pynori.cluster.driver import Driver
-from pynori.cluster.gossip import Gossip
-from pynori.cluster.listeners import Listeners
+from pynori.cluster.consensus.driver import Driver
+from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
+from pynori.cluster.membership.gossip import Gossip
+from pynori.cluster.model import topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.state.certificates import Certificates
 from pynori.cluster.state.client_configuration import ClientConfiguration
@@ -26,17 +26,17 @@ from pynori.cluster.state.decisions import Decisions
 from pynori.cluster.state.definitions import Definitions
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.instance_files import InstanceFiles
+from pynori.cluster.state.listeners import Listeners
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
 from pynori.cluster.state.transactions import ClusterWideTransactions
-from pynori.cluster.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.errors import OperationFailed
 from pynori.runtime import log
-from pynori.runtime.channel import Channel
 from pynori.runtime.clock import Clock
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.rand import Rand, guid
-from pynori.runtime.sockets import ClientTls
-from pynori.runtime.tasks import Tasks
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 
 LEVEL = 2  # of the commands and tasks that this version knows; a hello without one has level 1
@@ -45,9 +45,7 @@ LEVEL = 2  # of the commands and tasks that this version knows; a hello without 
 class ClusterState(Replica):
     """The state of the cluster on this node. Open with `open`; belongs to one event loop."""
 
-    def __init__(
-        self, store: Store, loaded: Loaded, clock: Clock, rand: Rand, election_ms: int, probe_ms: int
-    ) -> None:
+    def __init__(self, store: Store, loaded: Loaded, clock: Clock, rand: Rand, election_ms: int, probe_ms: int) -> None:
         assert loaded.node is not None
         driver = Driver(store, loaded, loaded.node["id"], rand, election_ms)
         super().__init__(store, driver, loaded.node, loaded.tables, clock.monotonic_ms())
@@ -201,7 +199,7 @@ class ClusterState(Replica):
             count = len(self.tables["records"])
             raise OperationFailed(f"This node has databases, {count} of them: it is a cluster of its own")
         keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
-        if keys - {"identity", "topology", node_certificates.KEY, SETTINGS}:
+        if keys - {"identity", "topology", certificates.KEY, SETTINGS}:
             raise OperationFailed("This node has server-wide settings: it is a cluster of its own")
         if self._is_moving or old.is_busy:
             raise OperationFailed("This node is being changed at the moment; try again")

@@ -1,4 +1,4 @@
-"""Compare-exchange values of databases; `cluster/compare_exchange.py` says what they are."""
+"""Compare-exchange values of databases; `cluster/model/compare_exchange.py` says what they are."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from collections.abc import Callable
 import msgspec
 
 from pynori import limits
-from pynori.cluster.compare_exchange import (
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model.compare_exchange import (
     EXPIRY,
     GUARD_PREFIX,
     VALUES,
@@ -19,9 +20,8 @@ from pynori.cluster.compare_exchange import (
     read_stored,
     value_place,
 )
-from pynori.cluster.records import RESTORED_AT, group_id
+from pynori.cluster.model.records import RESTORED_AT, group_id
 from pynori.cluster.state.replica import Replica
-from pynori.cluster.store import Changed
 from pynori.errors import CompareExchangeKeyTooBig, DatabaseDoesNotExist, InvalidArgument
 from pynori.runtime.clock import Clock, wire_ticks
 

@@ -8,9 +8,9 @@ from typing import Any
 from weakref import WeakValueDictionary
 
 from pynori import limits
-from pynori.cluster import database_topology, records, topology
-from pynori.cluster.database_topology import Topology
-from pynori.cluster.records import Record
+from pynori.cluster.model import database_topology, records, topology
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import Record
 from pynori.cluster.state.replica import Replica
 from pynori.errors import RaftConcurrency
 from pynori.runtime.rand import Rand, base64_id

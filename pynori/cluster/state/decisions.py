@@ -6,7 +6,7 @@ from typing import Any
 
 from pynori.cluster.commands.supervisor import DECISIONS, SETTINGS
 from pynori.cluster.state.replica import Replica
-from pynori.cluster.supervisor import Change
+from pynori.cluster.supervision.supervisor import Change
 
 
 class Decisions:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pynori.cluster import records
 from pynori.cluster.commands import instance_files
+from pynori.cluster.model import records
 from pynori.cluster.state.replica import Replica
 
 

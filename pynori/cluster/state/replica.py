@@ -6,10 +6,10 @@ import contextlib
 from typing import Any
 
 from pynori import limits
-from pynori.cluster import records, topology
 from pynori.cluster.commands import requests
-from pynori.cluster.driver import Driver
-from pynori.cluster.store import Store, Tables
+from pynori.cluster.consensus.driver import Driver
+from pynori.cluster.consensus.store import Store, Tables
+from pynori.cluster.model import records, topology
 from pynori.errors import DatabaseDoesNotExist, OutcomeNotKnown, RaftConcurrency, RequestTimeout
 
 FIRST_TAG = "A"

@@ -6,8 +6,8 @@ import os
 import platform
 from typing import Any
 
-from pynori.cluster import records, topology
-from pynori.cluster.gossip import Gossip
+from pynori.cluster.membership.gossip import Gossip
+from pynori.cluster.model import records, topology
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.runtime.clock import Clock
 

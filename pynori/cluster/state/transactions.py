@@ -1,17 +1,17 @@
-"""Cluster-wide transactions; `cluster/compare_exchange.py` says what they are."""
+"""Cluster-wide transactions; `cluster/model/compare_exchange.py` says what they are."""
 
 from __future__ import annotations
 
 from typing import Any
 
-from pynori.cluster.compare_exchange import (
+from pynori.cluster.model.compare_exchange import (
     TRANSACTIONS,
     Transaction,
     check_key,
     read_transaction,
     transaction_place,
 )
-from pynori.cluster.records import group_id
+from pynori.cluster.model.records import group_id
 from pynori.cluster.state.replica import Replica
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
 from pynori.runtime.clock import Clock, wire_ticks

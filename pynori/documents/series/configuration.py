@@ -107,8 +107,13 @@ class CollectionPolicies(msgspec.Struct, rename="pascal"):
             raise LimitExceeded(f"a collection has more policies than SERIES_POLICIES_MAX ({SERIES_POLICIES_MAX})")
         self.raw_policy = Policy(retention_time=self.raw_policy.retention_time)
         for each in self.policies:
-            if not each.name.strip() or ROLLUP_SEPARATOR in each.name or min(each.name) < " " \
-                    or len(each.name.encode()) >= SERIES_NAME_SIZE_BYTES_MAX or lower(each.name) == RAW_POLICY:
+            if (
+                not each.name.strip()
+                or ROLLUP_SEPARATOR in each.name
+                or min(each.name) < " "
+                or len(each.name.encode()) >= SERIES_NAME_SIZE_BYTES_MAX
+                or lower(each.name) == RAW_POLICY
+            ):
                 raise InvalidArgument(
                     f"The policy {each.name[:40]!r} needs a 'Name' of its own, without '@' and shorter than "
                     f"SERIES_NAME_SIZE_BYTES_MAX ({SERIES_NAME_SIZE_BYTES_MAX})"

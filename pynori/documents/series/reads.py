@@ -17,7 +17,7 @@ from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARAT
 from pynori.documents.series.rows import Header, RowName
 from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, time_text
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
 ALL: Final = 2**63 - 1  # as a count

@@ -66,8 +66,7 @@ class Levels:
         return max(later, self.written_until(level))
 
     def roll(self, level: int, low: int, high: int = TIME_MAX) -> tuple[SeriesChange | None, int | None]:
-        """The change that makes the frames around a range agree with the level before, and where to go on, if at all.
-        """
+        """The change that makes the frames around a range agree with the level before, and where to go on, if any."""
         low = max(self.frame(level, low)[0], min(map(self.kept_from, range(level, len(self.chain)))))
         high = min(self.frame(level, high)[1], self.frame(level, self.now)[0]) - 1
         source, target = self.series(level - 1), self.series(level)

@@ -21,8 +21,8 @@ from pynori.documents.attachments import (
 from pynori.documents.contents import Content, Contents
 from pynori.documents.uploads import Uploads, check_size
 from pynori.errors import Corrupt, InvalidArgument, LimitExceeded
-from pynori.http.request import Request
-from pynori.http.response import (
+from pynori.http.core.request import Request
+from pynori.http.core.response import (
     Answer,
     Deferred,
     Reply,
@@ -35,7 +35,7 @@ from pynori.http.response import (
     json_response,
 )
 from pynori.limits import DOCUMENTS_PER_REQUEST_MAX
-from pynori.server.bodies import not_supported
+from pynori.server.base.bodies import not_supported
 
 RANGE = re.compile(rb"bytes=\s*(\d{0,19})-(\d{0,19})\s*", re.IGNORECASE)
 # Whatever a user has stored, a browser saves it, and runs nothing of it under this server's name.

@@ -10,20 +10,20 @@ import msgspec
 
 from pynori.cluster.commands.backups import SERVER_WIDE
 from pynori.errors import InvalidArgument
-from pynori.http.access import Permission
-from pynori.http.backup_rights import admit_backup, admit_steering
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.http.secrets import shown_to
+from pynori.http.authentication.backup_rights import admit_backup, admit_steering
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.core.secrets import shown_to
 from pynori.replication.relay import relay
 from pynori.runtime.clock import wire_time
-from pynori.server.backups import shapes
-from pynori.server.backups.definition import configuration_of, plan_of
-from pynori.server.backups.status import FEATURE
-from pynori.server.bodies import SWITCH, TEXTS, duration_ms, typed
-from pynori.server.ongoing import BACKUP, known_task, named
-from pynori.server.operations import Operation
-from pynori.server.responsible import responsible_node
+from pynori.server.base.bodies import SWITCH, TEXTS, duration_ms, typed
+from pynori.server.base.operations import Operation
+from pynori.server.databases.ongoing import BACKUP, known_task, named
+from pynori.server.tasks.backups import shapes
+from pynori.server.tasks.backups.definition import configuration_of, plan_of
+from pynori.server.tasks.backups.status import FEATURE
+from pynori.server.tasks.responsible import responsible_node
 
 # ---- one database
 

@@ -1,4 +1,4 @@
-"""Batches: commands of one user transaction, all or nothing. `pynori/http/commands.py` says what the commands do."""
+"""Batches: commands of one user transaction, all or nothing. `http/batch/commands.py` says what they do."""
 
 from __future__ import annotations
 
@@ -27,21 +27,22 @@ from pynori.errors import (
     Unavailable,
     with_our_errors,
 )
-from pynori.http.attachment_commands import MoveAttachment, PutAttachment
-from pynori.http.body import BodyBroken, BufferedBody
-from pynori.http.body_values import KEPT_AS_TEXT, check_values
-from pynori.http.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
+from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment
+from pynori.http.batch.batch_command import IDENTITY_SUFFIX
+from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
+from pynori.http.batch.fast_path import OPENING, plain_answer, plain_batch
+from pynori.http.core.body import BodyBroken, BufferedBody
+from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
+from pynori.http.core.intake import claim_of
+from pynori.http.core.multipart import Parts
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.handlers import cluster_batches
-from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
-from pynori.http.intake import claim_of
-from pynori.http.multipart import Parts
-from pynori.http.plain_batches import OPENING, plain_answer, plain_batch
-from pynori.http.request import Request
-from pynori.http.response import Answer, Deferred, Reply, Response, settle
+from pynori.http.handlers.identities import write_identified
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
-from pynori.queries.timespan import timespan_ms
-from pynori.runtime import gil
-from pynori.server.open_database import OpenDatabase
+from pynori.runtime.durations import timespan_ms
+from pynori.runtime.scheduling import gil
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.text.filters import lower
 
 
@@ -360,7 +361,7 @@ def parse(body: bytes) -> CommandList:
             check_kinds(decode_names(body).commands)
             raise
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f"the batch is not of the form {{\"Commands\": [...]}}: {error}") from None
+        raise InvalidArgument(f'the batch is not of the form {{"Commands": [...]}}: {error}') from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     if len(batch.commands) > BATCH_COMMANDS_MAX:

@@ -32,16 +32,16 @@ from pynori.errors import (
     OperationCanceled,
     PynoriError,
 )
-from pynori.http.attachment_commands import PutAttachment
-from pynori.http.batch_command import Extending
-from pynori.http.body import BodyBroken, BodyStream
-from pynori.http.bulk_body import BulkBody
-from pynori.http.commands import BulkCommand, Named, Put, check_kinds
+from pynori.http.batch.attachment_commands import PutAttachment
+from pynori.http.batch.batch_command import Extending
+from pynori.http.batch.bulk_body import BulkBody
+from pynori.http.batch.commands import BulkCommand, Named, Put, check_kinds
+from pynori.http.core.body import BodyBroken, BodyStream
+from pynori.http.core.intake import claim_of
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response
+from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.handlers.identities import resolve_identities
-from pynori.http.intake import claim_of
-from pynori.http.request import Request
-from pynori.http.response import Response
-from pynori.http.shapes import as_pynori_error, error_response
 from pynori.limits import (
     BULK_INSERT_COMMIT_COMMANDS,
     BULK_INSERT_COMMIT_SIZE_BYTES,
@@ -52,8 +52,8 @@ from pynori.limits import (
     DOCUMENT_SIZE_BYTES_MAX,
     LOOP_BODY_SIZE_BYTES_MAX,
 )
-from pynori.runtime import gil
-from pynori.server.operations import Operation
+from pynori.runtime.scheduling import gil
+from pynori.server.base.operations import Operation
 
 COMMAND_OVERHEAD_BYTES = 4096  # of a command beside its document: id, type, change vector
 EXTENDING = "commands"

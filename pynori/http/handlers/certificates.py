@@ -1,4 +1,4 @@
-"""The routes of client certificates. `http/certificate_registry.py` does the work, and needs the extra `security`."""
+"""The routes of client certificates. `http/authentication` does the work, and needs the extra `security`."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from urllib.parse import quote
 
 from pynori.config.options import thumbprint
 from pynori.errors import BadRequest, InvalidArgument
-from pynori.http.certificate_bodies import definition_of, given_end, given_rights
-from pynori.http.request import Request
-from pynori.http.response import Response, field, json_response
+from pynori.http.authentication.certificate_bodies import definition_of, given_end, given_rights
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, field, json_response
 
 if TYPE_CHECKING:
-    from pynori.http.certificate_registry import Registry
+    from pynori.http.authentication.certificate_registry import Registry
 
 
 async def generate(request: Request) -> Response:
@@ -74,7 +74,7 @@ def registry_of(request: Request) -> Registry:
     """Raises: BadRequest on a server without TLS."""
     if not request.server.secured:
         raise BadRequest("this server asks for no certificates; start it with Security.Certificate.Path")
-    from pynori.http.certificate_registry import Registry
+    from pynori.http.authentication.certificate_registry import Registry
 
     return Registry(request)
 

@@ -18,13 +18,13 @@ from websockets.server import ServerProtocol
 
 from pynori import limits
 from pynori.errors import BadRequest, InvalidArgument, PynoriError
-from pynori.http.access import ANYBODY, Caller
-from pynori.http.head import WEBSOCKET
-from pynori.http.request import Request
-from pynori.http.response import Upgrade, encode_json, field
+from pynori.http.core.access import ANYBODY, Caller
+from pynori.http.core.head import WEBSOCKET
+from pynori.http.core.request import Request
+from pynori.http.core.response import Upgrade, encode_json, field
 from pynori.runtime import log
-from pynori.server.changes.feed import NAME_SEPARATOR, ChangeFeed
-from pynori.server.operations import Operation
+from pynori.server.base.operations import Operation
+from pynori.server.parts.changes.feed import NAME_SEPARATOR, ChangeFeed
 
 FEATURES = b'{"TopologyChange":true,"AggressiveCachingChange":true}'
 HANDSHAKE_FIELDS = (b"connection", b"upgrade", b"sec-websocket-key", b"sec-websocket-version")

@@ -1,15 +1,15 @@
-"""Connections of other nodes: an upgrade from HTTP to the frames of `runtime/channel.py`, for one named operation."""
+"""Connections of other nodes: an upgrade from HTTP to the frames of `runtime/net/channel.py`, for one operation."""
 
 from __future__ import annotations
 
 import msgspec
 
 from pynori.errors import InvalidArgument
-from pynori.http.access import Permission
-from pynori.http.request import Request
-from pynori.http.response import Response, Upgrade, field
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, Upgrade, field
 from pynori.replication.outgoing import EXTERNAL, OPERATION
-from pynori.runtime.channel import UPGRADE
+from pynori.runtime.net.channel import UPGRADE
 
 
 def open_channel(request: Request) -> Upgrade | Response:

@@ -9,14 +9,14 @@ from typing import Any
 
 from pynori.documents.database import CommandResult
 from pynori.documents.view import key
-from pynori.http.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
+from pynori.http.batch.commands import AnyCommand, Delete, Put, PutValue, ValueCommand
+from pynori.http.batch.proposal import Proposal
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, encode_json
 from pynori.http.handlers.identities import resolve_all_repeatably
-from pynori.http.proposal import Proposal
-from pynori.http.request import Request
-from pynori.http.response import Response, encode_json
 from pynori.limits import STATE_LOOP_SIZE_BYTES_MAX
-from pynori.runtime import gil
-from pynori.server.cluster_transactions import Seen
+from pynori.runtime.scheduling import gil
+from pynori.server.parts.cluster_transactions import Seen
 
 
 async def post(request: Request, commands: Sequence[AnyCommand]) -> Response:

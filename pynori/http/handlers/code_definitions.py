@@ -14,10 +14,10 @@ from pynori.errors import (
     InvalidArgument,
     SorterDoesNotExist,
 )
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.server import code_checks
-from pynori.server.code_checks import Definition, definition_of
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.server.databases import code_checks
+from pynori.server.databases.code_checks import Definition, definition_of
 
 
 async def put_analyzers(request: Request) -> Response:

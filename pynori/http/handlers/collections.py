@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from pynori.http.large_answers import listing
-from pynori.http.request import Request
-from pynori.http.response import Reply, Response, etag_field, json_response
-from pynori.http.shapes import size_shape
+from pynori.http.core.request import Request
+from pynori.http.core.response import Reply, Response, etag_field, json_response
+from pynori.http.core.shapes import size_shape
+from pynori.http.handlers.large_responses import listing
 
 
 def statistics(request: Request) -> Response:

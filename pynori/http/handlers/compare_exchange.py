@@ -8,14 +8,11 @@ from typing import Any
 
 import msgspec
 
-from pynori.cluster.compare_exchange import ExchangeOutcome, StoredValue
+from pynori.cluster.model.compare_exchange import ExchangeOutcome, StoredValue
 from pynori.cluster.state import ClusterState
-from pynori.http.request import Request
-from pynori.http.response import Response, StreamResponse, encode_json, json_response
-from pynori.server.exchange_values import ExpiringMetadata as ExpiringMetadata
-from pynori.server.exchange_values import ValueBody as ValueBody
-from pynori.server.exchange_values import expiry_of as expiry_of
-from pynori.server.exchange_values import value_of as value_of
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
+from pynori.server.base.bodies import value_of
 
 COMPARE_EXCHANGE_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
 LISTED_VALUES_STEP = 512  # read and written at once

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.server.record_checks import checked_client
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.server.databases.record_checks import checked_client
 
 
 def get_server(request: Request) -> Response:

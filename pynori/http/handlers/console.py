@@ -14,9 +14,9 @@ from typing import Any
 
 from pynori import limits
 from pynori.errors import Forbidden, InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.runtime.address import Address, is_loopback
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.runtime.net.address import Address, is_loopback
 
 Script = Callable[[Request, re.Match[str]], Awaitable[Any]]
 

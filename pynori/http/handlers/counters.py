@@ -16,11 +16,11 @@ from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Kind
 from pynori.documents.view import key
 from pynori.errors import LimitExceeded, with_our_errors
-from pynori.http.counter_commands import DocumentOperations
-from pynori.http.request import Request
-from pynori.http.response import Deferred, Reply, Response, json_response
+from pynori.http.batch.counter_commands import DocumentOperations
+from pynori.http.core.request import Request
+from pynori.http.core.response import Deferred, Reply, Response, json_response
 from pynori.limits import BATCH_COMMANDS_MAX, STREAM_CHUNK_SIZE_BYTES
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 
 
 class CounterBatch(msgspec.Struct, rename="pascal"):

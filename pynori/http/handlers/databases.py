@@ -6,23 +6,56 @@ from collections.abc import Callable
 from typing import Any
 
 from pynori import limits
-from pynori.cluster import database_topology, topology
-from pynori.cluster.database_topology import ROLES, instances, mentor
+from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.database_topology import ROLES, instances, mentor
+from pynori.cluster.model.records import DEFAULTS, NULLABLE, Record
 from pynori.errors import (
+    ConcurrencyError,
     DatabaseDoesNotExist,
     DatabaseNotRelevant,
     InvalidArgument,
     NamedDatabaseDoesNotExist,
     PynoriError,
 )
-from pynori.http.access import Permission
-from pynori.http.record_update import update_record
-from pynori.http.request import Request, one_spelling
-from pynori.http.response import Response, json_response
-from pynori.http.secrets import shown_to
-from pynori.server.bodies import SWITCH, TEXTS, typed
-from pynori.server.record_checks import checked_settings, checked_topology
-from pynori.server.tenants.settings import stated_limits, with_limits_of
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request, one_spelling
+from pynori.http.core.response import Response, json_response
+from pynori.http.core.secrets import shown_to
+from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
+from pynori.server.databases.record_checks import checked_settings, checked_topology
+from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
+from pynori.server.sample.shop import load_shop
+
+# The server alone writes these, and clients send them back in another form.
+BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
+FIXED = [name for name in (*DEFAULTS, *NULLABLE, "Topology") if name not in ("Settings", *BOOKKEEPING)]
+
+
+def update_record(stored: Record, given: Record, etag: int) -> None:
+    """Apply the settings of a record that a client has read, changed and sent back to `stored`.
+
+    Indexes, tasks and the topology have requests of their own, which check them, so they must come back unchanged.
+    etag: of the record that was read. Raises: ConcurrencyError, InvalidArgument.
+    """
+    if stored["Etag"] != etag:
+        raise ConcurrencyError(f"The record of '{stored['DatabaseName']}' has the etag {stored['Etag']}, not {etag}")
+    for name in FIXED:
+        old, new = stored[name], given.get(name)
+        is_table = DEFAULTS.get(name) == {} and isinstance(new, dict)
+        if _differs(old, new) or (is_table and old.keys() != given[name].keys()):
+            raise InvalidArgument(f"an update of the record changes only 'Settings', but '{name}' differs")
+    if typed(given, Settings=OBJECT).get("Settings") is not None:
+        stored["Settings"] = checked_settings(given["Settings"])
+
+
+def _differs(old: Any, new: Any) -> bool:
+    """Each client drops properties that it does not know, and adds its own; those do not count."""
+    if isinstance(old, dict) and isinstance(new, dict):
+        return any(_differs(value, new.get(name)) for name, value in old.items())
+    if isinstance(old, list) and isinstance(new, list):
+        return len(old) != len(new) or any(map(_differs, old, new))
+    return new is not None and bool(old or new) and old != new
+
 
 LOCK_MODES = ("Unlock", "PreventDeletesIgnore", "PreventDeletesError")
 # Parts of a record without secrets, in which users may give any name to a field or a collection.
@@ -188,8 +221,7 @@ def nodes_topology(request: Request, known: dict[str, Any]) -> dict[str, Any]:
 
     def nodes(field: str) -> list[dict[str, Any]]:
         return [
-            {"NodeTag": tag, "NodeUrl": urls.get(tag), "ResponsibleNode": mentor(known, tag)}
-            for tag in known[field]
+            {"NodeTag": tag, "NodeUrl": urls.get(tag), "ResponsibleNode": mentor(known, tag)} for tag in known[field]
         ]
 
     return {
@@ -365,3 +397,11 @@ def setting(**values: Any) -> Callable[[dict[str, Any]], None]:
         found.update(values)
 
     return change
+
+
+async def load_sample(request: Request) -> Response:
+    """Fill an empty database with the sample shop and its indexes."""
+    kinds = {kind.strip().lower() for text in request.texts("operateontypes") for kind in text.split(",")}
+    wanted = (not kinds or each in kinds for each in ("indexes", "attachments", "revisiondocuments"))
+    await load_shop(request.open_database(), *wanted)
+    return Response(204)

@@ -23,12 +23,9 @@ from pynori.errors import (
     from_engine,
     with_our_errors,
 )
-from pynori.http.handlers import compare_exchange
-from pynori.http.handlers.identities import IDENTITY_SUFFIX, write_identified
-from pynori.http.large_answers import document_pieces, listing, with_commas
-from pynori.http.load_includes import extension_members, includes_extensions
-from pynori.http.request import Request
-from pynori.http.response import (
+from pynori.http.batch.batch_command import IDENTITY_SUFFIX
+from pynori.http.core.request import Request
+from pynori.http.core.response import (
     Answer,
     Deferred,
     Reply,
@@ -38,8 +35,12 @@ from pynori.http.response import (
     etag_field,
     json_response,
 )
-from pynori.http.shapes import humane_size
-from pynori.http.stream import PAGE_SIZE_MAX, read_ahead
+from pynori.http.core.shapes import humane_size
+from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
+from pynori.http.handlers import compare_exchange
+from pynori.http.handlers.identities import write_identified
+from pynori.http.handlers.large_responses import document_pieces, listing, with_commas
+from pynori.http.handlers.load_includes import extension_members, includes_extensions
 from pynori.limits import (
     DOCUMENTS_PER_REQUEST_MAX,
     INCLUDES_MAX,

@@ -1,4 +1,4 @@
-"""A database as the lines of `pynori export`, and the way back for those lines that are no documents."""
+"""A database as a stream of documents or as the lines of `pynori export`, and the import of the other lines."""
 
 from __future__ import annotations
 
@@ -11,8 +11,9 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.export.storing import store_lines
 from pynori.documents.export.writing import exported_text
 from pynori.errors import InvalidArgument, from_engine
-from pynori.http.request import Request
-from pynori.http.response import JSON_LINES, Response, StreamResponse, json_response
+from pynori.http.core.request import Request
+from pynori.http.core.response import JSON_LINES, Response, StreamResponse, json_response
+from pynori.http.core.stream import as_lines, as_object, made_in_thread, prefix_stream
 from pynori.limits import ID_SIZE_BYTES_MAX
 from pynori.queries.threads import threaded
 from pynori.text.filters import lower
@@ -49,3 +50,14 @@ async def post_extensions(request: Request) -> Response:
             yield piece
 
     return json_response({"Refused": await store_lines(request.open_database().database, pieces())})
+
+
+def documents(request: Request) -> StreamResponse:
+    """Return documents as a stream, in the order of their ids."""
+    form = request.text("format", "json").lower()
+    if form not in ("json", "jsonl"):
+        raise InvalidArgument(f"Query string value 'format' must be json or jsonl, but was '{form[:40]}'.")
+    chunks = prefix_stream(request, request.open_database().database, b"\n" if form == "jsonl" else b",")
+    if form == "jsonl":
+        return StreamResponse(made_in_thread(as_lines(chunks)), JSON_LINES)
+    return StreamResponse(made_in_thread(as_object(chunks)))

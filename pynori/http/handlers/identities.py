@@ -1,4 +1,4 @@
-"""Identities: numbers of the cluster, such as users/1, users/2.
+"""Numbers for new ids: identities of the cluster, such as users/1, and HiLo ranges, from which clients make ids.
 
 The cluster agrees on each number, so it is given once. It knows nothing of documents that came with a number of their
 own. So the node that writes passes over numbers that have a document, and writes only where there is none. When another
@@ -19,12 +19,12 @@ from pynori.documents.database import Database
 from pynori.documents.numbers import exists, free_from
 from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.runtime import gil
+from pynori.http.batch.batch_command import IDENTITY_SUFFIX
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
-IDENTITY_SUFFIX = "|"
 Result = TypeVar("Result")
 
 
@@ -221,3 +221,32 @@ def list_all(request: Request) -> Response:
     """Return the last number of each identity."""
     request.open_database()
     return json_response(request.server.state.identities.last(request.database_name))
+
+
+async def next_range(request: Request) -> Response:
+    """Take a range of numbers for new ids."""
+    database = request.open_database().database
+    granted = await database.next_hilo(
+        request.required("tag"),
+        request.number("lastbatchsize", 0),
+        request.text("lastrangeat") or None,
+        request.text("identitypartsseparator") or database.options.identity_parts_separator,
+        request.number("lastmax", 0),
+    )
+    return json_response(
+        {
+            "Prefix": granted.prefix,
+            "Low": granted.low,
+            "High": granted.high,
+            "LastSize": granted.last_size,
+            "ServerTag": granted.server_tag,
+            "LastRangeAt": granted.last_range_at,
+        }
+    )
+
+
+async def return_range(request: Request) -> Response:
+    """Give back the unused end of a range."""
+    database = request.open_database().database
+    await database.return_hilo(request.required("tag"), request.number("end", 0), request.number("last", 0))
+    return Response(204)

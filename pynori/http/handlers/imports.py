@@ -13,8 +13,8 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import InvalidArgument, PynoriError, StorageFailed
-from pynori.http.request import Request
-from pynori.http.response import Response, StreamResponse, encode_json, json_response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
 from pynori.importer.cover import Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.preview import describe, preview
@@ -24,8 +24,8 @@ from pynori.importer.resume import Place, digest
 from pynori.importer.rows import BrokenFile
 from pynori.importer.run import Counts, run_import
 from pynori.importer.source import PulledStream, Source
-from pynori.server.imports import LocalTarget, LoopCalls
-from pynori.server.operations import Operation
+from pynori.server.base.operations import Operation
+from pynori.server.services.imports import LocalTarget, LoopCalls
 
 OWN_KEYS = ("name", "dry-run", "operation-id")
 

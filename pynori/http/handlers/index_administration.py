@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import Any
 
 from pynori.errors import InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response
 from pynori.indexes.index import Index
 
 

@@ -8,12 +8,12 @@ import msgspec
 from pynori_core.index import IndexSnapshot
 
 from pynori.errors import InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
 from pynori.indexes.entries import term_text
 from pynori.indexes.index import Index
 from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 
 Term = bool | int | float | str | None
 WORDS: dict[str, Term] = {"null": None, "true": True, "false": False}

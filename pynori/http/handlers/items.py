@@ -9,8 +9,8 @@ from pynori import limits
 from pynori.documents.transfer import batch_of, parcel_after, parcel_of_chunks
 from pynori.documents.watching import ChangePage, changes_after
 from pynori.errors import InvalidArgument, LimitExceeded
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
 
 MESSAGE_PACK = b"application/msgpack"
 

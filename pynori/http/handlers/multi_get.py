@@ -9,12 +9,12 @@ from collections.abc import AsyncIterator
 from typing import Any
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
+from pynori.http.core.intake import read_values
+from pynori.http.core.request import Body, Request
+from pynori.http.core.response import JSON, Response, StreamResponse, Upgrade, encode_json, settle
+from pynori.http.core.shapes import error_response
+from pynori.http.core.stream import as_async, close_chunks, read_ahead
 from pynori.http.handlers import documents
-from pynori.http.intake import read_values
-from pynori.http.request import Body, Request
-from pynori.http.response import JSON, Response, StreamResponse, Upgrade, encode_json, settle
-from pynori.http.shapes import error_response
-from pynori.http.stream import as_async, close_chunks, read_ahead
 from pynori.limits import MULTI_GET_REQUESTS_MAX, MULTI_GET_STREAM_SIZE_BYTES_MAX, WHOLE_ANSWER_SIZE_BYTES_MAX
 
 # What is not there is told in the form of a load: the Node client parses the result of a lazy load whatever its status.

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.server.operations import Operations
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.server.base.operations import Operations
 
 
 def next_id(request: Request) -> Response:

@@ -7,8 +7,6 @@ from collections.abc import Callable
 from typing import Any
 
 import msgspec
-from pynori_core.base import EngineError, bytes_of
-from pynori_core.encoding import Document, parse_json
 
 from pynori.documents.json_patch import JsonPatch
 from pynori.documents.patch import (
@@ -17,39 +15,15 @@ from pynori.documents.patch import (
     SKIPPED,
     PatchCommand,
     PatchResult,
-    PatchScript,
 )
 from pynori.documents.requests import Results
 from pynori.documents.view import is_large_document
-from pynori.errors import InvalidArgument, InvalidJson, from_engine
-from pynori.http.request import Request
-from pynori.http.response import Deferred, Reply, Response, encode_json
+from pynori.errors import InvalidArgument, InvalidJson
+from pynori.http.batch.batch_command import ScriptBody
+from pynori.http.core.request import Request
+from pynori.http.core.response import Deferred, Reply, Response, encode_json
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
-from pynori.runtime import gil
-
-NULL = msgspec.Raw(b"null")
-
-
-class ScriptBody(msgspec.Struct):
-    """A script as clients send it."""
-
-    Script: str | None = None
-    Values: msgspec.Raw = NULL
-
-    def as_script(self) -> PatchScript:
-        """Raises InvalidArgument, InvalidJson."""
-        if not self.Script or self.Script.isspace():
-            raise InvalidArgument("a patch must have a 'Script'")
-        values = bytes_of(self.Values)
-        if values == b"null":
-            return PatchScript(self.Script)
-        try:
-            is_object = isinstance(parse_json(values), Document)
-        except EngineError as error:
-            raise from_engine(error) from error
-        if not is_object:
-            raise InvalidArgument("'Values' of a patch must be an object")
-        return PatchScript(self.Script, values)
+from pynori.runtime.scheduling import gil
 
 
 class PatchBody(msgspec.Struct):
@@ -76,7 +50,7 @@ def script_command(request: Request) -> PatchCommand:
     try:
         body = decode_patch(request.body)
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f"the patch is not of the form {{\"Patch\": {{\"Script\": ...}}}}: {error}") from None
+        raise InvalidArgument(f'the patch is not of the form {{"Patch": {{"Script": ...}}}}: {error}') from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     return PatchCommand(
@@ -136,7 +110,3 @@ def debug_shape(result: PatchResult) -> dict[str, Any]:
             "DeleteDocument": [one.id for one in result.writes if one.kind == "del"],
         },
     }
-
-
-def raw(document: bytes | None) -> msgspec.Raw:
-    return NULL if document is None else msgspec.Raw(document)

@@ -8,11 +8,20 @@ from dataclasses import replace
 from typing import Any
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, OperationCanceled
+from pynori.http.core.request import Request
+from pynori.http.core.response import (
+    JSON,
+    JSON_LINES,
+    Answer,
+    Reply,
+    Response,
+    StreamResponse,
+    etag_field,
+    json_response,
+)
+from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.batches import Waits
-from pynori.http.request import Request
-from pynori.http.response import JSON, JSON_LINES, Answer, Reply, Response, StreamResponse, etag_field, json_response
-from pynori.http.shapes import as_pynori_error
 from pynori.queries import by_query
 from pynori.queries.plan.planner import explanation
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
@@ -20,8 +29,8 @@ from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
 from pynori.queries.service import Prepared, parsed, prepare
 from pynori.queries.threads import gather, threaded
-from pynori.queries.timespan import timespan_ms
 from pynori.runtime.clock import wire_time
+from pynori.runtime.durations import timespan_ms
 
 
 def post(request: Request) -> Reply:
@@ -130,7 +139,13 @@ async def prepared_now(request: Request, asked: QueryRequest) -> Prepared:
     state = server.state
     find = compare_exchange.finder(state, request.database_name)
     return await prepare(
-        opened.database, opened.indexes, asked, server.scripts, server.clock, find, state.raft_index,
+        opened.database,
+        opened.indexes,
+        asked,
+        server.scripts,
+        server.clock,
+        find,
+        state.raft_index,
         opened.running_queries,
     )
 

@@ -7,8 +7,8 @@ import asyncio
 import msgspec
 
 from pynori.errors import BadRequest, InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response
 
 
 class _Replacement(msgspec.Struct, rename="pascal"):

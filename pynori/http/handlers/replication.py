@@ -9,16 +9,16 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.database import Database, Version
-from pynori.http.access import Permission
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
+from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.databases import named_record
-from pynori.http.request import Request
-from pynori.http.response import Response, StreamResponse, encode_json, json_response
-from pynori.http.secrets import shown_to
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
 from pynori.runtime.clock import wire_time
-from pynori.server.code_checks import checked_solver
+from pynori.server.databases.code_checks import checked_solver
 
 CONFLICTS_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
 

@@ -13,12 +13,12 @@ from pynori.backup.chains import restore_points
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.order import RestoreOrder
 from pynori.errors import InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
 from pynori.runtime.clock import wire_time
 from pynori.security.keys import Key
-from pynori.server.bodies import OBJECT, SWITCH, TEXT, not_supported, typed
-from pynori.server.restores import Restore
+from pynori.server.base.bodies import OBJECT, SWITCH, TEXT, not_supported, typed
+from pynori.server.transfer.restores import Restore
 
 MISSING = {"DataDirectory": "a folder of its own for a database", "ShardRestoreSettings": "sharded databases"}
 

@@ -14,11 +14,11 @@ from pynori.documents.kinds import Flag
 from pynori.documents.revision_upkeep import Tally
 from pynori.documents.revisions import NO_LIMIT, moment_ticks, ticks_of
 from pynori.errors import InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.http.shapes import as_pynori_error
-from pynori.server.bodies import NUMBER, SWITCH, TEXT, TEXTS, FieldType, typed
-from pynori.server.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, checked_rule
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.core.shapes import as_pynori_error
+from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, TEXTS, FieldType, typed
+from pynori.server.parts.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, checked_rule
 
 # The field of the record, by the word before `/config` in the path.
 RECORD_FIELDS = {"revisions": "Revisions", "conflicts": "RevisionsForConflicts", "bin-cleaner": "RevisionsBin"}

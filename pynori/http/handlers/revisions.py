@@ -21,15 +21,15 @@ from pynori.documents.revisions import (
     ticks_of,
 )
 from pynori.errors import with_our_errors
-from pynori.http.request import Request
-from pynori.http.response import Answer, Response, StreamResponse, json_response
-from pynori.http.stream import PAGE_SIZE_MAX, read_ahead
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Response, StreamResponse, json_response
+from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
 from pynori.limits import STREAM_CHUNK_SIZE_BYTES
 from pynori.queries.json_text import fields_of
 from pynori.queries.results.includes import ids_at
 from pynori.queries.threads import gather
 from pynori.rql.ast import split_path
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 
 # Finds heads of revisions, None for a missing one, and their total if the answer has one.
 Finder = Callable[[DocumentSnapshot], tuple[Iterable[StreamItem | None], int | None]]

@@ -11,13 +11,13 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.series.reads import Series, series_of
 from pynori.documents.series.times import Range, offset_of, time_text
 from pynori.errors import from_engine
-from pynori.http.request import Request
-from pynori.http.response import Answer, Response, StreamResponse, encode_json, etag_field
-from pynori.http.series_commands import SeriesOperation
-from pynori.http.series_ranges import Pager, entry_pieces, parallel
-from pynori.http.stream import read_ahead
+from pynori.http.batch.series_commands import SeriesOperation
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Response, StreamResponse, encode_json, etag_field
+from pynori.http.core.stream import read_ahead
+from pynori.http.handlers.series_ranges import Pager, entry_pieces, parallel
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, WHOLE_ANSWER_SIZE_BYTES_MAX
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
 

@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 import msgspec
 
-from pynori.cluster.records import Record
+from pynori.cluster.model.records import Record
 from pynori.documents.series.configuration import (
     RAW_POLICY,
     CollectionPolicies,
@@ -16,9 +16,9 @@ from pynori.documents.series.configuration import (
     spelling_in,
 )
 from pynori.errors import InvalidArgument
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.server.series_policies import checked_series
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.server.parts.series_policies import checked_series
 from pynori.text.filters import lower
 
 

@@ -16,14 +16,14 @@ from pynori import limits
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.errors import InvalidArgument, JavaScriptError, LimitExceeded, OperationCanceled, PynoriError
-from pynori.http.access import Permission
-from pynori.http.multipart import Parts
-from pynori.http.request import Request
-from pynori.http.response import PACKED, Response, StreamResponse, field, json_response
-from pynori.http.stream import read_ahead
+from pynori.http.core.access import Permission
+from pynori.http.core.multipart import Parts
+from pynori.http.core.request import Request
+from pynori.http.core.response import PACKED, Response, StreamResponse, field, json_response
+from pynori.http.core.stream import read_ahead
 from pynori.importer.source import PulledStream
-from pynori.server.imports import LoopCalls
-from pynori.server.operations import Operation
+from pynori.server.base.operations import Operation
+from pynori.server.services.imports import LoopCalls
 
 RESULT_CLASS = "Documents.Smuggler.SmugglerResult"
 OPTION_PARTS = ("importoptions", "csvimportoptions")
@@ -37,7 +37,7 @@ async def export(request: Request) -> Response | StreamResponse:
 
     async def pieces() -> AsyncIterator[bytes]:
         async with _operation(request, "DatabaseExport") as (operation, result):
-            from pynori.server.dumps import export_dump
+            from pynori.server.transfer.dumps import export_dump
 
             dump = export_dump(request.server, request.open_database(), operation, options, result)
             async with aclosing(dump):
@@ -51,7 +51,7 @@ async def export(request: Request) -> Response | StreamResponse:
 async def import_dump(request: Request) -> Response:
     """Store a dump. The body is a form with `importOptions` and then the file, or the file alone."""
     async with _operation(request, "DatabaseImport") as (operation, result), _upload(request, operation) as upload:
-        from pynori.server import dumps
+        from pynori.server.transfer import dumps
 
         options = _options_of(request, upload.options)
         await dumps.import_dump(request.server, request.open_database(), operation, upload.file, options, result)
@@ -65,7 +65,7 @@ async def import_csv(request: Request) -> Response:
         _upload(request, operation) as upload,
     ):
         from pynori.dumps.import_csv import run_csv_import
-        from pynori.server.dumps import run_writes
+        from pynori.server.transfer.dumps import run_writes
 
         collection = request.text("collection") or upload.name.partition(".")[0] or request.required("collection")
         work = partial(run_csv_import, upload.file, upload.options, collection)
@@ -85,7 +85,7 @@ async def _operation(request: Request, kind: str) -> AsyncIterator[tuple[Operati
     operation = request.start_operation(operations, kind, description, request.number("operationid", 0))
     operation.classes = f"{RESULT_CLASS}+SmugglerProgress", RESULT_CLASS
     try:
-        await asyncio.to_thread(import_module, "pynori.server.dumps")
+        await asyncio.to_thread(import_module, "pynori.server.transfer.dumps")
         yield operation, result
     except BaseException as error:
         operation.fail(error if isinstance(error, Exception) else OperationCanceled("The client has gone"))

@@ -6,10 +6,10 @@ from typing import Any
 
 from pynori.documents import contents, counters
 from pynori.documents.kinds import Kind
-from pynori.http.access import Permission
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.http.shapes import size_shape
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.core.shapes import size_shape
 from pynori.indexes import statistics as index_statistics
 
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
 
 
 def decisions(request: Request) -> Response:

@@ -1,6 +1,6 @@
 """Ongoing tasks of a database and the connection strings that they name, defined through the cluster.
 
-Every type of tasks is handled by the same code, which asks the table in `server/ongoing.py`.
+Every type of tasks is handled by the same code, which asks the table in `server/databases/ongoing.py`.
 """
 
 from __future__ import annotations
@@ -8,17 +8,16 @@ from __future__ import annotations
 from typing import Any
 
 from pynori.cluster.commands.backups import ORIGIN
-from pynori.cluster.records import Record
+from pynori.cluster.model.records import Record
 from pynori.errors import InvalidArgument
-from pynori.http.access import Permission
-from pynori.http.backup_rights import admit_backup
+from pynori.http.authentication.backup_rights import admit_backup
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.core.secrets import shown_to
 from pynori.http.handlers.databases import record_of
-from pynori.http.request import Request
-from pynori.http.response import Response, json_response
-from pynori.http.secrets import shown_to
 from pynori.runtime.clock import wire_time
-from pynori.server.backups.definition import configuration_of
-from pynori.server.ongoing import (
+from pynori.server.databases.ongoing import (
     BACKUP,
     CONNECTION_STRINGS,
     TASK_TYPES,
@@ -31,8 +30,9 @@ from pynori.server.ongoing import (
     task_type,
     tasks_of,
 )
-from pynori.server.record_checks import checked_connection_string
-from pynori.server.responsible import responsible_node
+from pynori.server.databases.record_checks import checked_connection_string
+from pynori.server.tasks.backups.definition import configuration_of
+from pynori.server.tasks.responsible import responsible_node
 
 # ---- connection strings
 

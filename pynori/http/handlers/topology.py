@@ -5,12 +5,12 @@ from __future__ import annotations
 from typing import Any
 
 import pynori
-from pynori.cluster.topology import PROMOTABLE, WATCHER
+from pynori.cluster.model.topology import PROMOTABLE, WATCHER
 from pynori.errors import BadRequest, DatabaseDoesNotExist
-from pynori.http.access import Permission
-from pynori.http.request import Request
-from pynori.http.response import SERVER_VERSION, Response, encode_json, json_response
-from pynori.runtime.address import Address
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
+from pynori.runtime.net.address import Address
 
 BUILD = {
     "BuildVersion": 72000,

@@ -31,7 +31,7 @@ from pynori.queries.match.written import checked_part, written_as
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Comparison, Path, as_path, is_call
 from pynori.rql.functions import misused
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -380,8 +380,7 @@ class FullText:
         return self._add_constant(self._snapshot.exists(field.number, within=within))
 
     def _clauses(self, node: lucene.Clauses, field: IndexField | None, within: Matches | None, exact: bool) -> Matches:
-        """Entries with every required clause, or with any other one when none is required. A refused clause excludes.
-        """
+        """Entries with every required clause, or with any other when none is required. A refused clause excludes."""
         should = []
         required = False
         if field is not None:

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.plan.planner import Access, Page, Plan
-from pynori.runtime.jobs import checked
+from pynori.runtime.scheduling.jobs import checked
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:

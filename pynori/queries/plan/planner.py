@@ -21,7 +21,7 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Query, SourceKind, is_call, is_id
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, is_a
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
 

@@ -15,7 +15,7 @@ from pynori.queries.json_text import encode
 from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.rows import Found, Row
 from pynori.rql.ast import Call, Path
-from pynori.runtime import gil
+from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:

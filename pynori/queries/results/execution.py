@@ -31,8 +31,8 @@ from pynori.queries.results.projection import MetadataOnly, Projector, ScriptRes
 from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
-from pynori.runtime import gil
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.scheduling import gil
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -265,9 +265,7 @@ class Execution:
             if memory.lets_batches_grow():
                 size = min(QUERY_ROWS_BATCH, size * 8)
 
-    def _ahead(
-        self, batches: Iterator[list[Item]], rows_of: Callable[[list[Item]], list[Row]]
-    ) -> Iterator[list[Item]]:
+    def _ahead(self, batches: Iterator[list[Item]], rows_of: Callable[[list[Item]], list[Row]]) -> Iterator[list[Item]]:
         """The same batches. While child processes project some, the next ones are read."""
         projector = None if self._paged_late or memory.is_limited() else self._projector
         waiting: deque[list[Item]] = deque()

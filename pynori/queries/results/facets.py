@@ -41,7 +41,7 @@ from pynori.rql.ast import (
 from pynori.rql.calls import check_calls
 from pynori.rql.functions import Role, misused, refused
 from pynori.rql.parser import parse
-from pynori.runtime import gil, jobs
+from pynori.runtime.scheduling import gil, jobs
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot, Matches

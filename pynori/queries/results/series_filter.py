@@ -18,7 +18,7 @@ from pynori.limits import SERIES_CHUNK_ENTRIES
 from pynori.queries.json_text import decode, split_part
 from pynori.queries.values import Values
 from pynori.rql.ast import And, Between, Comparison, Expression, In, Literal, Not, Or, Path, TimeSeriesQuery
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 
 Column = Callable[[Chunk], Sequence[Any]]  # something of each entry
 

@@ -25,7 +25,7 @@ from pynori.queries.results.series_groups import NEED_ENTRIES, aggregations_of, 
 from pynori.queries.values import Values
 from pynori.rql.ast import Duration, Expression, Parameter, Path, TimeSeriesQuery
 from pynori.rql.series import duration
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 
 MILLISECONDS: Final = {
     "millisecond": 1, "second": 1_000, "minute": 60_000, "hour": 3_600_000, "day": DAY_MS, "week": 7 * DAY_MS,

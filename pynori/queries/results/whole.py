@@ -12,7 +12,7 @@ from pynori_core.bulk import write_scan
 from pynori_core.index import write_documents
 
 from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_SCAN_SIZE_BYTES
-from pynori.runtime import jobs
+from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot, SnapshotScan

@@ -151,9 +151,7 @@ class Witness:
 
     def applied_entry(self, machine: Machine, entry: Entry, before: AppState, after: AppState) -> None:
         """Demand that entries come one by one and lead everybody to the same state."""
-        self.require(
-            entry.index == before.index + 1, f"R4: {machine.id} applies {entry.index} after {before.index}"
-        )
+        self.require(entry.index == before.index + 1, f"R4: {machine.id} applies {entry.index} after {before.index}")
         self.require(
             self.committed.get(entry.index) == entry.term, f"R4: {machine.id} applies {entry}, which is not committed"
         )

@@ -9,7 +9,7 @@ import pytest
 from pynori.documents.series import commands
 from pynori.documents.series.times import TIME_MAX, UNIX_EPOCH, time_text
 from pynori.errors import InvalidArgument
-from pynori.http.series_commands import BulkEntries, InsertSeries, SeriesOperation
+from pynori.http.batch.series_commands import BulkEntries, InsertSeries, SeriesOperation
 
 NUMBERS = [
     "0",

@@ -187,9 +187,7 @@ def sort_key(document: Document, path: str, descending: bool) -> tuple[Any, ...]
 
 def answer(question: Question, documents: dict[str, Document]) -> list[str]:
     """Ids of everything that matches, in order; ties in any order."""
-    found = [
-        id for id, document in documents.items() if question.where is None or holds(question.where, id, document)
-    ]
+    found = [id for id, document in documents.items() if question.where is None or holds(question.where, id, document)]
     for path, descending in reversed(question.order):
         found.sort(key=lambda id: sort_key(documents[id], path, descending), reverse=descending)
     return found

@@ -1,0 +1,613 @@
+"""The one loop around the Raft core: what comes in, what is stored, sent and applied, and in which order.
+
+Everything of the core happens on the event loop. While the store writes, the driver collects what the core wants stored
+and applied. Each write is one transaction and one sync for all that was collected, in a thread: new entries, term and
+vote, and the changes of the entries that are applied. When a write is durable, and not before, the tables show the
+changes, answers leave for other nodes, and proposers get their results. So the loop never waits for a disk, and one
+sync serves many commands.
+
+Invariants: the tables never hold what is not durable. `applied_index` is the index of the last durable applied entry.
+After a failed write nothing is known about the disk: this node takes no part any more until it is opened again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from typing import Any
+
+from pynori_core.base import EngineError
+
+from pynori import limits
+from pynori.cluster.commands.view import Fields
+from pynori.cluster.consensus.proposals import Agreed, Proposals
+from pynori.cluster.consensus.raft_log import RaftLog
+from pynori.cluster.consensus.reads import ReadBarriers
+from pynori.cluster.consensus.state_machine import Applied, StateMachine
+from pynori.cluster.consensus.state_transfer import StateReceiver, StateSender
+from pynori.cluster.consensus.storage_orders import StorageOrders, stored_by
+from pynori.cluster.consensus.store import Changed, Loaded, Round, Store
+from pynori.cluster.consensus.transport import Transport
+from pynori.cluster.raft.membership import MembershipChange
+from pynori.cluster.raft.node import RaftNode
+from pynori.cluster.raft.options import Options
+from pynori.cluster.raft.types import (
+    APPEND_THREAD,
+    APPLY_THREAD,
+    Entry,
+    EntryKind,
+    InvariantBroken,
+    Membership,
+    Message,
+    MessageKind,
+    MessageRefused,
+    ProposalDropped,
+    RaftSnapshot,
+)
+from pynori.errors import NoLeader, RequestTimeout, StorageFailed, Unavailable, from_engine
+from pynori.runtime import log
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling.tasks import Tasks
+
+
+class Leaders:
+    """The leaders that this node has known since its start. Times are seconds of the event loop."""
+
+    def __init__(self, wait_s: float) -> None:
+        """wait_s: how long a new leader may take, which is longer than an election."""
+        self._wait_s = wait_s
+        self._last = 0
+        self._gone_since: float | None = None  # None: there is one, or never was
+        self._heard_at = 0.0  # when the leader spoke last
+        self.changes = 0  # the first leader not counted
+
+    def see(self, leader: int, now: float) -> bool:
+        """The core knows of this leader, 0: of none. Returns whether it is another one than the last."""
+        self._gone_since = None if leader else self._gone_since or now
+        if not leader or leader == self._last:
+            return False
+        self.changes += self._last != 0
+        self._last = leader
+        return True
+
+    def hear(self, now: float) -> None:
+        """The leader, another node, has spoken."""
+        self._heard_at = now
+
+    def check(self, now: float, voters: int) -> None:
+        """Raise NoLeader when there has been none for a while."""
+        if self._gone_since is not None and now - self._gone_since > self._wait_s:
+            raise NoLeader(
+                f"The cluster has no leader: a majority of its {voters} voting members cannot be reached from here"
+            )
+
+    def is_cut_off(self, leader: int, now: float) -> bool:
+        """Whether a majority may have decided things for a while of which this node does not hear."""
+        if leader:
+            # Who has no vote stands for no election, and would take a leader that is gone for one for ever.
+            return now - self._heard_at > self._wait_s
+        return not self._last or self._gone_since is None or now - self._gone_since > self._wait_s
+
+
+class Driver:
+    """This node's part in the cluster's agreement. Belongs to one event loop."""
+
+    def __init__(self, store: Store, loaded: Loaded, node_id: int, rand: Rand, election_ms: int) -> None:
+        self._tick_s = election_ms / limits.RAFT_ELECTION_TICKS / 1_000
+        self.leaders = Leaders(max(limits.LEADERLESS_WAIT_MS, 4 * election_ms) / 1_000)
+        self.applied_index = loaded.applied
+        self.on_publish: Callable[[Changed], None] = lambda changed: None
+        self.on_leader: Callable[[], None] = lambda: None
+        self.node_id = node_id
+        self._store = store
+        self._log = RaftLog(loaded, self._want_snapshot)
+        self._node = RaftNode(
+            Options(
+                node_id=node_id, random_ticks=rand.below, election_ticks=limits.RAFT_ELECTION_TICKS,
+                heartbeat_ticks=limits.RAFT_HEARTBEAT_TICKS,
+                applied=loaded.applied, asynchronous_storage=True, pre_vote=True, check_quorum=True,
+                uncommitted_bytes_max=limits.RAFT_UNCOMMITTED_BYTES_MAX, step_down_on_removal=True,
+                window_count_max=limits.RAFT_WINDOW_COUNT_MAX,
+            ),
+            self._log,
+        )  # fmt: skip
+        self.transport = Transport(self._receive, self._unreachable)
+        self._state_sender = StateSender(
+            store, self.transport.hello, self.transport.url, self._state_sent, lambda: self.transport.tls
+        )
+        self._loop = asyncio.get_running_loop()
+        process = int.from_bytes(rand.random_bytes(7), "big")
+        self._proposals = Proposals(process, max(limits.PROPOSAL_WAIT_MS, 6 * election_ms) / 1_000)
+        self._state_machine = StateMachine(loaded, store, process, self._change_membership)
+        self._taking = False
+        self._orders = StorageOrders()
+        self._writer: asyncio.Task[None] | None = None
+        self._failure: BaseException | None = None
+        self._closed = False
+        self._index_waiters: list[tuple[int, asyncio.Future[None]]] = []
+        self._reads = ReadBarriers(process.to_bytes(8, "big"), self._node.read_index)
+        self._snapshot_wanted = False
+        self._tasks = Tasks()
+        # One thread: transactions of the store follow one another by its own rule, a second could only wait.
+        self._executor = ThreadPoolExecutor(1, thread_name_prefix="pynori-state")
+        self._state_receiver = StateReceiver(store, self._executor, self._receive_state)
+        self._next_tick: asyncio.TimerHandle | None = None
+        self._ticked_at = self._loop.time()  # up to where a follower has counted the ticks since its leader spoke
+
+    def start(self) -> None:
+        """Begin to take part. Who is alone leads at once."""
+        if self.is_alone:
+            self._node.campaign()
+        self._pump()
+        self._arm()
+        self._state_receiver.clear_soon()
+
+    # ------------------------------------------------------------ what is known
+
+    @property
+    def leader_id(self) -> int:
+        """Raft id of the leader; 0: none is known."""
+        return self._node.leader
+
+    @property
+    def hears_leader(self) -> bool:
+        """Whether another node leads, and has spoken within the election time."""
+        if self._follows_quietly():
+            self._count_ticks()
+        return self._follows_quietly()
+
+    @property
+    def is_leader(self) -> bool:
+        return self._node.is_leader
+
+    @property
+    def term(self) -> int:
+        return self._node.term
+
+    @property
+    def role(self) -> str:
+        return str(self._node.status().soft_state.role).removeprefix("State")
+
+    @property
+    def membership(self) -> Membership:
+        return self._node.membership
+
+    @property
+    def is_alone(self) -> bool:
+        """Whether this node is the only one of its cluster: it knows everything that is agreed on."""
+        return self._node.membership.members() == {self.node_id}
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether something that was proposed here is still on its way."""
+        return self._proposals.has_any
+
+    @property
+    def is_cut_off(self) -> bool:
+        """Whether a majority may have decided things for a while of which this node does not hear.
+
+        So it is until the first leader is known, and when none is heard of for longer than an election takes.
+        """
+        if self._failure is not None or self.is_alone:
+            return self._failure is not None
+        leader = self._node.leader
+        # Who leads does so as long as a majority answers.
+        return leader != self.node_id and self.leaders.is_cut_off(leader, self._loop.time())
+
+    @property
+    def failure(self) -> BaseException | None:
+        """Why this node takes no part any more, or None."""
+        return self._failure
+
+    def behind(self, node_id: int) -> int | None:
+        """How many entries a node lacks; None when it was not heard of, or this node does not lead."""
+        progress = self._node.status().progress.get(node_id)
+        return None if progress is None or not progress.match else self._log.last_index() - progress.match
+
+    # ------------------------------------------------------------ proposing
+
+    async def propose(self, name: str, fields: Fields, version: int = 1) -> Agreed:
+        """Have a command agreed on and applied here; returns its raft index and its result.
+
+        Raises: what the command raises (the state is unchanged then), NoLeader, Overloaded, LimitExceeded,
+        StorageFailed; OutcomeNotKnown when it is not known whether the command will be applied.
+        """
+        self._check_open()
+        self._check_leader()
+        number = self._proposals.add(name, version, fields)
+        self._take_soon()
+        return await self._proposals.result(number)
+
+    async def read_barrier(self) -> None:
+        """Wait until everything that was agreed on before this call is applied here.
+
+        What is read behind it is linearizable. Raises: NoLeader, RequestTimeout, Overloaded.
+        """
+        self._check_open()
+        if self.is_alone:
+            return  # nothing is agreed on that is not applied here
+        self._check_leader()
+        future: asyncio.Future[int] = self._loop.create_future()
+        self._reads.add(future)
+        self._take_soon()
+        try:
+            async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
+                index = await future
+                await self.wait_for_index(index, limits.PROPOSAL_WAIT_MS / 1_000)
+        except TimeoutError:
+            raise RequestTimeout("The cluster's leader did not confirm within the time that it leads") from None
+
+    def propose_change(self, change: MembershipChange) -> None:
+        """Propose a change of the membership; whether it came about shows in the topology. Raises: NoLeader."""
+        self._check_open()
+        try:
+            self._node.propose_change(change)
+        except ProposalDropped:
+            raise NoLeader("The cluster has no leader at present: the membership cannot change") from None
+        self._pump()
+
+    def step_down(self) -> bool:
+        """Hand the lead to the voter that is behind the least; False when this node does not lead, or reaches none."""
+        connected = self.transport.connected()
+        voters = (each for each in self._node.membership.voters if each != self.node_id and connected.get(each))
+        known = {each: count for each in voters if (count := self.behind(each)) is not None}
+        if not (self._node.is_leader and known):
+            return False
+        self._node.transfer_leader(min(known, key=lambda each: known[each]))
+        self._pump()
+        return True
+
+    def _check_open(self) -> None:
+        if self._closed:
+            raise Unavailable("The server is stopping")
+        if self._failure is not None:
+            raise StorageFailed(f"The cluster's state takes no changes since a write failed: {self._failure}")
+
+    def _check_leader(self) -> None:
+        """Raise NoLeader when there has been none for a while."""
+        self.leaders.check(self._loop.time(), len(self._node.membership.voters))
+
+    def _give_up_without_leader(self) -> None:
+        """Answer those who wait, as soon as it is clear that nobody leads."""
+        try:
+            self._check_leader()
+        except NoLeader as error:
+            self._reads.fail(error)
+            self._proposals.give_up(error)
+
+    def _take_soon(self) -> None:
+        if not self._taking:
+            self._taking = True
+            self._loop.call_soon(self._take)
+
+    def _take(self) -> None:
+        """Give the core what was proposed in this turn of the loop; without a leader it waits for one."""
+        self._taking = False
+        fresh = self._proposals.fresh
+        if fresh and self._node.leader and self._failure is None and not self._closed:
+            try:
+                self._node.propose_many(fresh)
+                self._proposals.taken(self._loop.time())
+            except ProposalDropped:
+                pass  # a transfer is going on, or too much is uncommitted: the next tick tries again
+        self._ask_reads()
+        self._pump()
+        self._arm_for_proposals()
+        self._arm()
+
+    def _ask_reads(self) -> None:
+        if self._reads.has_any and self._node.leader and self._failure is None and not self._closed:
+            self._reads.ask(self._loop.time(), limits.READ_RETRY_MS / 1_000)
+
+    # ------------------------------------------------------------ the loop
+
+    def _tick(self) -> None:
+        """Let time pass. Who is alone needs none, but for proposals that the core has not taken."""
+        self._next_tick = None
+        if self._closed or self._failure is not None:
+            return
+        if self._follows_quietly():
+            self._count_ticks()
+        elif not self.is_alone:
+            self._ticked_at = self._loop.time()
+            self._node.tick()
+            self._ask_reads()
+            self._pump()
+        if self._proposals.has_any or self._reads.has_any:
+            self._give_up_without_leader()
+        self._proposals.repeat(self._loop.time() - limits.PROPOSAL_RETRY_MS / 1_000, self.applied_index)
+        if self._proposals.fresh:
+            self._take_soon()
+        self._arm()
+
+    def _follows_quietly(self) -> bool:
+        """Whether this node follows a leader: it counts ticks when it needs to know them, instead of living each."""
+        return self._node.leader not in (0, self.node_id) and self._node.election_ticks_left > 1
+
+    def _count_ticks(self) -> None:
+        """Let the ticks pass that have gone by since the leader spoke, but for the last one before an election.
+
+        A node that stood still may find the leader's word among what it has not read yet.
+        """
+        now = self._loop.time()
+        passed = int((now - self._ticked_at) / self._tick_s)
+        for _ in range(min(passed, self._node.election_ticks_left - 1)):
+            self._node.tick()
+        self._ticked_at += passed * self._tick_s
+
+    def _arm(self) -> None:
+        if self._next_tick is None and (self._proposals.fresh or not self.is_alone):
+            is_quiet = self._follows_quietly() and not self._proposals.has_any
+            ticks = self._node.election_ticks_left - 1 if is_quiet else 1
+            self._next_tick = self._loop.call_later(ticks * self._tick_s, self._tick)
+
+    def _arm_for_proposals(self) -> None:
+        """What was just proposed is looked after with each tick."""
+        if self._next_tick is not None and self._next_tick.when() > self._loop.time() + self._tick_s:
+            self._next_tick.cancel()
+            self._next_tick = None
+
+    def _receive(self, message: Message) -> None:
+        if self._closed or self._failure is not None:
+            return
+        if message.kind in (MessageKind.VOTE, MessageKind.PRE_VOTE) and self._follows_quietly():
+            self._count_ticks()  # whether it may vote depends on them
+        try:
+            self._node.step(message)
+        except (MessageRefused, ProposalDropped):
+            return  # from a node that is no member any more, or a proposal that its sender will miss
+        except InvariantBroken as error:
+            self._fail(error)
+            return
+        if message.source == self._node.leader:
+            self._ticked_at = self._loop.time()
+            self.leaders.hear(self._ticked_at)
+        self._pump()
+
+    def _unreachable(self, node_id: int) -> None:
+        if node_id in self._node.membership.members():
+            self._loop.call_soon(self._report_unreachable, node_id)
+
+    def _report_unreachable(self, node_id: int) -> None:
+        if not self._closed and self._failure is None:
+            self._node.report_unreachable(node_id)
+            self._node.report_snapshot(node_id, False)
+            self._pump()
+
+    def _pump(self) -> None:
+        """Hand out everything that the core wants done."""
+        if self._failure is not None:
+            return
+        node = self._node
+        while node.has_ready():
+            ready = node.ready()
+            stores = any(message.target == APPEND_THREAD for message in ready.messages)
+            # A vote is asked for when what came with it is durable: see the core's text.
+            votes = [message for message in ready.messages if message.kind == MessageKind.VOTE] if stores else []
+            for message in ready.messages:
+                if message.target == APPEND_THREAD:
+                    self._orders.append(replace(message, responses=(*message.responses, *votes)) if votes else message)
+                elif message.target == APPLY_THREAD:
+                    self._orders.apply(message)
+                elif message.kind == MessageKind.SNAPSHOT:
+                    self._state_sender.send(message)
+                elif message not in votes:
+                    self.transport.send(message)
+            for read in ready.read_states:
+                self._reads.answered(read.context, read.index)
+                self._take_soon()  # others have come since that question was asked
+            if ready.soft_state is not None:
+                self.on_leader()
+                if self.leaders.see(node.leader, self._loop.time()):
+                    if self.leaders.changes:  # the leader that took them may be gone
+                        self._proposals.repeat(self._loop.time(), self.applied_index)
+                    self._take_soon()
+        if self._orders.has_any and self._writer is None and not self._closed:
+            self._writer = self._loop.create_task(self._write_rounds(), name="cluster state")
+
+    async def _write_rounds(self) -> None:
+        try:
+            while self._orders.has_any and self._failure is None:
+                # Let everything that is ready in this turn of the loop join the round.
+                await asyncio.sleep(0)
+                await self._write_round()
+        finally:
+            self._writer = None
+
+    async def _write_round(self) -> None:
+        appends = self._orders.take_appends()
+        if appends and appends[0].snapshot is not None:
+            await self._install(appends[0])
+            return
+        applies = self._orders.take_applies()
+        # A snapshot may have brought the state beyond entries that were handed out before it.
+        due = [entry for order in applies for entry in order.entries if entry.index > self.applied_index]
+        entries, hard_state = stored_by(appends)
+        first_index, last_index = self._log.first_index(), self._log.last_index()
+        work = Round(entries=entries, last_index=last_index, hard_state=hard_state, first_index=first_index)
+        due += self._agreed_alone(work.entries, due[-1].index if due else self.applied_index)
+        try:
+            applied = await self._apply(due) if due else None
+            self._add_applied(work, applied)
+            await self._loop.run_in_executor(self._executor, self._store.write, work)
+        except Exception as error:
+            self._fail(error)
+            return
+        self._log.append(work.entries)
+        if work.before is not None:
+            self._log.compact(work.before)
+        if applied is not None:
+            if applied.membership is not None:
+                self._log.hold(None)  # a node that is new takes no state in which it is not yet a member
+            self._publish(applied)
+        self._deliver([response for order in (*appends, *applies) for response in order.responses])
+
+    async def _apply(self, entries: list[Entry]) -> Applied:
+        """Large commands go to the store's thread. Only a round changes the tables, so they stay as they are."""
+        is_long = sum(len(entry.data) for entry in entries) > limits.STATE_LOOP_SIZE_BYTES_MAX
+        if is_long and all(entry.kind == EntryKind.NORMAL for entry in entries):  # others change the core
+            return await self._loop.run_in_executor(self._executor, self._state_machine.apply, entries)
+        return self._state_machine.apply(entries)
+
+    def _agreed_alone(self, entries: Sequence[Entry], applied_index: int) -> list[Entry]:
+        """Of entries that are about to be stored, those that are agreed on by that.
+
+        A node that votes alone applies them with the same sync. The core hands them out once more when it learns that
+        they are stored; they are passed over then.
+        """
+        if not entries or not self.is_alone or not self._node.is_leader:
+            return []
+        found: list[Entry] = []
+        for entry in entries:
+            if entry.index != applied_index + 1 + len(found) or entry.kind != EntryKind.NORMAL:
+                break
+            found.append(entry)
+        return found
+
+    def _add_applied(self, work: Round, applied: Applied | None) -> None:
+        if applied is not None:
+            work.applied, work.applied_term = applied.index, applied.term
+            work.changes, work.membership = applied.changes, applied.membership
+            work.before = self._log.due_compaction(applied.index, self._state_sender.lowest_index)
+
+    def _deliver(self, responses: list[Message]) -> None:
+        """What is durable may be said: to the core itself and to other nodes."""
+        for response in responses:
+            if response.target == self.node_id:
+                try:
+                    self._node.step(response)
+                except MessageRefused:
+                    continue
+            else:
+                self.transport.send(response)
+        self._pump()
+
+    def _change_membership(self, change: MembershipChange, index: int) -> Membership:
+        membership = self._node.apply_change(change, index)
+        self._arm()  # a node that is not alone any more needs ticks
+        return membership
+
+    def _publish(self, applied: Applied) -> None:
+        self._state_machine.publish(applied)
+        self._moved_to(applied.index)
+        self._proposals.settle(applied.results)
+        if applied.noted:
+            self.on_publish(applied.noted)
+
+    def _moved_to(self, index: int) -> None:
+        self.applied_index = index
+        still: list[tuple[int, asyncio.Future[None]]] = []
+        for wanted, future in self._index_waiters:
+            if future.done():
+                continue
+            if wanted <= index:
+                future.set_result(None)
+            else:
+                still.append((wanted, future))
+        self._index_waiters = still
+
+    # ------------------------------------------------------------ snapshots
+
+    def _want_snapshot(self) -> None:
+        if not self._snapshot_wanted and not self._closed:
+            self._snapshot_wanted = True
+            self._tasks.start("snapshot of the cluster's state", self._make_snapshot())
+
+    async def _make_snapshot(self) -> None:
+        try:
+            index, term, membership = await self._loop.run_in_executor(self._executor, self._store.position)
+            self._log.hold(RaftSnapshot(index, term, membership))
+        finally:
+            self._snapshot_wanted = False
+
+    def _state_sent(self, node_id: int, is_there: bool) -> None:
+        if not self._closed and self._failure is None:
+            self._node.report_snapshot(node_id, is_there)
+            self._pump()
+
+    def accept_state(self, hello: dict[str, Any]) -> Channel:
+        """A channel on which another node of this cluster sends its whole state. Raises: Forbidden, Unavailable."""
+        self._check_open()
+        self.transport.check(hello)
+        return self._state_receiver.accept(str(hello.get("node")))
+
+    def _receive_state(self, message: Message) -> bool:
+        """All of another node's state lies beside ours; returns whether the core wants it in the place of ours."""
+        self._receive(message)
+        return self._orders.has_snapshot
+
+    async def _install(self, order: Message) -> None:
+        """The leader's whole state takes the place of ours."""
+        snapshot = order.snapshot
+        assert snapshot is not None
+        _, hard_state = stored_by([order])
+        try:
+            await self._loop.run_in_executor(
+                self._executor, self._store.switch, snapshot.index, snapshot.term, snapshot.membership, hard_state
+            )
+            tables = tuple(self._state_machine.tables)
+            loaded = await self._loop.run_in_executor(self._executor, self._store.load, tables)
+        except Exception as error:
+            self._fail(error)
+            return
+        changed = self._state_machine.replace(loaded)
+        self._log.restart(replace(snapshot, data=b""))
+        self._state_receiver.installed()
+        if order.entries:
+            self._orders.append_next(replace(order, snapshot=None))
+        self._moved_to(snapshot.index)
+        self.on_publish(changed)
+        if not order.entries:
+            self._deliver(list(order.responses))
+
+    # ------------------------------------------------------------ the end
+
+    def _fail(self, error: Exception) -> None:
+        self._failure = error
+        log.error("cluster", f"writing the cluster's state failed: {error}", error=error)
+        self._proposals.fail(from_engine(error) if isinstance(error, EngineError) else StorageFailed(str(error)))
+
+    async def wait_for_index(self, index: int, timeout_s: float) -> None:
+        """Return when the command with this index is applied here. Raises: TimeoutError."""
+        if index <= self.applied_index:
+            return
+        future: asyncio.Future[None] = self._loop.create_future()
+        self._index_waiters.append((index, future))
+        async with asyncio.timeout(timeout_s):
+            await future
+
+    def give_up(self) -> None:
+        """Answer those who wait for an agreement: this node is about to stop. Alone it agrees at once, and need not."""
+        if not self.is_alone:
+            self._proposals.give_up(Unavailable("The server is stopping"))
+
+    async def leave(self) -> None:
+        """Take no part any more and leave the store open: another driver is to take it over."""
+        self._closed = True
+        if self._next_tick is not None:
+            self._next_tick.cancel()
+        while self._writer is not None:
+            await asyncio.wait([self._writer])
+        await self._state_sender.close()
+        await self._state_receiver.close()
+        await self.transport.close()
+        await self._tasks.cancel()
+        # A part of a state may still be on its way to the disk in the one thread.
+        await self._loop.run_in_executor(self._executor, lambda: None)
+        self._executor.shutdown(wait=False)
+
+    async def close(self) -> None:
+        """Finish what is being written and was proposed while alone, take nothing more, close the store."""
+        if self.is_alone and self._failure is None:
+            while self._proposals.has_any or self._writer is not None:
+                if self._writer is not None:
+                    await asyncio.wait([self._writer])
+                else:
+                    await asyncio.sleep(0.001)
+                if self._failure is not None:
+                    break
+        await self.leave()
+        await self._loop.run_in_executor(None, self._store.close)

@@ -1,0 +1,139 @@
+"""What this process has proposed: each command waits here until it is applied, or nobody can say what becomes of it.
+
+A proposal carries a number of its own, and waits until the entry with that number is applied on this node: the same on
+a leader and on a follower, whose core sends it on. What gets lost on that way is proposed again, see `entries.py`.
+Without a leader a proposal waits for one, for a bounded time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.commands.table import COMMANDS
+from pynori.cluster.commands.view import Fields
+from pynori.cluster.consensus.entries import Proposal, encode_proposal
+from pynori.errors import LimitExceeded, NoLeader, OutcomeNotKnown, Overloaded, PynoriError
+
+Agreed = tuple[int, Any]  # raft index of the command, and what it returned
+
+
+class _Waiting:
+    """A proposal that is not applied yet."""
+
+    __slots__ = ("future", "proposal", "sent_at")
+
+    def __init__(self, proposal: Proposal, future: asyncio.Future[Agreed]) -> None:
+        self.proposal = proposal
+        self.future = future
+        self.sent_at = 0.0  # when the core took it last; 0: never
+
+
+class Proposals:
+    """Of one process. Belongs to one event loop."""
+
+    def __init__(self, process: int, wait_s: float) -> None:
+        """process: a number that no other process has; wait_s: how long a proposer waits."""
+        self._process = process
+        self._wait_s = wait_s
+        self._last_number = 0
+        self._waiting: dict[int, _Waiting] = {}
+        self._fresh: dict[int, bytes] = {}  # those that the core is to take, as data of entries
+
+    @property
+    def has_any(self) -> bool:
+        return bool(self._waiting)
+
+    @property
+    def fresh(self) -> list[bytes]:
+        """What the core is to take, as data of entries."""
+        return list(self._fresh.values())
+
+    # ------------------------------------------------------------ of the proposer
+
+    def add(self, name: str, version: int, fields: Fields) -> int:
+        """Have the core take a command; returns the number of the proposal. Raises: Overloaded, LimitExceeded."""
+        if len(self._waiting) >= limits.STATE_COMMANDS_WAITING_MAX:
+            raise Overloaded(f"STATE_COMMANDS_WAITING_MAX: {limits.STATE_COMMANDS_WAITING_MAX} changes are waiting")
+        self._last_number = number = self._last_number + 1
+        proposal = Proposal(self._process, number, 0, COMMANDS[(name, version)].name, version, dict(fields))
+        data = encode_proposal(proposal)
+        if len(data) > limits.STATE_COMMAND_SIZE_BYTES_MAX:
+            raise LimitExceeded(
+                f"STATE_COMMAND_SIZE_BYTES_MAX: the change has {len(data)} bytes, "
+                f"at most {limits.STATE_COMMAND_SIZE_BYTES_MAX} are allowed"
+            )
+        self._waiting[number] = _Waiting(proposal, asyncio.get_running_loop().create_future())
+        self._fresh[number] = data
+        return number
+
+    async def result(self, number: int) -> Agreed:
+        """What came of a proposal.
+
+        Raises: what the command has raised, NoLeader; OutcomeNotKnown when it is not known whether the command will be
+        applied.
+        """
+        waiting = self._waiting[number]
+        try:
+            async with asyncio.timeout(self._wait_s) as bound:
+                result: Agreed = await waiting.future
+                return result
+        except TimeoutError:
+            if not bound.expired():
+                raise  # what the command itself ended with
+            seconds = f"{self._wait_s:g} s"
+            if not waiting.sent_at:
+                raise NoLeader(f"The cluster had no leader for {seconds}: nothing was changed") from None
+            raise OutcomeNotKnown(
+                f"The cluster did not agree on '{waiting.proposal.name}' within {seconds}; "
+                "it is not known whether it will"
+            ) from None
+        finally:
+            self._waiting.pop(number, None)
+            self._fresh.pop(number, None)
+
+    # ------------------------------------------------------------ of the driver
+
+    def taken(self, now: float) -> None:
+        """The core has taken what was fresh."""
+        for number in self._fresh:
+            self._waiting[number].sent_at = now
+        self._fresh.clear()
+
+    def repeat(self, until: float, applied_index: int) -> None:
+        """Have the core take once more what it took before `until`: it may have been lost on its way."""
+        for number, waiting in self._waiting.items():
+            if waiting.sent_at and waiting.sent_at <= until and number not in self._fresh:
+                proposal = waiting.proposal
+                proposal.since = proposal.since or max(1, applied_index)
+                self._fresh[number] = encode_proposal(proposal)
+
+    def settle(self, results: Iterable[tuple[int, Agreed | Exception]]) -> None:
+        """Commands are applied, and that is durable. A proposer that was cancelled does not undo its command."""
+        for number, result in results:
+            waiting = self._waiting.get(number)
+            if waiting is None or waiting.future.done():
+                continue
+            if isinstance(result, Exception):
+                waiting.future.set_exception(result)
+            else:
+                waiting.future.set_result(result)
+
+    def give_up(self, reason: PynoriError) -> None:
+        """Nobody may ever apply what waits. The core has not taken some of it: that is refused for the reason."""
+        for waiting in self._waiting.values():
+            if waiting.future.done():
+                continue
+            if waiting.sent_at:
+                message = f"{reason}; it is not known whether '{waiting.proposal.name}' will be applied"
+                waiting.future.set_exception(OutcomeNotKnown(message))
+            else:
+                waiting.future.set_exception(reason)
+
+    def fail(self, error: Exception) -> None:
+        """This node applies nothing any more."""
+        for waiting in self._waiting.values():
+            if not waiting.future.done():
+                waiting.future.set_exception(error)

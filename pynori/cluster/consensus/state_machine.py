@@ -1,0 +1,128 @@
+"""Applies the entries that the cluster has agreed on to the tables of the state.
+
+What entries change is collected first, while the tables stay as they are. When it is durable, `publish` brings it into
+the tables: so they never hold what is not durable.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from pynori_core.base import EngineError
+
+from pynori.cluster.commands.nodes import change_membership
+from pynori.cluster.commands.table import COMMANDS, is_known
+from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.entries import Recent, decode_proposal
+from pynori.cluster.consensus.proposals import Agreed
+from pynori.cluster.consensus.store import Changed, Loaded, Store
+from pynori.cluster.model.compare_exchange import EXPIRY, VALUES, group_of
+from pynori.cluster.raft.membership import MembershipChange, decode_change
+from pynori.cluster.raft.types import ChangeRefused, Entry, EntryKind, Membership, Superseded
+from pynori.errors import OutcomeNotKnown, PynoriError, StorageFailed
+from pynori.runtime import log
+
+
+@dataclass(slots=True)
+class Applied:
+    """What comes of applying entries, before it is durable."""
+
+    index: int  # of the last of them
+    term: int  # of the last of them
+    changes: dict[tuple[str, str], Any] = field(default_factory=dict)
+    # Of the changes, those that listeners hear of: not the expiry of values, and only one value of each database.
+    noted: set[tuple[str, str]] = field(default_factory=set)
+    membership: Membership | None = None  # None: it is the same
+    results: list[tuple[int, Agreed | Exception]] = field(default_factory=list)  # of this process, by proposal
+
+
+class StateMachine:
+    """The small tables, in memory, and what changes them."""
+
+    def __init__(
+        self, loaded: Loaded, store: Store, process: int, change_raft: Callable[[MembershipChange, int], Membership]
+    ) -> None:
+        """process: whose results are wanted; change_raft: apply a change of the membership to the core."""
+        self.tables = loaded.tables
+        self._recent = Recent(loaded.recent)
+        self._store = store
+        self._process = process
+        self._change_raft = change_raft
+
+    def apply(self, entries: list[Entry]) -> Applied:
+        """Apply entries in order. What raises here is of this node alone: it must not go on."""
+        applied = Applied(entries[-1].index, entries[-1].term)
+        for entry in entries:
+            if entry.kind != EntryKind.NORMAL:
+                self._apply_change(entry, applied)
+            elif entry.data:
+                self._apply_command(entry, applied)
+        values = {group_of(key): (table, key) for table, key in applied.changes if table == VALUES}
+        applied.noted = {place for place in applied.changes if place[0] not in (VALUES, EXPIRY)}.union(values.values())
+        return applied
+
+    def _apply_command(self, entry: Entry, applied: Applied) -> None:
+        result: Agreed | Exception
+        proposal = decode_proposal(entry.data)
+        if proposal.since and self._recent.was_applied(proposal):
+            return
+        if not is_known(proposal.name, proposal.version, proposal.fields):
+            # Passing over it would leave this node with another state than those that know it.
+            raise StorageFailed(
+                f"entry {entry.index} is '{proposal.name}' {proposal.version}, which this version lacks"
+            )
+        self._recent.add(entry.index, proposal.proposer, proposal.number)
+        view = View(self.tables, applied.changes, self._store, entry.term)
+        try:
+            if proposal.since and self._recent.is_too_old(proposal, entry.index):
+                raise OutcomeNotKnown(f"Whether the cluster agreed on '{proposal.name}' is not known any more")
+            command = COMMANDS[(proposal.name, proposal.version)]
+            result = entry.index, command.apply(view, proposal.fields, entry.index)
+        except (EngineError, OSError, MemoryError) as error:
+            if not isinstance(error, PynoriError):
+                raise  # of this node alone: it must not go on with a state that the others do not have
+            result = error
+        except Exception as error:  # the proposer's to handle; all nodes see the same one
+            if not isinstance(error, PynoriError):
+                log.error("cluster", f"{proposal.name} failed: {error}", error=error)
+            result = error
+        else:
+            applied.changes.update(view.changes)
+        if proposal.proposer == self._process:
+            applied.results.append((proposal.number, result))
+
+    def _apply_change(self, entry: Entry, applied: Applied) -> None:
+        change = decode_change(entry.kind, entry.data)
+        try:
+            applied.membership = self._change_raft(change, entry.index)
+        except Superseded:
+            return  # the state as a whole is on its way, and has this change
+        except ChangeRefused as error:
+            log.warn("cluster", f"a change of the membership does not fit: {error}")
+            return
+        view = View(self.tables, applied.changes, self._store, entry.term)
+        change_membership(view, change, entry.index)
+        applied.changes.update(view.changes)
+
+    def publish(self, applied: Applied) -> None:
+        """Bring changes that are durable into the tables."""
+        for table, key in applied.noted:
+            value = applied.changes[table, key]
+            small = self.tables.get(table)
+            if small is None:
+                continue  # read where it lies
+            if value is None:
+                small.pop(key, None)
+            else:
+                small[key] = value
+
+    def replace(self, loaded: Loaded) -> Changed:
+        """Another node's whole state has taken the place of ours; returns all that there was and is."""
+        before = {(name, key) for name, table in self.tables.items() for key in table}
+        for name, table in self.tables.items():
+            table.clear()
+            table.update(loaded.tables[name])
+        self._recent = Recent(loaded.recent)
+        return {(name, key) for name, table in self.tables.items() for key in table} | before

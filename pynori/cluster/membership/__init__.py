@@ -1,0 +1,1 @@
+"""Failure detection: which nodes are reachable, by SWIM."""

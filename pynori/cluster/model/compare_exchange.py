@@ -1,0 +1,141 @@
+"""Compare-exchange values and cluster-wide transactions: what they are, and how and where the state keeps them.
+
+A value stands under a key, which has no case, with the raft index of the command that wrote it last. Whoever changes a
+value names that index, or 0 for "must not exist". So one of several who try wins, and the others learn to whom they
+have lost. A value may say when it expires: then a second table holds it by that time.
+
+A cluster-wide transaction changes such values and documents, all or nothing. Its documents are guarded by values of
+their own, `rvn-atomic/<id>`, whose index travels in the document's change vector ("TRXN:<index>-<id of the database's
+transactions>"). The state keeps what it does to documents under its raft index until each instance of the database has
+applied it, in the order of the indexes. The documents get the change vector "RAFT:<count>-<id of the group>", where
+`count` numbers the document commands of all such transactions of the database.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model.records import group_id
+from pynori.errors import CompareExchangeKeyTooBig, InvalidArgument
+
+GUARD_INDEX = re.compile(r"TRXN:(\d+)-([A-Za-z0-9+/]+)")
+GUARD_PREFIX = "rvn-atomic/"
+POSITION = "cluster transactions"  # of a database: the raft index of the last transaction that it has applied
+# Large tables of the state, see TABLES.md.
+VALUES = "compare_exchange"
+EXPIRY = "compare_exchange_expiry"
+TRANSACTIONS = "transactions"
+_GROUP_ID_SIZE = 22  # characters of base64, among which a "/" may be
+
+
+class StoredValue(msgspec.Struct, frozen=True):
+    """A value as it is kept; `value` is the JSON text that was given: an object with "Object" and "@metadata"."""
+
+    index: int
+    key: str  # as it was spelt when it was written
+    value: bytes
+    expires: int  # ticks of 100 ns since the year 1; 0: never
+
+
+class ExchangeOutcome(msgspec.Struct, frozen=True):
+    """What became of one put or delete."""
+
+    index: int  # of the command if it succeeded, else of the value that is there; 0: none
+    value: bytes | None  # after a put the new one, after a delete the old one, after a failure the present one
+    successful: bool
+
+
+class Transaction(msgspec.Struct, frozen=True):
+    """Document commands of one cluster-wide transaction, for the instances of the database to apply."""
+
+    index: int
+    first: int  # number of its first document command among those of all transactions of the database
+    guarded: bool
+    commands: list[DocumentCommand]
+    ticks: int = 0  # when it was proposed, in units of 100 ns since the year 1; 0: of an earlier version, not known
+
+
+class DocumentCommand(msgspec.Struct, frozen=True, gc=False):
+    """A put, or a delete when `document` is None."""
+
+    id: str
+    document: str | None
+
+
+class _Cell(msgspec.Struct, array_like=True, frozen=True):
+    """The bytes of a stored value."""
+
+    index: int
+    key: str
+    value: msgspec.Raw
+    expires: int = 0
+
+
+_decode_cell = msgspec.json.Decoder(_Cell).decode
+read_transaction = msgspec.json.Decoder(Transaction).decode
+
+
+def read_stored(data: bytes) -> StoredValue:
+    cell = _decode_cell(data)
+    return StoredValue(cell.index, cell.key, bytes(cell.value), cell.expires)
+
+
+def stored_bytes(value: StoredValue) -> bytes:
+    return msgspec.json.encode(_Cell(value.index, value.key, msgspec.Raw(value.value), value.expires))
+
+
+def guard_index(change_vector: str, transactions_id: str) -> int:
+    """The index that a document's guard had when the document got this change vector; 0: it had none."""
+    return next((int(index) for index, id in GUARD_INDEX.findall(change_vector) if id == transactions_id), 0)
+
+
+def check_key(key: str) -> str:
+    """The key itself when it may be one. Raises: InvalidArgument, CompareExchangeKeyTooBig."""
+    if not key:
+        raise InvalidArgument("A compare exchange key must not be empty")
+    size_bytes = len(key.encode("utf-8", "surrogatepass"))
+    if size_bytes > limits.COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX:
+        raise CompareExchangeKeyTooBig(
+            f"The compare exchange key '{key[:40]}...' has {size_bytes} bytes, at most "
+            f"COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX = {limits.COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX} are allowed"
+        )
+    return key
+
+
+# ---------------------------------------------------------------- keys of the tables
+
+
+def value_place(record: Mapping[str, Any], key: str) -> str:
+    """Where the value of a database under a compare-exchange key lies in the table VALUES."""
+    return f"{group_id(record)}/{key.lower()}"
+
+
+def group_of(place: str) -> str:
+    """The id of the group to which the value at a place belongs."""
+    return place[: place.index("/", _GROUP_ID_SIZE)]
+
+
+def expiry_place(expires: int, place: str) -> str:
+    """Where the table EXPIRY notes that the value at `place` expires."""
+    return f"{expires:016x}/{place}"
+
+
+def expiring(expiry: str) -> tuple[int, str]:
+    """When a value expires and where it lies, from its key in the table EXPIRY."""
+    expires, _, place = expiry.partition("/")
+    return int(expires, 16), place
+
+
+def transaction_place(record: Mapping[str, Any], index: int) -> str:
+    """Where a transaction of a database lies in the table TRANSACTIONS."""
+    return f"{group_id(record)}/{index:016x}"
+
+
+def transaction_index(place: str) -> int:
+    """The raft index of the transaction at a place."""
+    return int(place.rpartition("/")[2], 16)

@@ -1,0 +1,40 @@
+"""A record on its way into a backup and out of one. What belongs to a cluster stays with that cluster."""
+
+from __future__ import annotations
+
+import copy
+import itertools
+
+from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
+from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
+
+_OF_CLUSTER = (
+    "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
+)  # fmt: skip
+
+
+def backed_up(record: Record) -> Record:
+    """Without its place in the cluster, and without the copies of server-wide tasks."""
+    own = {field: value for field, value in record.items() if field not in _OF_CLUSTER}
+    return own | {LIST_NAME: [task for task in backup_tasks(record) if not task.get(ORIGIN)]}
+
+
+def reservation(name: str, tag: str, is_encrypted: bool) -> Record:
+    """The record of a database while the node `tag` restores it."""
+    return {
+        "DatabaseName": name, "Topology": {"Members": [tag]}, "Encrypted": is_encrypted, "Disabled": True,
+        "DatabaseState": "RestoreInProgress", RESTORING_ON: tag,
+    }  # fmt: skip
+
+
+def fill_reservation(record: Record, restored: Record, raft_index: int, disable_tasks: bool) -> None:
+    """Turn a reservation into the record of the restored database. It keeps this cluster's server-wide tasks."""
+    server_wide = backup_tasks(record)
+    record.update(backed_up(copy.deepcopy(restored)), Disabled=False, DatabaseState="Normal")
+    record[RESTORED_AT] = raft_index
+    del record[RESTORING_ON]
+    for task in all_tasks(record):
+        if disable_tasks and isinstance(task, dict):
+            task["Disabled"] = True
+    ids = itertools.count(max((task["TaskId"] for task in all_tasks(record)), default=0) + 1)
+    record[LIST_NAME] += [task | {"TaskId": next(ids)} for task in server_wide]

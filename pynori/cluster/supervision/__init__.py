@@ -1,0 +1,1 @@
+"""Keeps database groups complete: what the nodes report, and what the leader decides from it."""

@@ -1,0 +1,107 @@
+"""The JSON of client certificates: what an administrator sends, and what clients read. Checks raise InvalidArgument."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Collection
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any
+
+from pynori import limits
+from pynori.cluster.model.records import check_name
+from pynori.cluster.state.certificates import Rights
+from pynori.errors import InvalidArgument
+from pynori.http.core.access import ACCESSES, CLEARANCES
+from pynori.http.core.request import Request, one_spelling
+from pynori.runtime.clock import wire_time
+from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
+
+if TYPE_CHECKING:
+    from pynori.security.certificates import Certificate
+
+FIELD_TYPES = {
+    **dict.fromkeys(("Name", "SecurityClearance", "Certificate", "Thumbprint", "Password", "NotAfter"), TEXT),
+    "Permissions": NAMED_TEXTS,
+    "Disabled": SWITCH,
+}
+MISSING_FEATURES = {
+    "TwoFactorAuthenticationKey": "a second factor",
+    **dict.fromkeys(("SsoIdentifiers", "SsoServerPublicKeyPinningHashes", "AllowAnySsoServer"), "single sign-on"),
+}
+# The .NET client writes its last field with commas for colons: "Permissions":{"Shop","Read","Prices","Admin"}
+DOTNET_PAIR = re.compile(rb'("[^"]+"),("\w+")')
+DOTNET_PERMISSIONS = re.compile(rb',"Permissions":\{(?:%b,?)+\}\}$' % DOTNET_PAIR.pattern)
+
+
+def definition_of(request: Request) -> dict[str, Any]:
+    """The body with checked types. Names may have any letter case; one that stands twice is refused."""
+    request.body = DOTNET_PERMISSIONS.sub(lambda found: DOTNET_PAIR.sub(rb"\1:\2", found[0]), request.body)
+    given = request.json_object()
+    json.loads(request.body, object_pairs_hook=_refuse_repeated)  # msgspec keeps the last one without a word
+    spellings = {name.lower(): name for name in (*FIELD_TYPES, *MISSING_FEATURES)}
+    definition = typed({spellings.get(name.lower(), name): value for name, value in given.items()}, **FIELD_TYPES)
+    for name, feature in MISSING_FEATURES.items():
+        if definition.get(name):
+            raise not_supported(name, feature)
+    return definition
+
+
+def given_rights(definition: dict[str, Any]) -> Rights:
+    name = (definition.get("Name") or "").strip()
+    if not name or not name.isprintable() or len(name) > limits.CERTIFICATE_NAME_SIZE_MAX:
+        most = f"CERTIFICATE_NAME_SIZE_MAX ({limits.CERTIFICATE_NAME_SIZE_MAX})"
+        raise InvalidArgument(f"'Name' must have 1 to {most} printable characters")
+    permissions = {}
+    for database, access in (definition.get("Permissions") or {}).items():
+        check_name(one_spelling(database))
+        permissions[one_spelling(database)] = _one_of(ACCESSES, access, f"the permission for '{database}'")
+    clearance = _one_of(CLEARANCES, definition.get("SecurityClearance"), "'SecurityClearance'")
+    return Rights(name, clearance, permissions, bool(definition.get("Disabled")))
+
+
+def given_end(definition: dict[str, Any], now: datetime) -> datetime | None:
+    """When a new certificate is to expire. A time without an offset is UTC."""
+    text = definition.get("NotAfter")
+    if not text:
+        return None
+    try:
+        end = datetime.fromisoformat(text)
+        end = end.astimezone(UTC) if end.tzinfo else end.replace(tzinfo=UTC)
+    except (ValueError, OverflowError):
+        raise InvalidArgument(f"'NotAfter' must be a time like 2030-01-31T12:00:00Z, but is '{text[:40]}'") from None
+    if end <= now:
+        raise InvalidArgument(f"'NotAfter' must lie in the future, but is '{text}'")
+    return end
+
+
+def shape(certificate: Certificate, rights: Rights, metadata_only: bool = False) -> dict[str, Any]:
+    metadata = {
+        "Name": rights.name,
+        "Thumbprint": certificate.thumbprint,
+        "SecurityClearance": rights.clearance,
+        "Permissions": rights.permissions,
+        "NotAfter": wire_time(certificate.not_after),
+        "NotBefore": wire_time(certificate.not_before),
+        "CollectionSecondaryKeys": [],
+        "CollectionPrimaryKey": "",
+        "PublicKeyPinningHash": certificate.pinning_hash,
+        "Disabled": rights.disabled,
+        "Usage": "RavenServer" if rights.clearance == "ClusterNode" else "Client",
+    }
+    return metadata if metadata_only else {**metadata, "Certificate": certificate.base64}
+
+
+def _one_of(words: Collection[str], given: str | None, what: str) -> str:
+    for word in words:
+        if word.lower() == (given or "").strip().lower():
+            return word
+    raise InvalidArgument(f"{what} must be one of {', '.join(words)}")
+
+
+def _refuse_repeated(pairs: list[tuple[str, Any]]) -> None:
+    seen = set()
+    for name, _ in pairs:
+        if (key := one_spelling(name).lower()) in seen:
+            raise InvalidArgument(f"the body names '{name[:60]}' twice")
+        seen.add(key)

@@ -1,0 +1,119 @@
+"""The cluster's client certificates, as one caller may read and change them."""
+
+from __future__ import annotations
+
+import asyncio
+from datetime import datetime
+from typing import Any
+
+from pynori.cluster.state.certificates import Registration, Rights
+from pynori.errors import InvalidArgument
+from pynori.http.authentication.callers import NODE, fixed_rights, own_issuers, rights_of
+from pynori.http.authentication.certificate_bodies import shape
+from pynori.http.core.access import CLEARANCES, Permission
+from pynori.http.core.request import Request
+from pynori.security.certificates import Certificate, read_certificates
+from pynori.security.clients import archive_of, client_certificate, file_stem, identity_of
+from pynori.security.credentials import Credential
+from pynori.security.issuing import issue, rsa_key
+
+FIXED = (
+    "the certificate is a node's, or Security.WellKnownCertificates.Admin names it: it is a cluster admin whatever is "
+    "registered"
+)
+
+
+class Registry:
+    """Changes raise InvalidArgument, and Forbidden when an operator touches a cluster admin."""
+
+    def __init__(self, request: Request) -> None:
+        assert request.server.tls is not None
+        self._request = request
+        self._server = request.server
+        self._credential = request.server.tls.credential
+        self._stored = request.server.state.certificates
+        self._by_cluster_admin = request.may(Permission.CLUSTER_ADMIN)
+
+    def all(self) -> list[Registration]:
+        """The server's certificate, then the registered ones by name."""
+        own = self._credential.certificate
+        others = [each for each in self._stored.all() if each.certificate != own.der]
+        others.sort(key=lambda each: (each.rights.name.lower(), each.thumbprint))
+        return [Registration(identity_of(own), own.thumbprint, own.der, NODE), *others]
+
+    @staticmethod
+    def describe(registration: Registration, metadata_only: bool) -> dict[str, Any]:
+        described = shape(client_certificate(registration.certificate), registration.rights, metadata_only)
+        return {**described, "CollectionSecondaryKeys": registration.renewals}
+
+    def describe_caller(self) -> dict[str, Any]:
+        certificate = client_certificate(self._request.caller.certificate)
+        return shape(certificate, rights_of(self._server, certificate))
+
+    async def generate(self, rights: Rights, end: datetime | None, password: str | None) -> tuple[str, bytes]:
+        """Register a new certificate; returns the name and the bytes of its archive. The server keeps no key."""
+        stem = file_stem(rights.name)
+
+        def make() -> tuple[Certificate, bytes]:
+            made = issue(rights.name, self._credential, not_after=end, key=rsa_key())
+            try:
+                return made.certificate, archive_of(Credential(made.certificate, made.key), stem, password)
+            except ValueError as error:
+                raise InvalidArgument(f"'Password' cannot be used: {error}") from None
+
+        if password and not password.isprintable():
+            raise InvalidArgument("'Password' must have only printable characters")
+        certificate, archive = await asyncio.to_thread(make)
+        await self._put(rights, certificate, [self._credential.certificate])
+        return stem, archive
+
+    async def upload(self, rights: Rights, text: str, password: str | None) -> None:
+        """Register the certificate of a file, which may also hold its issuers."""
+        try:
+            given, *chain = await asyncio.to_thread(read_certificates, text.encode(), password)
+        except InvalidArgument as error:
+            raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
+        if {each.subject for each in chain if each != given} - {each.issuer for each in (given, *chain)}:
+            raise InvalidArgument("'Certificate' holds several certificates that are no chain; register each by itself")
+        if not given.serves_clients:
+            raise InvalidArgument("the certificate lacks the extended key usage 'client authentication'")
+        if given.not_after < (now := self._server.clock.now()):
+            raise InvalidArgument(f"the certificate {given.lapse(now)}")
+        await self._put(rights, client_certificate(given.der), [given, *chain, *own_issuers(self._server)])
+
+    async def edit(self, thumbprint: str, rights: Rights) -> None:
+        await self._check_registered(thumbprint, rights)
+        await self._stored.edit(thumbprint, rights, self._by_cluster_admin)
+
+    async def delete(self, thumbprint: str) -> None:
+        await self._check_registered(thumbprint, None)
+        await self._stored.delete(thumbprint, self._by_cluster_admin)
+
+    async def _put(self, rights: Rights, certificate: Certificate, issuers: list[Certificate]) -> None:
+        self._check(certificate, rights)
+        identity = identity_of(certificate)
+        if (earlier := self._stored.get(identity)) and earlier.issuer:
+            issuers.append(client_certificate(earlier.issuer))
+        issuer = next((client_certificate(each.der).der for each in issuers if certificate.is_signed_by(each)), None)
+        registration = Registration(identity, certificate.thumbprint, certificate.der, rights, issuer)
+        await self._stored.put(registration, self._by_cluster_admin)
+
+    async def _check_registered(self, thumbprint: str, rights: Rights | None) -> None:
+        await self._server.databases.catch_up("")
+        found = next((each for each in self.all() if each.is_named_by(thumbprint)), None)
+        if found is not None:
+            self._check(client_certificate(found.certificate), rights)
+        elif thumbprint in (self._server.settings.admin_thumbprints or ()):
+            raise InvalidArgument(FIXED)
+        else:
+            self._request.note(thumbprint=thumbprint, registered=False)
+
+    def _check(self, certificate: Certificate, rights: Rights | None) -> None:
+        """Refuse a change that would have no effect, or would lock the caller out. rights: None removes all."""
+        self._request.note(thumbprint=certificate.thumbprint, rights=rights)
+        left = Permission.NONE if rights is None or rights.disabled else CLEARANCES[rights.clearance]
+        if left < Permission.CLUSTER_ADMIN and fixed_rights(self._server, certificate):
+            raise InvalidArgument(FIXED)
+        caller = self._request.caller
+        if left < caller.server and identity_of(certificate) == caller.id:
+            raise InvalidArgument("a certificate cannot delete, disable or demote itself; use another one")

@@ -1,0 +1,105 @@
+"""The base of the commands in batches. `commands.py` has their table.
+
+A class has a method for each place where its command may stand. Elsewhere the command is refused by its name:
+
+- `add`: in a batch and in a bulk insert, as the writer takes it;
+- `steps`: in a batch that has patches, whose commands are prepared one over the other;
+- `propose`: in a batch on which the whole cluster agrees.
+"""
+
+from __future__ import annotations
+
+from abc import abstractmethod
+from collections.abc import Sequence
+from typing import ClassVar
+
+import msgspec
+from pynori_core.base import EngineError, bytes_of
+from pynori_core.encoding import Document, parse_json
+
+from pynori.documents.database import Batch
+from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.patch import PatchScript
+from pynori.documents.requests import Command
+from pynori.errors import BadRequest, InvalidArgument, from_engine
+from pynori.http.batch.proposal import Proposal
+
+Step = Command  # what a database prepares
+IDENTITY_SUFFIX = "|"  # of an id that the cluster completes with its next number
+NULL = msgspec.Raw(b"null")
+
+
+class ScriptBody(msgspec.Struct):
+    """A script as clients send it."""
+
+    Script: str | None = None
+    Values: msgspec.Raw = NULL
+
+    def as_script(self) -> PatchScript:
+        """Raises InvalidArgument, InvalidJson."""
+        if not self.Script or self.Script.isspace():
+            raise InvalidArgument("a patch must have a 'Script'")
+        values = bytes_of(self.Values)
+        if values == b"null":
+            return PatchScript(self.Script)
+        try:
+            is_object = isinstance(parse_json(values), Document)
+        except EngineError as error:
+            raise from_engine(error) from error
+        if not is_object:
+            raise InvalidArgument("'Values' of a patch must be an object")
+        return PatchScript(self.Script, values)
+
+
+def raw(document: bytes | None) -> msgspec.Raw:
+    return NULL if document is None else msgspec.Raw(document)
+
+
+class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
+    """What all kinds have in common. Fields that a kind does not have are passed over."""
+
+    is_prepared: ClassVar[bool] = False  # what it writes depends on what is stored: a batch takes its `steps`
+
+    id: str | None = None
+    change_vector: str | None = None  # that the document must have; "": it must not exist
+
+    @property
+    def kind(self) -> str:
+        """The name in `Type`."""
+        return str(self.__struct_config__.tag)
+
+    def needed_id(self) -> str:
+        if not self.id:
+            raise InvalidArgument(f"a {self.kind} command has no 'Id'")
+        return self.id
+
+    def add(self, batch: Batch) -> None:
+        """Add the command to a batch as it is. Raises: BadRequest."""
+        raise BadRequest(f"this request takes no command of type '{self.kind}'")
+
+    def steps(self) -> Sequence[Step]:
+        """The commands that the database prepares for this one. Raises: BadRequest."""
+        raise BadRequest(f"this request takes no command of type '{self.kind}'")
+
+    def propose(self, proposal: Proposal) -> None:
+        """Add the command to what the cluster has to agree on. Raises: BadRequest."""
+        raise BadRequest(f"The command type '{self.kind}' is not supported in a cluster transaction")
+
+
+class Extending(BatchCommand):
+    """A command that changes something that a document carries, and is one command of the writer."""
+
+    tally: ClassVar[str]  # the number in the progress of a bulk insert that counts it
+
+    @abstractmethod
+    def extension(self) -> ExtensionCommand:
+        """Raises: BadRequest."""
+
+    def tally_count(self) -> int:
+        return 1
+
+    def add(self, batch: Batch) -> None:
+        self.extension().add(batch)
+
+    def steps(self) -> Sequence[ExtensionCommand]:
+        return (self.extension(),)

@@ -1,0 +1,60 @@
+"""The body of a bulk insert: an array of commands, in which raw bytes follow each AttachmentPUT.
+
+No reader of JSON may see those bytes. So once the word AttachmentPUT has passed, a piece ends at each closing brace,
+until its command is complete. A body without the word goes through as it comes.
+"""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+
+from pynori.http.core.body import BodyBroken, BodyStream
+
+MARK = b'"AttachmentPUT"'
+
+
+class BulkBody:
+    """Hands out one body as text and as contents."""
+
+    def __init__(self, stream: BodyStream) -> None:
+        self._stream = stream
+        self._data = b""
+        self._offset = 0  # up to here `_data` is handed out
+        self._tail = b""  # the last text that was handed out, in which the mark may have begun
+        self.is_marked = False  # the command that the last text belongs to holds the mark
+
+    @property
+    def is_idle(self) -> bool:
+        """Whether everything that has arrived is handed out."""
+        return self._offset == len(self._data) and not self._stream.buffered
+
+    async def text(self, is_between: bool) -> bytes:
+        """The next piece; b"" at the end. is_between: no command is open. Raises: BadRequest."""
+        await self._fill()
+        data, start = self._data, self._offset
+        if self.is_marked and not is_between:
+            end = data.find(b"}", start) + 1
+        elif (found := (self._tail + data[start : start + len(MARK)]).find(MARK)) >= 0:
+            end, self.is_marked = start + found + len(MARK) - len(self._tail), True
+        else:
+            found = data.find(MARK, start)
+            end, self.is_marked = (found + len(MARK), True) if found >= 0 else (0, False)
+        self._offset = end or len(data)
+        piece = data[start : self._offset]
+        self._tail = (self._tail + piece[-len(MARK) :])[1 - len(MARK) :]
+        return piece
+
+    async def content(self, size_bytes: int) -> AsyncIterator[bytes]:
+        """The next bytes as they are. Raises: BadRequest."""
+        while size_bytes:
+            await self._fill()
+            piece = self._data[self._offset : self._offset + size_bytes]
+            if not piece:
+                raise BodyBroken(f"the body ends {size_bytes} bytes before the end of an attachment")
+            self._offset += len(piece)
+            size_bytes -= len(piece)
+            yield piece
+
+    async def _fill(self) -> None:
+        if self._offset == len(self._data):
+            self._data, self._offset = await self._stream.read(), 0

@@ -1,0 +1,93 @@
+"""Operations on counters as clients send them: in a request of their own, in a batch, and in a bulk insert."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import Any, ClassVar, Literal
+
+import msgspec
+
+from pynori.documents.counters import CounterAction, answered_counters, changed_names, counter_command
+from pynori.documents.database import CommandResult
+from pynori.documents.kinds import ExtensionCommand
+from pynori.errors import InvalidArgument
+from pynori.http.batch.batch_command import Extending
+
+ACTIONS = {
+    "Increment": CounterAction.INCREMENT,
+    "Put": CounterAction.PUT,
+    "Delete": CounterAction.DELETE,
+    "Get": CounterAction.GET,
+    "GetAll": CounterAction.GET_ALL,
+}
+
+
+class SentOperation(msgspec.Struct, rename="pascal"):
+    """One operation on one counter."""
+
+    type: Literal["Increment", "Put", "Delete", "Get", "GetAll"]
+    counter_name: str | None = None
+    delta: int | None = None  # None: 1
+
+
+class DocumentOperations(msgspec.Struct, rename="pascal"):
+    """The operations on the counters of one document."""
+
+    document_id: str
+    operations: list[SentOperation]
+
+    def command(self) -> ExtensionCommand:
+        """Raises: InvalidArgument, LimitExceeded."""
+        operations = [
+            (ACTIONS[each.type], each.counter_name or "", 1 if each.delta is None else each.delta)
+            for each in self.operations
+        ]
+        return counter_command(self.document_id, operations)
+
+    def listing_count(self) -> int:
+        """How often the operations ask for all counters."""
+        return sum(each.type == "GetAll" for each in self.operations)
+
+    def details(self, result: CommandResult, with_shares: bool = False) -> Iterator[dict[str, Any] | None]:
+        """The counters that were incremented or asked for; None for a missing one."""
+        counters = answered_counters(result)
+        for each in self.operations:
+            if each.type == "GetAll":
+                while counter := next(counters):
+                    yield counter.detail(self.document_id, "", with_shares)
+            elif each.type in ("Increment", "Get"):
+                found = next(counters)
+                yield None if found is None else found.detail(self.document_id, each.counter_name or "", with_shares)
+
+
+class ChangeCounters(Extending, tag="Counters"):
+    """Run operations on the counters of a document."""
+
+    tally: ClassVar[str] = "CountersProcessed"
+
+    counters: DocumentOperations | None = None
+
+    def sent(self) -> DocumentOperations:
+        if self.counters is None:
+            raise InvalidArgument(f"the Counters command for '{self.id}' has no 'Counters'")
+        return self.counters
+
+    def extension(self) -> ExtensionCommand:
+        if self.sent().listing_count():  # nothing would bound the answer of the batch
+            raise InvalidArgument("a Counters command takes no 'GetAll'; send it to /counters")
+        return self.sent().command()
+
+    def tally_count(self) -> int:
+        return len(self.sent().operations)
+
+    def answer(self, result: CommandResult) -> dict[str, Any]:
+        # A session takes this vector for its copy of the document, so it gets none that another writer has made.
+        document_vector = result.change_vector if changed_names(result) else None
+        counters = [each for each in answered_counters(result) if each is not None]
+        return {
+            "Id": self.sent().document_id,
+            "ChangeVector": document_vector or (counters[-1].change_vector if counters else None),
+            "Type": self.kind,
+            "CountersDetail": {"Counters": list(self.sent().details(result))},
+            "DocumentChangeVector": document_vector,
+        }

@@ -1,0 +1,69 @@
+"""A batch that the whole cluster has to agree on, as it is put together command by command."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Sequence
+from typing import Any
+
+from pynori.cluster.model.compare_exchange import GUARD_INDEX as GUARD_INDEX
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX, guard_index
+from pynori.documents.database import Database
+from pynori.errors import BadRequest, InvalidArgument
+from pynori.runtime.rand import Rand, guid
+
+
+class Proposal:
+    """Documents and compare-exchange values to change, all or nothing.
+
+    transactions_id: under which the database's cluster-wide transactions stand in change vectors.
+    restored_guard: gives the index of the guard that a restore has made for an id, or 0.
+    """
+
+    def __init__(
+        self, database: Database, transactions_id: str, rand: Rand, restored_guard: Callable[[str], int] = lambda id: 0
+    ) -> None:
+        self._restored_guard = restored_guard
+        self.documents: list[dict[str, Any]] = []
+        self.values: list[dict[str, Any]] = []
+        self._transactions_id = transactions_id
+        self._rand = rand
+        self._check = database.batch()  # refuses what no instance could apply, before anybody has agreed to it
+
+    def put(self, id: str, document: bytes, seen: Iterable[str | None]) -> None:
+        """Write a document; "": the server makes its id. seen: change vectors that the client knows of it."""
+        check_id(id)
+        id = id or guid(self._rand)
+        self._check.put(id, document)
+        self.documents.append({"id": id, "document": document.decode(), "guard": self._guard_index(id, seen)})
+
+    def delete(self, id: str, seen: Sequence[str | None]) -> None:
+        """Delete a document; whatever its version, when the client names none."""
+        check_id(id)
+        self._check.delete(id)
+        guard = None if all(vector is None for vector in seen) else self._guard_index(id, seen)
+        self.documents.append({"id": id, "document": None, "guard": guard})
+
+    def put_value(self, key: str, index: int, text: bytes, expires: int) -> None:
+        """Write a compare-exchange value if it still has this index."""
+        check_key(key)
+        self.values.append({"key": key, "index": index, "value": text.decode(), "expires": expires})
+
+    def delete_value(self, key: str, index: int) -> None:
+        """Remove a compare-exchange value if it still has this index."""
+        check_key(key)
+        self.values.append({"key": key, "index": index, "value": None})
+
+    def _guard_index(self, id: str, seen: Iterable[str | None]) -> int:
+        """The index at which the client saw the guard of the document: a change vector has it. 0: it saw none."""
+        vector = ", ".join(filter(None, seen))
+        return (guard_index(vector, self._transactions_id) or self._restored_guard(id)) if vector else 0
+
+
+def check_id(id: str) -> None:
+    if id.endswith(("/", "|")):
+        raise BadRequest(f"Document id {id} cannot end with '|' or '/' as part of cluster transaction")
+
+
+def check_key(key: str) -> None:
+    if key.lower().startswith(GUARD_PREFIX):
+        raise InvalidArgument(f"You cannot manipulate the atomic guard '{key}' via the cluster-wide session")

@@ -1,0 +1,1 @@
+"""Listeners and connections: from bytes to requests, with authentication, deadlines and fast paths."""

@@ -1,0 +1,50 @@
+"""Leads a connection's requests through the gate of their database.
+
+A connection counts for the database that it has asked last. Who may not use a database takes none of its places.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+
+from pynori.errors import Overloaded
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.server.parts.tenants.gates import Client, Gate
+
+SETTINGS_PATH = "/admin/configuration/settings"
+KILL_PATH = "/kill"
+
+
+class Admission:
+    """Of one connection."""
+
+    __slots__ = ("_gate",)
+
+    def __init__(self) -> None:
+        self._gate: Gate | None = None  # that counts the connection
+
+    def enter(
+        self, gates: Mapping[str, Gate], client: Client, transport: asyncio.BaseTransport, request: Request
+    ) -> None:
+        """Count a request and its connection; twice does no harm. Raises: Overloaded."""
+        route = request.route
+        if not request.database_name or not request.may(max(route.permission, Permission.READ)):
+            return
+        if route.path.endswith(SETTINGS_PATH) and request.may(Permission.OPERATOR):
+            return  # the way to raise a limit stays open
+        gate = gates.get(request.database_name.lower())
+        if self._gate is not None and self._gate is not gate:
+            self._gate.leave(client, transport)
+            client.forget_short_cuts()
+        self._gate = gate
+        if gate is None:
+            return
+        try:
+            gate.connect(transport)
+        except Overloaded:
+            request.keep_alive = False
+            raise
+        if not route.path.endswith(KILL_PATH):  # it frees a place
+            gate.begin(client)

@@ -1,0 +1,71 @@
+"""Deadlines of a connection, looked at with every tick: slow heads, slow bodies, silence, answers nobody reads."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pynori.errors import RequestTimeout
+from pynori.http.connection.protocol import Connection
+from pynori.limits import (
+    BODY_RATE_BYTES_PER_SECOND_MIN,
+    BUDGET_WAIT_MS_MAX,
+    CONNECTIONS_MAX,
+    HEADER_TIMEOUT_MS,
+    IDLE_TIMEOUT_MS,
+    LINGER_MS,
+)
+
+TICK_S = 1.0
+
+
+@dataclass(frozen=True, slots=True)
+class ListenerLimits:
+    """The limits of a listener; the defaults are those of limits.py, tests shorten them."""
+
+    connections_max: int = CONNECTIONS_MAX
+    header_timeout_ms: int = HEADER_TIMEOUT_MS
+    idle_timeout_ms: int = IDLE_TIMEOUT_MS
+    linger_ms: int = LINGER_MS
+    tick_s: float = TICK_S
+    budget_bytes: int | None = None  # for bodies, and as much for answers; None: a part of the server's memory
+    budget_wait_ms: int = BUDGET_WAIT_MS_MAX
+
+
+def check_time(connection: Connection, limits: ListenerLimits, now: float) -> None:
+    """End what takes longer than its limit; now: seconds of the loop's clock."""
+    silent = now - connection.active_at > limits.idle_timeout_ms / 1_000
+    if connection.closing:
+        if silent or (connection.close_deadline and now > connection.close_deadline):
+            connection.abort()
+    elif connection.write_paused:
+        if silent:
+            connection.abort()
+    elif connection.in_head:
+        if now - connection.window_at > limits.header_timeout_ms / 1_000:
+            name = f"HEADER_TIMEOUT_MS ({limits.header_timeout_ms})"
+            connection.reject(RequestTimeout(f"the request head took longer than {name}"))
+    elif connection.in_body:
+        check_body(connection, limits, now, silent)
+    elif connection.current is None and silent:
+        connection.close(linger=False)
+
+
+def check_body(connection: Connection, limits: ListenerLimits, now: float, silent: bool) -> None:
+    elapsed = now - connection.window_at
+    claim = connection.request.claim if connection.request is not None and connection.buffer is not None else None
+    if claim is not None and claim.is_waiting and now - connection.paused_at > claim.budget.wait_ms / 1_000:
+        connection.reject(claim.budget.refusal(has_waited=True))
+    elif connection.reading_paused or connection.continue_due:
+        connection.window_at = now
+        connection.window_size = 0
+    elif connection.request is not None and connection.request.stream is not None:
+        # A stream may pause, as a bulk insert does while its client computes; it may not fall silent.
+        if silent:
+            name = f"IDLE_TIMEOUT_MS ({limits.idle_timeout_ms})"
+            connection.reject(RequestTimeout(f"the request body was silent for {name}"))
+    elif elapsed > limits.header_timeout_ms / 1_000:
+        if connection.window_size < elapsed * BODY_RATE_BYTES_PER_SECOND_MIN:
+            name = f"BODY_RATE_BYTES_PER_SECOND_MIN ({BODY_RATE_BYTES_PER_SECOND_MIN})"
+            connection.reject(RequestTimeout(f"the request body came slower than {name}"))
+        connection.window_at = now
+        connection.window_size = 0

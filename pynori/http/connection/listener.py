@@ -1,0 +1,332 @@
+"""The HTTP address: accepts connections, keeps their number and their time in bounds, and drains them at the end.
+
+    listener = await listen(server, Address.parse("http://127.0.0.1:8080"))
+    ...
+    await listener.drain(grace_seconds=10)
+    listener.close()
+
+One tick for all connections looks at their deadlines; a connection has no timer of its own. The tick also renews the
+Date line of the prepared answer heads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Callable, Collection, Iterator, Mapping
+from dataclasses import replace
+from email.utils import format_datetime
+from functools import partial
+from typing import TYPE_CHECKING
+from weakref import WeakSet
+
+from prometheus_client.core import CounterMetricFamily, Metric
+from pynori_core.http import Moment, now_us
+
+from pynori.config import Settings
+from pynori.errors import BadRequest, Overloaded, PynoriError
+from pynori.http.connection.deadlines import ListenerLimits, check_time
+from pynori.http.connection.protocol import Connection
+from pynori.http.core.access import ANYBODY, Permission
+from pynori.http.core.audit import address_of
+from pynori.http.core.request import Request
+from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
+from pynori.http.core.router import Router
+from pynori.http.core.shapes import error_response
+from pynori.http.routes import ROUTES
+from pynori.limits import BUDGET_PARTS, DATABASES_MAX
+from pynori.runtime.clock import SystemClock
+from pynori.runtime.net import sockets
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.tls import Handshakes
+from pynori.runtime.scheduling.memory_budget import Budget
+from pynori.server.parts.tenants.gates import Gate
+from pynori.server.process.memory import budget_bytes
+from pynori.server.security.audit import AuditLog
+from pynori.server.server import Server
+
+if TYPE_CHECKING:
+    from pynori.http.connection.authentication import Door
+
+NOT_TLS = "This server speaks only TLS: begin its address with https, and show a client certificate"
+OVERLOADED = (
+    status_line(503) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n"
+    b"Raven-Server-Version: %b\r\n\r\n" % SERVER_VERSION.encode("ascii")
+)
+
+
+class _Deaf(asyncio.Protocol):
+    """Takes the place of a connection that is to hear nothing more."""
+
+    def __init__(self, connection: Connection) -> None:
+        self._connection = connection
+
+    def connection_lost(self, failure: Exception | None) -> None:
+        self._connection.connection_lost(failure)
+
+
+class Listener:
+    """All connections of one listening socket, and what they share."""
+
+    address: Address  # with the port that was bound, after `start`
+
+    def __init__(self, server: Server, router: Router, limits: ListenerLimits) -> None:
+        self.server = server
+        self.routes = router.routes
+        self.find = router.find
+        self.limits = limits
+        self.unloaded: Collection[str] = ()
+        self.gates: Mapping[str, Gate] = {}
+        size_bytes = limits.budget_bytes or budget_bytes(Settings()) // BUDGET_PARTS
+        self.bodies = Budget(size_bytes, "request bodies", limits.budget_wait_ms)
+        self.answers = Budget(size_bytes, "answers", limits.budget_wait_ms)
+        self.linger_s = limits.linger_ms / 1_000
+        self.loop = asyncio.get_running_loop()
+        self.moment = Moment()  # as of the last tick: exact enough for deadlines
+        self.connections: set[Connection] = set()
+        self.handshakes: Handshakes | None = None
+        self.door: Door | None = None
+        self.audit: AuditLog | None = None
+        self.refused = 0  # connections above the limit
+        self._given_away = WeakSet[asyncio.Transport]()  # to protocols that are not HTTP
+        self._requests_ended = 0  # requests of connections that are gone
+        self._clock = SystemClock()
+        self._heads: dict[tuple[int, bytes], bytes] = {}
+        self._etags: dict[str, tuple[int, int, int]] = {}
+        self._sockets: asyncio.Server | None = None
+        self._empty: asyncio.Future[None] | None = None
+        self._is_frozen = False
+        self._tick()
+
+    # ---------------------------------------------------------------- life
+
+    async def start(self, address: Address) -> None:
+        """Listen at an address. Raises: as `sockets.listen`."""
+        accept: Callable[[], asyncio.Protocol] = partial(Connection, self)
+        if address.is_secure and self.server.tls is not None:
+            from pynori.http.connection.authentication import Door
+
+            self.door = Door(self.server, partial(Connection, self), self._last_answer)
+            accept = self.door.arrival
+            self.handshakes = Handshakes(self.server.tls.begin_session, self._last_answer(BadRequest(NOT_TLS)))
+            self.server.metrics.add_source(self._handshake_families)
+        self.address, self._sockets = await sockets.listen(address, accept, self.handshakes)
+
+    @property
+    def secured(self) -> bool:
+        """Whether its connections have TLS."""
+        return self.handshakes is not None
+
+    async def drain(self, grace_seconds: float) -> None:
+        """Accept nothing more, close what is idle, let what runs finish within the grace time. Then `close`."""
+        if self._sockets is not None:
+            self._sockets.close()
+        self.moment.draining = True
+        for connection in list(self.connections):
+            if connection.idle:
+                connection.close(linger=False)
+        if self.connections:
+            self._empty = self.loop.create_future()
+            await asyncio.wait([self._empty], timeout=grace_seconds)
+
+    def freeze(self) -> None:
+        """Hear no more requests: they hang, as with a server that is stuck. The present ones are still answered."""
+        self._is_frozen = True
+        for connection in self.connections:
+            if connection.transport is not None:
+                connection.transport.set_protocol(_Deaf(connection))
+
+    def close(self) -> None:
+        """Stop at once: what is still connected is cut."""
+        if self._sockets is not None:
+            self._sockets.close()
+        for connection in list(self.connections):
+            connection.abort()
+        if self.handshakes is not None:
+            self.handshakes.close()
+        if self.door is not None:
+            self.door.close()
+        for transport in self._given_away:
+            transport.abort()
+        self._ticker.cancel()
+
+    def opened(self, connection: Connection) -> None:
+        transport = connection.transport
+        assert transport is not None
+        if self.moment.draining or len(self.connections) >= self.limits.connections_max:
+            self.refused += 1
+            transport.write(OVERLOADED if self.moment.draining else self._too_many())
+            connection.closing = True
+            transport.close()
+            return
+        self.connections.add(connection)
+        if self.audit is not None and connection.caller is ANYBODY:
+            connection.caller = replace(ANYBODY, address=address_of(transport))
+        if self._is_frozen:
+            transport.set_protocol(_Deaf(connection))
+        raw = transport.get_extra_info("socket")
+        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+
+    def _too_many(self) -> bytes:
+        count = self.limits.connections_max
+        return self._last_answer(Overloaded(f"the server has CONNECTIONS_MAX ({count}) open connections"))
+
+    def _last_answer(self, error: PynoriError) -> bytes:
+        refusal = error_response(error, "")
+        fields = b"%bConnection: close\r\nContent-Length: %d\r\n\r\n" % (refusal.fields, len(refusal.body))
+        return self.head(refusal.status, JSON) + fields + refusal.body
+
+    def gave_away(self, transport: asyncio.Transport) -> None:
+        """A connection has left HTTP; its transport is still closed with the listener."""
+        self._given_away.add(transport)
+
+    def lost(self, connection: Connection) -> None:
+        if connection in self.connections:
+            self.connections.discard(connection)
+            self._count_native(connection)
+            self._requests_ended += connection.requests
+        if not self.connections and self._empty is not None and not self._empty.done():
+            self._empty.set_result(None)
+
+    def databases_in_use(self) -> Iterator[str]:
+        """Those of the requests under way, and of what the native halves have answered since the tick before last."""
+        lately = self.moment.now - 2 * self.limits.tick_s
+        for connection in self.connections:
+            if isinstance(connection.current, Request):
+                yield connection.current.database_name
+            if connection.native_database and connection.active_at > lately:
+                yield connection.native_database
+
+    def forget_short_cuts(self) -> None:
+        for connection in self.connections:
+            connection.forget_short_cuts()
+
+    def _tick(self) -> None:
+        self.moment.now = now = self.loop.time()
+        self._heads.clear()
+        self.moment.read_head = self.head(200, JSON)
+        self.moment.write_head = self.head(201, JSON)
+        for connection in list(self.connections):
+            check_time(connection, self.limits, now)
+        if self.gates:
+            self.server.databases.tenants.gates.keep(self.server.state.records.has)
+        for gate in self.gates.values():
+            gate.tidy()
+        for name in set(self.databases_in_use()) - {""}:
+            if opened := self.server.databases.look_up(name.lower())[0]:
+                self.server.turns.note(opened.database.id)
+        self._ticker = self.loop.call_later(self.limits.tick_s, self._tick)
+
+    @property
+    def requests(self) -> int:
+        """Requests taken in since the start."""
+        return self._requests_ended + sum(connection.requests for connection in self.connections)
+
+    # ---------------------------------------------------------------- metrics
+
+    def count(self, request: Request, status: int) -> None:
+        """Count an answered request. A document that is not there is an answer, not a failure."""
+        duration_ms = (now_us() - request.began_us) / 1_000
+        self.server.metrics.requests(request.route.operation).observe(duration_ms, status >= 400 and status != 404)
+
+    def _handshake_families(self) -> Iterator[Metric]:
+        assert self.handshakes is not None
+        yield CounterMetricFamily("pynori_tls_handshakes_failed", "TLS handshakes that failed.", self.handshakes.failed)
+
+    def count_all(self) -> None:
+        """Bring the counters up to date with what the native halves of the connections have answered."""
+        for connection in self.connections:
+            self._count_native(connection)
+
+    def _count_native(self, connection: Connection) -> None:
+        durations = (*connection.take_durations(), connection.take_query_durations())
+        for operation, (buckets, sum_ms) in zip(("get", "put", "query"), durations, strict=True):
+            if any(buckets):
+                self.server.metrics.requests(operation).add(buckets, sum_ms)
+
+    # ---------------------------------------------------------------- what every answer carries
+
+    def head(self, status: int, content_type: bytes) -> bytes:
+        """Status line and the fields that do not depend on the answer, without Content-Length and the empty line."""
+        head = self._heads.get((status, content_type))
+        if head is None:
+            head = self.bare_head(status) + b"Content-Type: %b\r\n" % content_type
+            self._heads[status, content_type] = head
+        return head
+
+    def bare_head(self, status: int) -> bytes:
+        """The same for an answer that has no body by its nature (204, 304)."""
+        head = self._heads.get((status, b""))
+        if head is None:
+            date = format_datetime(self._clock.now(), usegmt=True)
+            head = status_line(status) + f"Date: {date}\r\nRaven-Server-Version: {SERVER_VERSION}\r\n".encode("ascii")
+            self._heads[status, b""] = head
+        return head
+
+    def freshness(self, request: Request) -> bytes:
+        """Header lines that tell a client that it knows an older topology or configuration than the present one."""
+        if not request.database_name:
+            return b""
+        topology_etag, configuration_etag = self._etags_of(request.database_name)
+        lines = b""
+        if older(request.etag(b"topology-etag"), topology_etag):
+            lines += b"Refresh-Topology: true\r\n"
+        if older(request.etag(b"client-configuration-etag"), configuration_etag):
+            lines += b"Refresh-Client-Configuration: true\r\n"
+        return lines if lines and request.may(Permission.READ) else b""  # they tell that the database exists
+
+    def _etags_of(self, database_name: str) -> tuple[int, int]:
+        """Etags of the topology and of the client configuration, read again when the cluster's state has moved."""
+        state = self.server.state
+        known = self._etags.get(database_name)
+        if known is None or known[0] != state.raft_index:
+            if len(self._etags) >= DATABASES_MAX:
+                self._etags.clear()
+            if not state.records.has(database_name):
+                known = (state.raft_index, -1, -1)
+            else:
+                configuration_etag, _ = state.client_configuration.get(database_name)
+                known = (state.raft_index, state.shapes.database_topology_etag(database_name), configuration_etag)
+            self._etags[database_name] = known
+        return known[1], known[2]
+
+    def wait_for_state(self, request: Request) -> Reply:
+        """Run the request as soon as this node has applied the raft index that the client has seen elsewhere."""
+        wanted = number(request.etag(b"known-raft-index"))
+        if wanted is None or wanted <= self.server.state.raft_index:
+            return request.route.call(request)
+        return self._run_after(request, wanted)
+
+    async def _run_after(self, request: Request, raft_index: int) -> Answer:
+        await self.server.state.wait_for_index(raft_index)
+        return await settle(request.route.call(request))
+
+
+async def listen(server: Server, address: Address, limits: ListenerLimits | None = None) -> Listener:
+    """Serve the API of `server` at an address. Raises: as `sockets.listen`."""
+    if server.secured and not address.is_secure:
+        raise ValueError(f"{address} has no TLS, and the server has a certificate")
+    limits = limits or ListenerLimits()
+    size_bytes = limits.budget_bytes or budget_bytes(server.settings) // BUDGET_PARTS
+    listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
+    listener.unloaded = server.databases.unloaded
+    listener.gates = server.databases.tenants.gates.by_name
+    server.databases.tenants.gates.listeners.append(listener.forget_short_cuts)
+    listener.audit = server.audit
+    await listener.start(address)
+    server.databases.loading.users.append(listener.databases_in_use)
+    return listener
+
+
+def number(text: str | None) -> int | None:
+    """An etag as a number; None for the other texts that clients send, such as "None" and "undefined"."""
+    try:
+        return int(text) if text is not None and len(text) <= 20 else None
+    except ValueError:
+        return None
+
+
+def older(known: str | None, present: int) -> bool:
+    etag = number(known)
+    return etag is not None and etag < present

@@ -1,0 +1,35 @@
+"""The address for probes (`Health.Url`): plain HTTP for balancers and Prometheus, which have no certificate.
+
+It asks nobody who they are, so its router holds only the routes below.
+"""
+
+from __future__ import annotations
+
+from pynori import limits
+from pynori.http.connection.deadlines import ListenerLimits
+from pynori.http.connection.listener import Listener
+from pynori.http.core.router import Router
+from pynori.http.routes import ROUTES
+from pynori.runtime.net.address import Address
+
+QUICK = ("/health/quick", "/livez", "/readyz")
+DETAILS = ("/health", "/metrics")  # they name databases
+
+
+class _ProbeListener(Listener):
+    def __init__(self, main: Listener) -> None:
+        paths = QUICK + DETAILS if main.server.settings.health_details else QUICK
+        router = Router([route for route in ROUTES if route.path in paths])
+        bounds = ListenerLimits(limits.PROBE_CONNECTIONS_MAX, idle_timeout_ms=limits.HEADER_TIMEOUT_MS)
+        super().__init__(main.server, router, bounds)
+        self._main = main
+
+    def count_all(self) -> None:
+        self._main.count_all()
+
+
+async def listen_for_probes(main: Listener, address: Address) -> Listener:
+    """Answer probes about the server behind `main`. Raises: as `sockets.listen`."""
+    listener = _ProbeListener(main)
+    await listener.start(address)
+    return listener

@@ -1,0 +1,679 @@
+"""One HTTP/1.1 connection: bytes in, requests to handlers, answers out in the order of the requests.
+
+Heads and framing are read by httptools (llhttp in its strict mode); limits, bodies, order, back-pressure and closing
+are ours. Requests run one after the other, so pipelined ones see what the earlier ones did. A handler that answers at
+once costs no task; see response.py. The native half, `pynori_core.http`, collects heads. Clients that repeat
+themselves take the ways of short_cuts.py.
+
+Invariants:
+- `current` is the request whose answer is due; `queue` holds later ones, in order. current None => queue empty, unless
+  writing is paused.
+- After `closing` is set nothing more is parsed; what still arrives is thrown away until the peer or a deadline ends it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections import deque
+from collections.abc import AsyncIterator, Iterator
+from typing import Any, NoReturn, Protocol
+
+import httptools
+from pynori_core.http import Moment
+
+from pynori.errors import BadRequest, Overloaded, PynoriError
+from pynori.http.connection.admission import Admission
+from pynori.http.connection.fast_path import ShortCutListener, ShortCuts
+from pynori.http.core.access import ANYBODY, Caller
+from pynori.http.core.body import ZSTD, BodyBroken, BodyStream, BufferedBody
+from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
+from pynori.http.core.head import (
+    BODY_FIELDS,
+    body_coding,
+    can_be_repeated,
+    check_head,
+    head_too_large,
+    is_passed_over,
+    takes_gzip,
+    without_offer,
+)
+from pynori.http.core.intake import hand_over, may_read_on
+from pynori.http.core.request import Body, Request, answering
+from pynori.http.core.response import PACKED, Answer, Deferred, Reply, Response, StreamResponse, Upgrade, field, settle
+from pynori.http.core.shapes import error_response
+from pynori.http.core.stream import close_chunks, gather
+from pynori.limits import (
+    BODY_SHARED_PAUSE_MS,
+    BUDGET_FREE_SIZE_BYTES,
+    COMPRESSED_SIZE_BYTES_MAX,
+    COMPRESSED_SIZE_BYTES_MIN,
+    LEFT_CLIENT_WAIT_MS,
+    PIPELINED_REQUESTS_MAX,
+    REQUEST_HEAD_SIZE_BYTES_MAX,
+    STREAM_CHUNK_SIZE_BYTES,
+)
+from pynori.runtime.net.sockets import peer_has_gone
+from pynori.runtime.scheduling.fair_pool import work_for
+
+# Requests with these need a look at the state of the cluster before or after their handler.
+STATE_FIELDS = frozenset((b"topology-etag", b"client-configuration-etag", b"known-raft-index"))
+LONG_READS = frozenset(("query", "stream", "multi_get"))  # operations of routes
+RESET = b"RESET "
+STAND_IN = b"PATCH "  # as long, so that positions stay true
+JOINED_BODY_SIZE_BYTES_MAX = 64 * 1024  # larger bodies are handed over beside their head instead of copied behind it
+
+log = logging.getLogger("pynori.http")
+
+
+class ConnectionListener(ShortCutListener, Protocol):
+    """The listener, as its connections know it."""
+
+    loop: asyncio.AbstractEventLoop
+    moment: Moment
+    linger_s: float  # how long a closed connection waits for its peer to close too
+
+    def opened(self, connection: Connection) -> None:
+        """Count the connection, or turn it away."""
+
+    def lost(self, connection: Connection) -> None:
+        """Forget the connection."""
+
+    def gave_away(self, transport: asyncio.Transport) -> None:
+        """Keep the transport of a connection that has left HTTP, to close it with the others."""
+
+    def wait_for_state(self, request: Request) -> Reply:
+        """Call the request's route as soon as this node knows what the client knows."""
+
+    def head(self, status: int, content_type: bytes) -> bytes:
+        """Status line and constant fields of an answer with a body."""
+
+    def bare_head(self, status: int) -> bytes:
+        """The same for an answer without a body."""
+
+    def count(self, request: Request, status: int) -> None:
+        """Count an answered request."""
+
+
+class Connection(ShortCuts, asyncio.Protocol):
+    """The protocol object of one accepted socket."""
+
+    listener: ConnectionListener
+
+    def __init__(self, listener: ConnectionListener) -> None:
+        super().__init__(listener.moment)
+        self.listener = listener
+        self.caller: Caller = ANYBODY  # after the first request, only `change_caller` sets it
+
+        # The message that is being parsed.
+        self.parser = httptools.HttpRequestParser(self)
+        self.head_fed = 0  # bytes fed since the head began in an earlier feed
+        self.request: Request | None = None  # its head is complete, its body is not
+        self.buffer: BufferedBody | None = None
+        self.fault: PynoriError | None = None  # why a callback ended the parsing
+        self.continue_due = False  # "100 Continue" has to be sent when the earlier answers are out
+        self.is_reset = False  # the head that is being parsed began with RESET
+        self.head_without_offer = b""  # of a request whose offer of another protocol is passed over
+
+        # Requests on their way to an answer.
+        self.admission = Admission()
+        self.queue = deque[Request]()
+        self.task: asyncio.Task[None] | None = None
+        self.deferred: Deferred | None = None
+
+        # Flow and end.
+        self.write_paused = False
+        self.drained: asyncio.Future[None] | None = None
+        self.reading_paused = False
+        self.paused_at = 0.0
+        self.peer_done = False  # the peer sends no more
+        self.upgrading: Upgrade | None = None  # agreed to; the parser has not come to the end of the request
+        self.upgraded: Request | None = None  # that has asked for it
+        self.behind_upgrade = b""  # what came behind the request that asks for an upgrade
+        self.close_deadline = 0.0
+        self.window_at = 0.0  # begin of the window over which the body's rate is measured, or of the head
+        self.window_size = 0
+
+    # ---------------------------------------------------------------- bytes in
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self.transport = transport
+        self.listener.opened(self)
+
+    def parse(self, data: bytes) -> None:
+        """Feed what has arrived to the parser."""
+        rest = self.feed(data)
+        while self.head_without_offer:
+            head, self.head_without_offer = self.head_without_offer, b""
+            self.parser = httptools.HttpRequestParser(self)
+            self.feed(head)
+            rest = self.feed(rest)
+
+    def feed(self, data: bytes) -> bytes:
+        """The same up to the next head whose offer is passed over; returns what came behind that."""
+        if self.closing or self.last_request:
+            return b""
+        between = not (self.in_head or self.in_body)
+        if between and data.startswith(RESET):
+            # The parser knows the methods of the standards alone; this one begins a message or is refused.
+            data = STAND_IN + data[len(RESET) :]
+            self.is_reset = True
+            between = False
+        if self.in_head:
+            self.head_fed += len(data)
+        before = self.requests
+        try:
+            self.parser.feed_data(data)
+        except httptools.HttpParserUpgrade as upgrade:
+            if self.head_without_offer:
+                return data[upgrade.args[0] :]
+            # The handler decides whether the connection leaves HTTP. If not, this was its last request.
+            self.last_request = True
+            self.behind_upgrade = data[upgrade.args[0] :]
+            if self.upgrading is not None:
+                self.give_away(self.upgrading)
+            else:
+                self.close_if_done()
+            return b""
+        except httptools.HttpParserError as error:
+            self.reject(self.fault or BadRequest(f"malformed HTTP request: {str(error)[:200]}"))
+            return b""
+        if self.buffer is not None and self.buffer.size > BUDGET_FREE_SIZE_BYTES:
+            self.update_reading()
+            if len(data) >= STREAM_CHUNK_SIZE_BYTES:
+                self.give_way()
+        elif self.in_head and self.head_fed > REQUEST_HEAD_SIZE_BYTES_MAX:
+            self.reject(head_too_large("REQUEST_HEAD_SIZE_BYTES_MAX"))
+        elif between and self.requests == before + 1 and not (self.in_head or self.in_body or self.last_request):
+            fields = self.fields
+            if can_be_repeated(fields) and self.parser.get_http_version() == "1.1":
+                self.remember(data, int(fields.get(b"content-length", b"0")))
+                self.native_database = ""
+                self.known_state_fields = not STATE_FIELDS.isdisjoint(fields)
+        return b""
+
+    # ---------------------------------------------------------------- callbacks of the parser; see also Wire
+
+    def head_begun(self) -> None:
+        self.head_fed = 0
+        self.window_at = self.moment.now
+
+    def on_headers_complete(self) -> None:
+        self.in_head = False
+        if b"upgrade" in self.fields and is_passed_over(self.fields):
+            # After an offer the parser takes no body, so another one reads this request.
+            method = self.parser.get_method()
+            self.head_without_offer = without_offer(method, self.target, self.parser.get_http_version(), self.fields)
+            return
+        self.in_body = True
+        self.requests += 1
+        self.window_at = self.moment.now
+        self.window_size = 0
+        version = self.parser.get_http_version()
+        request = self.make_request(version)
+        try:
+            check_head(request, version)
+            if request.route.body is not Body.NONE:
+                request.route.admit(request)  # nothing is read that the caller may not send
+                if self.listener.gates and self.current is None and not self.queue:
+                    self.pass_gate(request)
+            gzip, zstd = takes_gzip(request), body_coding(request) == ZSTD
+        except PynoriError as error:
+            self.stop(error)
+        self.request = request
+        if b"transfer-encoding" in request.fields:
+            # The parser reports the fields behind a chunked body in the same way; they are no part of the head.
+            self.fields = {b"transfer-encoding": b"chunked"}
+        if request.route.body is Body.STREAM:
+            request.stream = BodyStream(gzip, self.update_reading, zstd)
+            self.submit(request)
+        elif not BODY_FIELDS.isdisjoint(request.fields):
+            self.buffer = BufferedBody(request.route.body_size_bytes_max, gzip, zstd)
+        if b"expect" in request.fields and version == "1.1":
+            self.continue_due = True
+            self.send_continue()
+
+    def make_request(self, version: str) -> Request:
+        path, _, query = self.target.decode("latin-1").partition("?")
+        method = "RESET" if self.is_reset else self.parser.get_method().decode("ascii")
+        self.is_reset = False
+        database_name = ""
+        try:
+            route, database_name = self.listener.find(method, path)
+        except PynoriError as error:
+            route = answering(error)
+        if route.multipart is not None:
+            route = route.for_fields(self.fields)
+        request = Request(self.listener, self.caller, method, path, query, self.fields, route, database_name, b"")
+        request.keep_alive = self.parser.should_keep_alive() and version == "1.1"
+        request.state_fields = not STATE_FIELDS.isdisjoint(self.fields)
+        return request
+
+    def on_body(self, data: bytes) -> None:
+        self.window_size += len(data)
+        request = self.request
+        if request is not None and request.stream is not None:
+            request.stream.push(data)
+            if request.stream.full:
+                self.update_reading()
+        elif self.buffer is not None:
+            try:
+                self.buffer.push(data)
+            except PynoriError as error:
+                self.stop(error)
+
+    def on_message_complete(self) -> None:
+        self.in_body = False
+        self.continue_due = False
+        request, self.request = self.request, None
+        if request is None:
+            return
+        if request.stream is not None:
+            request.stream.end()
+            return
+        if self.buffer is not None:
+            hand_over(request, self.buffer)
+            self.buffer = None
+        self.submit(request)
+
+    def refuse_head(self, limit: str) -> None:
+        self.stop(head_too_large(limit))
+
+    def refuse_twice(self, name: bytes) -> None:
+        self.stop(BadRequest(f"the header field '{name.decode('latin-1')}' is given twice"))
+
+    def stop(self, error: PynoriError) -> NoReturn:
+        """End the parsing from inside a callback."""
+        self.fault = error
+        raise error
+
+    def reject(self, error: PynoriError) -> None:
+        """Refuse the bytes that came: answer with the error, after the earlier answers, and close."""
+        request, self.request = self.request, None
+        self.in_head = self.in_body = False
+        self.known_size = 0
+        if request is not None and request.stream is not None:
+            # Its handler is at work or next in line; it meets the error where it reads, and answers it.
+            request.stream.fail(error)
+            request.keep_alive = False
+            self.last_request = True
+            return
+        self.buffer = None
+        if request is not None:
+            request.release()
+        path = self.target.decode("latin-1").partition("?")[0]
+        refusal = Request(self.listener, self.caller, "", path, "", {}, answering(error), "", b"")
+        refusal.keep_alive = False
+        refusal.unread = True
+        self.submit(refusal)
+        self.last_request = True
+
+    # ---------------------------------------------------------------- requests to answers
+
+    def submit(self, request: Request) -> None:
+        if self.current is None and not self.queue and not self.write_paused:
+            self.start(request)
+        else:
+            self.queue.append(request)
+            self.update_reading()
+
+    def change_caller(self, caller: Caller) -> bool:
+        """Go on with other permissions. False: a request under way has lost some, so the connection must end."""
+        before, self.caller = self.caller, caller
+        self.forget_short_cuts()
+        under_way = [each for each in (self.current, self.upgraded) if isinstance(each, Request)]
+        for request in (*under_way, self.request, *self.queue):
+            if request is not None:
+                request.caller = caller
+        return all(caller.held(each.database_name) >= before.held(each.database_name) for each in under_way)
+
+    def start(self, request: Request) -> None:
+        """Call the handler; answer at once when it has an answer at once."""
+        reply: Reply
+        try:
+            if self.listener.gates:
+                self.pass_gate(request)
+            reply = self.listener.wait_for_state(request) if request.state_fields else request.route.call(request)
+        except Exception as error:
+            reply = error_response(error, request.url)
+        if isinstance(reply, Response):
+            self.respond(request, reply)
+            return
+        if isinstance(reply, Upgrade):
+            self.upgrade(request, reply)
+            return
+        self.current = request
+        if isinstance(reply, Deferred):
+            self.deferred = reply
+            reply.future.add_done_callback(self.on_deferred)
+        else:
+            self.task = self.listener.loop.create_task(self.run(request, reply))
+
+    def pass_gate(self, request: Request) -> None:
+        """Raises: Overloaded at a limit of the request's database."""
+        if self.transport is not None:
+            self.admission.enter(self.listener.gates, self, self.transport, request)
+
+    def on_deferred(self, future: asyncio.Future[Any]) -> None:
+        request, deferred = self.current, self.deferred
+        self.deferred = None
+        if request is None or deferred is None or self.transport is None:
+            if not future.cancelled():
+                future.exception()  # nobody is left to be told
+            return
+        try:
+            response = deferred.render(future.result())
+        except (Exception, asyncio.CancelledError) as error:
+            response = error_response(error, request.url)
+        self.current = None
+        self.respond(request, response)
+        self.advance()
+
+    async def run(self, request: Request, reply: Reply) -> None:
+        """The task of a request whose handler has to wait, or whose answer is a stream."""
+        answer: Answer
+        work_for(request.database_name)
+        try:
+            answer = await settle(reply)
+        except Exception as error:
+            answer = error_response(error, request.url)
+        if isinstance(answer, StreamResponse):
+            await self.send_stream(request, answer)
+            request.release()
+        elif isinstance(answer, Upgrade):
+            self.task = None
+            self.current = None
+            self.upgrade(request, answer)
+            return
+        else:
+            self.respond(request, answer)
+        self.task = None
+        self.current = None
+        self.advance()
+
+    def advance(self) -> None:
+        """Run what waits, and continue reading when there is room again."""
+        while self.queue and self.current is None and not self.write_paused and not self.closing:
+            self.start(self.queue.popleft())
+        self.close_if_done()
+        if not self.closing:
+            self.send_continue()
+            self.update_reading()
+
+    def respond(self, request: Request, response: Response) -> None:
+        """Write one whole answer."""
+        if request.claim is not None:
+            request.release()
+        transport = self.transport
+        if transport is None or self.closing:
+            return
+        listener = self.listener
+        status = response.status
+        body = response.body
+        fields = response.fields
+        if request.state_fields:
+            fields += listener.freshness(request)
+        if COMPRESSED_SIZE_BYTES_MIN <= len(body) <= COMPRESSED_SIZE_BYTES_MAX and (coding := answer_coding(request)):
+            body = compress(body, coding)
+            fields += coding_fields(coding)
+        close = response.close or not request.keep_alive or self.moment.draining
+        unread = request.unread or (request.stream is not None and not request.stream.ended)
+        if close or unread:
+            close = True
+            fields += b"Connection: close\r\n"
+        if status in (204, 304):
+            transport.write(listener.bare_head(status) + fields + b"\r\n")
+        else:
+            head = listener.head(status, response.content_type)
+            if request.route.method == "HEAD":
+                head = b"%b%b\r\n" % (head, fields)  # its handler does not know how long the body of a GET is
+            else:
+                head = b"%bContent-Length: %d\r\n%b\r\n" % (head, len(body), fields)
+            if request.method == "HEAD":
+                transport.write(head)
+            elif len(body) <= JOINED_BODY_SIZE_BYTES_MAX:
+                transport.write(head + body)
+            else:
+                transport.writelines((head, body))
+        self.active_at = self.moment.now
+        if request.route.operation:
+            listener.count(request, status)
+        if close:
+            self.close(linger=True)
+
+    async def send_stream(self, request: Request, response: StreamResponse) -> None:
+        """Write an answer that is made while it is sent."""
+        transport = self.transport
+        if transport is None or self.closing:
+            await close_chunks(response.chunks)
+            return
+        listener = self.listener
+        chunked = request.keep_alive and response.size_bytes is None
+        close = not request.keep_alive or self.moment.draining or request.unread
+        fields = response.fields
+        if request.state_fields:
+            fields += listener.freshness(request)
+        coding = b""
+        if response.size_bytes is not None:
+            fields += b"Content-Length: %d\r\n" % response.size_bytes
+        elif response.content_type != PACKED and (coding := answer_coding(request)):
+            fields += coding_fields(coding)
+        if chunked:
+            fields += b"Transfer-Encoding: chunked\r\n"
+        if close:
+            fields += b"Connection: close\r\n"
+        transport.write(listener.head(response.status, response.content_type) + fields + b"\r\n")
+        if request.method == "HEAD":
+            await close_chunks(response.chunks)
+        elif not await self.send_chunks(response.chunks, chunked, coding):
+            return
+        if self.transport is not None:
+            if chunked and request.method != "HEAD":
+                self.transport.write(b"0\r\n\r\n")
+            self.active_at = self.moment.now
+            if request.route.operation:
+                listener.count(request, response.status)
+            if close:
+                self.close(linger=True)
+
+    async def send_chunks(
+        self, chunks: Iterator[bytes] | AsyncIterator[bytes], chunked: bool, coding: bytes = b""
+    ) -> bool:
+        """Write all pieces, no faster than the client reads; False when the connection ended before they did.
+
+        The status is out: a failure can only end the connection.
+        """
+        try:
+            async for piece in compress_chunks(gather(chunks), coding) if coding else gather(chunks):
+                transport = self.transport
+                if transport is None:
+                    return False
+                transport.writelines((b"%x\r\n" % len(piece), piece, b"\r\n") if chunked else (piece,))
+                if self.write_paused:
+                    await self.drain()
+                else:
+                    await asyncio.sleep(0)  # other connections have their turn between two chunks
+            return self.transport is not None
+        except asyncio.CancelledError:
+            raise
+        except Exception:
+            log.exception("a streamed answer failed after its first byte")
+            self.abort()
+            return False
+        finally:
+            await close_chunks(chunks)
+
+    def upgrade(self, request: Request, upgrade: Upgrade) -> None:
+        """Leave HTTP once the parser knows where the request ends. A request that asked for no upgrade gets a 426."""
+        self.upgraded = request
+        if request.fields.get(b"upgrade", b"").lower() != upgrade.name.encode("ascii"):
+            fields = field("Upgrade", upgrade.name)
+            self.respond(request, Response(426, b"", fields, close=True))
+        elif self.last_request:
+            self.give_away(upgrade)
+        else:
+            self.upgrading = upgrade
+
+    def give_away(self, upgrade: Upgrade) -> None:
+        """Hand the socket to another protocol."""
+        transport = self.transport
+        if transport is None or self.closing:
+            return
+        lines = b"Connection: Upgrade\r\n" + field("Upgrade", upgrade.name) + upgrade.fields
+        transport.write(self.listener.bare_head(101) + lines + b"\r\n")
+        if self.reading_paused:
+            self.reading_paused = False
+            transport.resume_reading()
+        protocol, rest = upgrade.protocol, self.behind_upgrade
+        self.upgrading = None
+        self.transport = None
+        self.closing = True
+        self.listener.lost(self)
+        self.listener.gave_away(transport)
+        transport.set_protocol(protocol)
+        protocol.connection_made(transport)
+        if rest:
+            protocol.data_received(rest)
+
+    def send_continue(self) -> None:
+        if self.continue_due and self.transport is not None and not self.queue:
+            stream = self.request.stream if self.request is not None else None
+            if self.current is None or (stream is not None and self.current is self.request):
+                self.continue_due = False
+                self.transport.write(b"HTTP/1.1 100 Continue\r\n\r\n")
+
+    # ---------------------------------------------------------------- flow
+
+    def pause_writing(self) -> None:
+        self.write_paused = True
+        self.update_reading()
+
+    def resume_writing(self) -> None:
+        self.write_paused = False
+        self.active_at = self.moment.now
+        if self.drained is not None and not self.drained.done():
+            self.drained.set_result(None)
+        self.advance()
+
+    async def drain(self) -> None:
+        """Wait until the socket takes more. Returns at once when it does."""
+        if self.write_paused and self.transport is not None:
+            self.drained = self.listener.loop.create_future()
+            await self.drained
+            self.drained = None
+
+    def give_way(self) -> None:
+        """Read on after the other connections. The event loop would take up to 8 MB from this one in a row."""
+        if self.transport is not None and not (self.reading_paused or self.closing or self.transport.is_closing()):
+            self.reading_paused = True
+            self.paused_at = self.moment.now
+            self.transport.pause_reading()
+            pause_ms = BODY_SHARED_PAUSE_MS if self.listener.server.turns.is_shared else 0
+            self.listener.loop.call_later(pause_ms / 1_000, self.update_reading)
+
+    def update_reading(self) -> None:
+        """Read from the socket only while there is room for what it brings."""
+        if self.transport is None or self.closing or self.transport.is_closing():
+            return
+        stream = self.request.stream if self.request is not None else None
+        pause = self.write_paused or len(self.queue) >= PIPELINED_REQUESTS_MAX or (stream is not None and stream.full)
+        if not pause and self.request is not None and self.buffer is not None:
+            is_next = not self.queue and not isinstance(self.current, Request)  # a native write claims nothing
+            try:
+                pause = not may_read_on(self.request, self.buffer, is_next, self.update_reading)
+            except Overloaded as error:
+                self.reject(error)
+                return
+        if pause and not self.reading_paused:
+            self.reading_paused = True
+            self.paused_at = self.moment.now
+            self.transport.pause_reading()
+        elif not pause and self.reading_paused:
+            self.reading_paused = False
+            self.window_at = self.moment.now
+            self.window_size = 0
+            self.transport.resume_reading()
+
+    # ---------------------------------------------------------------- the end
+
+    @property
+    def idle(self) -> bool:
+        return self.current is None and not self.queue and not self.in_head and not self.in_body
+
+    @property
+    def is_at_work(self) -> bool:
+        return not self.closing and (self.current is not None or self.in_body or self.write_paused)
+
+    def close_if_done(self) -> None:
+        if self.last_request and self.current is None and not self.queue:
+            self.close(linger=True)
+
+    def close(self, linger: bool) -> None:
+        """Close the connection after what is written.
+
+        linger: read on for a while until the peer closes too. A peer that still sends would get a reset, which discards
+        the answer that it has not read.
+        """
+        transport = self.transport
+        if transport is None or self.closing:
+            return
+        self.closing = True
+        self.drop_requests()
+        if linger and not self.peer_done and transport.can_write_eof():
+            self.close_deadline = self.moment.now + self.listener.linger_s
+            if self.reading_paused:
+                self.reading_paused = False
+                transport.resume_reading()
+            transport.write_eof()
+        else:
+            transport.close()
+
+    def abort(self) -> None:
+        if self.transport is not None:
+            self.transport.abort()
+
+    def eof_received(self) -> bool:
+        """The peer sends no more. Answers that are due still go out."""
+        stream = self.request.stream if self.request is not None else None
+        self.peer_done = True
+        if self.closing:
+            return False
+        if stream is not None:
+            stream.fail(BodyBroken("the request body ended before its announced end"))
+        self.last_request = True
+        if isinstance(self.current, Request) and self.current.route.operation in LONG_READS:
+            self.listener.loop.call_later(LEFT_CLIENT_WAIT_MS / 1_000, self.look_for_peer, self.current, True)
+        return self.current is not None or bool(self.queue)
+
+    def look_for_peer(self, request: Request, first: bool) -> None:
+        """End a long read if its client has gone, and has not just stopped sending."""
+        if self.current is not request or self.transport is None:
+            return
+        if peer_has_gone(self.transport, probe=first):
+            self.abort()
+        else:
+            self.listener.loop.call_later(LEFT_CLIENT_WAIT_MS / 1_000, self.look_for_peer, request, False)
+
+    def connection_lost(self, failure: Exception | None) -> None:
+        self.transport = None
+        self.closing = True
+        self.listener.lost(self)
+        if self.request is not None and self.request.stream is not None:
+            self.request.stream.fail(BodyBroken("the connection was lost before the request's end"))
+        if self.drained is not None and not self.drained.done():
+            self.drained.set_result(None)
+        if self.task is not None:
+            self.task.cancel()
+        self.drop_requests()
+
+    def drop_requests(self) -> None:
+        """Forget the requests that get no answer. One that is at work keeps its claim until the work has ended."""
+        current = self.current
+        work = self.task or (self.deferred.future if self.deferred else None)
+        if work is not None and isinstance(current, Request):
+            work.add_done_callback(lambda _: current.release())
+        for request in (self.request, *self.queue):
+            if request is not None and request is not current:
+                request.release()
+        self.buffer = None
+        self.queue.clear()

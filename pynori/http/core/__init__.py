@@ -1,0 +1,1 @@
+"""Requests, responses, bodies, routing and permissions: what every handler uses."""

@@ -1,0 +1,59 @@
+"""Compressed answers: the coding that a request's Accept-Encoding asks for, applied to a body or to a stream.
+
+Compression runs on the event loop, so it uses the fastest level and takes a bounded piece at a time.
+"""
+
+from __future__ import annotations
+
+import re
+import zlib
+from collections.abc import AsyncIterator
+from functools import lru_cache
+
+from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
+from pynori.http.core.request import Request
+from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX
+from pynori.runtime.zstd import zstd
+
+LEVEL = 1
+OFFER = re.compile(rb"([a-z*]+)(?:\s*;\s*q=([01](?:\.[0-9]*)?))?")
+
+
+def answer_coding(request: Request) -> bytes:
+    """The coding for the answer to a request; b"": none."""
+    accepted = request.fields.get(b"accept-encoding")
+    return accepted_coding(accepted) if accepted and request.server.settings.compress_responses else b""
+
+
+@lru_cache(ACCEPT_ENCODINGS_CACHED)
+def accepted_coding(accept_encoding: bytes) -> bytes:
+    """The coding with the highest weight in the field, zstd before gzip; b"" for an answer as it is."""
+    offers = (OFFER.fullmatch(offer.strip()) for offer in accept_encoding.lower().split(b","))
+    weights = {offer[1]: float(offer[2] or 1) for offer in offers if offer}
+    weights.setdefault(GZIP, weights.get(b"*", 0))
+    weights.setdefault(ZSTD, 0)
+    best = ZSTD if weights[ZSTD] >= weights[GZIP] else GZIP
+    return best if weights[best] > 0 and weights[best] >= weights.get(b"identity", 0) else b""
+
+
+def coding_fields(coding: bytes) -> bytes:
+    """The header lines of a compressed answer."""
+    return b"Content-Encoding: %b\r\nVary: Accept-Encoding\r\n" % coding
+
+
+def compress(body: bytes, coding: bytes) -> bytes:
+    return zstd.compress(body, LEVEL) if coding == ZSTD else zlib.compress(body, LEVEL, GZIP_WINDOW_BITS)
+
+
+async def compress_chunks(chunks: AsyncIterator[bytes], coding: bytes) -> AsyncIterator[bytes]:
+    """One compressed stream, flushed after each chunk so that the client can read all that it has received."""
+    encoder = zstd.ZstdCompressor(LEVEL) if coding == ZSTD else zlib.compressobj(LEVEL, wbits=GZIP_WINDOW_BITS)
+    async for chunk in chunks:
+        for offset in range(0, len(chunk), COMPRESSED_SIZE_BYTES_MAX):
+            piece = chunk[offset : offset + COMPRESSED_SIZE_BYTES_MAX]
+            if isinstance(encoder, zstd.ZstdCompressor):
+                yield encoder.compress(piece, zstd.ZstdCompressor.FLUSH_BLOCK)
+            else:
+                yield encoder.compress(piece) + encoder.flush(zlib.Z_SYNC_FLUSH)
+    if end := encoder.flush():
+        yield end

@@ -1,0 +1,88 @@
+"""What a request head must be before anything acts on it: checks beyond llhttp's, and refusals.
+
+Each thing that is refused here is one that two readers of the same bytes could take for two different requests.
+"""
+
+from __future__ import annotations
+
+import re
+
+from pynori import limits
+from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
+from pynori.http.core.body import GZIP, ZSTD, body_too_large
+from pynori.http.core.request import Body, Request
+from pynori.runtime.net.channel import UPGRADE
+
+WEBSOCKET = "websocket"
+HOST = re.compile(rb"[A-Za-z0-9._~%!$&'()*+,;=\[\]:-]+")
+BODY_FIELDS = frozenset((b"content-length", b"transfer-encoding"))
+# Fields that make a head one of a kind: its bytes are not worth remembering, or must be looked at each time.
+UNUSUAL_FIELDS = frozenset((b"transfer-encoding", b"content-encoding", b"expect", b"upgrade", b"origin"))
+
+
+def check_head(request: Request, version: str) -> None:
+    """Refuse heads that llhttp accepts and this server does not. Raises: BadRequest, Forbidden."""
+    fields = request.fields
+    if version not in ("1.0", "1.1"):
+        raise BadRequest(f"the server speaks HTTP 1.0 and 1.1, not {version}")
+    if not request.path.startswith("/"):
+        raise BadRequest("the request target must be a path that begins with '/'")
+    url = request.url
+    if "#" in url or not url.isascii():
+        raise BadRequest("the request target holds a character that must be percent-encoded")
+    coding = fields.get(b"transfer-encoding")
+    if coding is not None and (coding.lower() != b"chunked" or version == "1.0"):
+        raise BadRequest("Transfer-Encoding must be 'chunked', with HTTP/1.1")
+    host = fields.get(b"host")
+    if version == "1.1" and not host:
+        raise BadRequest("the header field 'Host' is missing")
+    if host is not None and not HOST.fullmatch(host):
+        raise BadRequest("the header field 'Host' is not a host name with an optional port")
+    if fields.get(b"expect", b"100-continue").lower() != b"100-continue":
+        raise BadRequest("the header field 'Expect' may only be '100-continue'")
+    origin = fields.get(b"origin")
+    reads = request.method in ("GET", "HEAD") and b"upgrade" not in fields
+    if origin is not None and not reads and origin.partition(b"://")[2] != host:
+        # This holds without TLS too. A secured server also refuses the reads of such a page: origins.py.
+        request.refuse("a page of another origin may not change anything on this server")
+
+
+def takes_gzip(request: Request) -> bool:
+    """Refuse a body that the route does not take before a byte of it is read; tell whether it is gzip."""
+    length = request.fields.get(b"content-length")
+    route = request.route
+    if length is not None and route.body is not Body.STREAM and int(length) > route.body_size_bytes_max:
+        raise body_too_large(route.body_size_bytes_max)
+    return body_coding(request) == GZIP
+
+
+def body_coding(request: Request) -> bytes:
+    """The Content-Encoding in lower case. Raises: UnsupportedEncoding."""
+    coding = request.fields.get(b"content-encoding", b"identity").lower()
+    if coding not in (b"identity", ZSTD, GZIP):
+        name = coding.decode("latin-1")[:40]
+        raise UnsupportedEncoding(f"the server does not know the Content-Encoding '{name}', only zstd and gzip")
+    return coding
+
+
+def is_passed_over(fields: dict[bytes, bytes]) -> bool:
+    """Whether an offer of another protocol is none for this server, such as that of HTTP/2 by Java's client."""
+    offered = fields[b"upgrade"].decode("latin-1").lower()
+    return offered not in (UPGRADE, WEBSOCKET) or not BODY_FIELDS.isdisjoint(fields)
+
+
+def without_offer(method: bytes, target: bytes, version: str, fields: dict[bytes, bytes]) -> bytes:
+    """The same head without its field Upgrade."""
+    lines = b"".join(b"%b: %b\r\n" % (name, value) for name, value in fields.items() if name != b"upgrade")
+    return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode("ascii"), lines)
+
+
+def can_be_repeated(fields: dict[bytes, bytes]) -> bool:
+    """Whether a head with these fields says nothing but what the same bytes would say again."""
+    if not UNUSUAL_FIELDS.isdisjoint(fields):
+        return False
+    return fields.get(b"connection", b"keep-alive").lower() == b"keep-alive"
+
+
+def head_too_large(name: str) -> LimitExceeded:
+    return LimitExceeded(f"the request head exceeds {name} ({getattr(limits, name)})")

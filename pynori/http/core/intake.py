@@ -1,0 +1,91 @@
+"""Takes in a body that its handler needs as a whole, within the budget for bodies.
+
+A small body claims nothing. A larger one claims its bytes as they arrive, and keeps them until it is answered. It
+begins to claim when the earlier requests of its connection are answered, for these may wait for the same budget.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+from collections.abc import Awaitable, Callable, Iterator
+from dataclasses import replace
+from functools import partial
+from itertools import chain
+
+from pynori.errors import PynoriError
+from pynori.http.core.body import BufferedBody
+from pynori.http.core.body_values import counted, values_of
+from pynori.http.core.request import Body, Request, Route, answering
+from pynori.http.core.response import Answer, settle
+from pynori.limits import BODY_VALUE_SIZE_BYTES, BUDGET_FREE_SIZE_BYTES, LOOP_BODY_SIZE_BYTES_MAX, MIB
+from pynori.runtime.scheduling.memory_budget import Claim
+
+JOINED_SIZE_BYTES_MAX = 2 * MIB  # on the event loop
+
+
+def claim_of(request: Request) -> Claim:
+    """The request's part of the budget for bodies. Its connection releases it."""
+    if request.claim is None:
+        request.claim = Claim(request.listener.bodies, request.database_name)
+    return request.claim
+
+
+def may_read_on(request: Request, buffer: BufferedBody, is_next: bool, wake: Callable[[], None]) -> bool:
+    """Claim what has arrived; False: the connection has to pause. Raises: Overloaded."""
+    return buffer.size <= BUDGET_FREE_SIZE_BYTES or (is_next and claim_of(request).ask(buffer.size, wake))
+
+
+def hand_over(request: Request, buffer: BufferedBody) -> None:
+    """Give a request its complete body. A large one is joined or decompressed, and read, when its turn comes."""
+    if not buffer.is_compressed:
+        if buffer.size > (LOOP_BODY_SIZE_BYTES_MAX if request.route.reads_values else JOINED_SIZE_BYTES_MAX):
+            request.route = preparing(request.route, partial(joined, [buffer]))
+        else:
+            request.body = buffer.take()
+        return
+    pieces, body = buffer.pieces(), b""
+    try:
+        for piece in pieces:
+            body += piece
+            if len(body) > BUDGET_FREE_SIZE_BYTES:
+                request.route = preparing(request.route, partial(decompressed, chain([body], pieces), buffer.size))
+                return
+    except PynoriError as error:
+        request.route = answering(error)
+    request.body = body
+
+
+def preparing(route: Route, make_body: Callable[[Request], Awaitable[bytes]]) -> Route:
+    """The route that makes the body before it calls `route`. Like a stream, it runs once."""
+
+    async def handler(request: Request) -> Answer:
+        request.route, request.body = route, await make_body(request)
+        await read_values(request, claim_of(request))
+        return await settle(route.call(request))
+
+    return replace(route, handler=handler, body=Body.STREAM)
+
+
+async def joined(buffers: list[BufferedBody], request: Request) -> bytes:
+    """Takes the one buffer out of its list, so that the route does not keep it."""
+    return await asyncio.to_thread(buffers.pop().take)
+
+
+async def decompressed(pieces: Iterator[bytes], compressed_bytes: int, request: Request) -> bytes:
+    with io.BytesIO() as body:
+        for piece in pieces:
+            body.write(piece)
+            await claim_of(request).hold(compressed_bytes + body.tell())
+            await asyncio.sleep(0)
+        return body.getvalue()
+
+
+async def read_values(request: Request, claim: Claim | None = None) -> None:
+    """Have a thread make the values of a long body, if the route reads them. claim: has to hold them first."""
+    body = request.body
+    if request.route.reads_values and len(body) > LOOP_BODY_SIZE_BYTES_MAX:
+        count = await asyncio.to_thread(counted, body)
+        if claim is not None:
+            await claim.hold(2 * len(body) + count * BODY_VALUE_SIZE_BYTES, is_held=False)
+        request.values = await asyncio.to_thread(values_of, body)

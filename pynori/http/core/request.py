@@ -1,0 +1,491 @@
+"""One request as handlers see it, and the route that leads it to its handler.
+
+`Route.call` is the only way to a handler: it asks whether the caller holds the route's permission. A connection calls
+it for each request, a multi-get for each request inside it. A refusal may come from a state that is behind the
+cluster's: then the handler is called again once this node has caught up, so that a client may go from node to node.
+A request for a database that is unloaded waits until it is loaded.
+
+Query strings arrive in strange forms from the official clients (a leading `&`, a second `?`, keys without a value, keys
+repeated, keys in any case, keys with a stray blank): `parse_query` takes them all and never fails on form, only on
+bytes that are not UTF-8. Names of header fields are lower-case bytes, as the protocol hands them over.
+
+A browser sends its client certificate whichever page asks. It also says who asks, in `Sec-Fetch-Site` and in `Origin`,
+which no page can forge. Other clients send neither, or name the server itself.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Collection, Coroutine
+from dataclasses import dataclass, replace
+from enum import Enum
+from functools import partial
+from hashlib import sha256
+from types import CoroutineType
+from typing import Any, NoReturn, Protocol, TypeVar
+from unicodedata import normalize
+from urllib.parse import unquote_to_bytes
+
+import msgspec
+from pynori_core.base import let_go
+from pynori_core.http import now_us
+
+from pynori.errors import (
+    BadRequest,
+    DatabaseDisabled,
+    DatabaseDoesNotExist,
+    DatabaseNotLoaded,
+    DatabaseNotRelevant,
+    Forbidden,
+    InvalidArgument,
+    OperationFailed,
+    PynoriError,
+)
+from pynori.http.core.access import ANYBODY, Caller, Permission
+from pynori.http.core.audit import AuditLine
+from pynori.http.core.body import BodyStream
+from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
+from pynori.http.core.response import Answer, Reply, Response, settle
+from pynori.limits import REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
+from pynori.runtime.net.address import at_host
+from pynori.runtime.scheduling.memory_budget import Budget, Claim
+from pynori.server.base.operations import Operation, Operations
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.security.audit import AuditLog
+from pynori.server.server import Server
+
+OWN_SITES = (b"same-origin", b"none")  # none: the user has typed the address
+PAGES = ("/", "/studio", "/studio/{file}")  # paths of routes; a link may lead there from anywhere
+
+
+def is_cross_site(fields: dict[bytes, bytes], route_path: str) -> bool:
+    """Whether a request with these header fields has to be refused."""
+    if fields.get(b"sec-fetch-site", b"none") not in OWN_SITES:
+        return not (route_path in PAGES and fields.get(b"sec-fetch-dest") == b"document")
+    origin = fields.get(b"origin")
+    return origin is not None and _plain(origin) != _plain(b"https://" + fields.get(b"host", b""))
+
+
+def _plain(origin: bytes) -> bytes:
+    return origin.lower().removesuffix(b":443")
+
+
+Form = TypeVar("Form")
+Query = dict[str, list[str]]
+Handler = Callable[["Request"], Reply]
+
+REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
+TRUE_WORDS = frozenset(("true", "1", "yes"))
+FALSE_WORDS = frozenset(("false", "0", "no", ""))
+# Raised before a request changes anything, by what this node knows of the cluster's state.
+NOT_SERVED_HERE = (DatabaseDoesNotExist, DatabaseNotRelevant, DatabaseDisabled)
+REFUSED = (BadRequest, OperationFailed)  # the same where a request is about that state
+
+
+def decode_percent(text: str) -> str:
+    """Percent-decode as UTF-8. Raises InvalidArgument when the bytes are not UTF-8."""
+    try:
+        return unquote_to_bytes(text).decode("utf-8")
+    except UnicodeDecodeError:
+        raise InvalidArgument(f"the percent-encoded text '{text}' is not UTF-8") from None
+
+
+def one_spelling(database_name: str) -> str:
+    """The name with each accent joined to its letter: some systems send the two apart, and mean the same name."""
+    return database_name if database_name.isascii() else normalize("NFC", database_name)
+
+
+def parse_query(text: str) -> Query:
+    """The query string (without its first `?`) as lower-case keys with their values in order."""
+    query: Query = {}
+    for pair in text.split("&"):
+        key, _, value = pair.partition("=")
+        if "+" in value:
+            value = value.replace("+", " ")
+        if "%" in value:
+            value = decode_percent(value)
+        if "%" in key:
+            key = decode_percent(key)
+        key = key.strip("? +").lower()
+        if not key:
+            continue
+        if key in query:
+            query[key].append(value)
+        else:
+            query[key] = [value]
+    return query
+
+
+class Body(Enum):
+    """How the request's body reaches the handler."""
+
+    NONE = "none"  # there is none to read; a small one is passed over
+    WHOLE = "whole"  # collected before the handler is called
+    STREAM = "stream"  # read by the handler while it arrives
+
+
+@dataclass(frozen=True, slots=True)
+class Route:
+    """One row of the table of routes."""
+
+    method: str
+    path: str
+    handler: Handler  # run by `call` alone
+    permission: Permission
+    body: Body = Body.NONE
+    body_size_bytes_max: int = UNREAD_BODY_SIZE_BYTES_MAX
+    operation: str = ""  # under which its requests are counted; "": not at all
+    by_id: bool = False  # `?id=X` alone reads or writes one document: the native half of a connection may run it
+    multipart: Handler | None = None  # takes the place of `handler` for a body in parts, which it reads as a stream
+    is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
+    reads_values: bool = False  # its handler asks for `Request.json`, so a thread reads a long body beforehand
+    loads: bool = True  # an idle database is loaded first; else only when the handler asks for it
+
+    def __post_init__(self) -> None:
+        if self.permission >= Permission.DATABASE_ADMIN and self.method != "GET":
+            object.__setattr__(self, "is_audited", True)
+
+    def for_fields(self, fields: dict[bytes, bytes]) -> Route:
+        """The route of a request with these header fields."""
+        if self.multipart is None or fields.get(b"content-type", b"")[:10].lower() != b"multipart/":
+            return self
+        return replace(self, handler=self.multipart, body=Body.STREAM)
+
+    def call(self, request: Request) -> Reply:
+        """Run the handler. Raises: Forbidden as `admit`, and what the handler raises."""
+        if request.caller is not ANYBODY:
+            self.admit(request)
+            if self.is_audited and request.audit_line is None and (line := request.begin_audit()):
+                return line.follow(partial(self._run, request))
+        return self._run(request)
+
+    def _run(self, request: Request) -> Reply:
+        unloaded = request.listener.unloaded
+        if unloaded and self.loads and request.database_name.lower() in unloaded:
+            return self._watch(request, self._call_loaded(request, request.database_name))
+        try:
+            reply = self.handler(request)
+        except DatabaseNotLoaded as error:  # one that the request names elsewhere than in its path
+            return self._call_loaded(request, error.name)
+        except PynoriError as error:
+            if not self._may_be_behind(error):
+                raise
+            return self._call_again(request, error)
+        if isinstance(reply, Response):
+            is_missing = reply.status == 404 and self._is_about_state
+            return self._call_again(request, reply) if is_missing else reply
+        return self._watch(request, reply) if isinstance(reply, CoroutineType) else reply
+
+    @property
+    def _is_about_state(self) -> bool:
+        """Whether the route is about databases and their definitions, not about documents."""
+        return not self.operation and self.permission is not Permission.NONE
+
+    def _may_be_behind(self, error: PynoriError) -> bool:
+        """Whether a node that knows more of the cluster's state might not raise this."""
+        if self.body is Body.STREAM:
+            return False  # it can be read once
+        return isinstance(error, NOT_SERVED_HERE) or (self._is_about_state and isinstance(error, REFUSED))
+
+    async def _watch(self, request: Request, reply: Coroutine[Any, Any, Answer]) -> Answer:
+        try:
+            return await reply
+        except PynoriError as error:
+            if not self._may_be_behind(error):
+                raise
+            refusal = error
+        return await self._call_again(request, refusal)
+
+    async def _call_loaded(self, request: Request, database_name: str) -> Answer:
+        await request.server.databases.loading.load(database_name)
+        return await settle(self.handler(request))
+
+    async def _call_again(self, request: Request, refusal: PynoriError | Response) -> Answer:
+        """Run the handler again if this node was behind the cluster when it refused; else the refusal holds."""
+        if await request.server.databases.catch_up(request.database_name):
+            return await self._call_loaded(request, request.database_name)
+        if isinstance(refusal, PynoriError):
+            raise refusal
+        return refusal
+
+    def admit(self, request: Request) -> None:
+        """Raises: Forbidden when the caller lacks the route's permission, or the page of another site asks."""
+        if request.caller.thumbprint and is_cross_site(request.fields, self.path):
+            request.refuse("the page of another site has sent this request, as 'Origin' or 'Sec-Fetch-Site' shows")
+        request.require(self.permission)
+
+
+def whole(
+    method: str, path: str, handler: Handler, permission: Permission, operation: str = "", by_id: bool = False
+) -> Route:
+    """A route whose body is read as a whole, and becomes JSON values."""
+    return replace(raw(method, path, handler, permission, operation, by_id), reads_values=True)
+
+
+def raw(
+    method: str, path: str, handler: Handler, permission: Permission, operation: str = "", by_id: bool = False
+) -> Route:
+    """A route whose body is read as a whole, and whose handler has its own way to decode it."""
+    return Route(method, path, handler, permission, Body.WHOLE, REQUEST_BODY_SIZE_BYTES_MAX, operation, by_id)
+
+
+def audited(route: Route) -> Route:
+    """The route with each of its requests in the audit log."""
+    return replace(route, is_audited=True)
+
+
+def answering(error: PynoriError) -> Route:
+    """The route of a request that has none: it answers with this error."""
+
+    def refuse(request: Request) -> Reply:
+        raise error
+
+    return Route("", "", refuse, Permission.NONE)
+
+
+class RequestListener(Protocol):
+    """The listener that requests come in by, as their handlers know it."""
+
+    server: Server
+    routes: tuple[Route, ...]
+    unloaded: Collection[str]  # the lower-case names of the databases that a request has to load first
+    audit: AuditLog | None
+    bodies: Budget
+    answers: Budget
+
+    def find(self, method: str, path: str) -> tuple[Route, str]:
+        """The route, and the name of the database in the path. Raises: RouteNotFound."""
+
+    def freeze(self) -> None:
+        """Hear no more requests."""
+
+    def count_all(self) -> None:
+        """Bring the counters of requests up to date."""
+
+
+class Request:
+    """A request with its whole body, or with a stream of it where the route asks for one."""
+
+    __slots__ = (
+        "_query",
+        "audit_line",
+        "began_us",
+        "body",
+        "caller",
+        "claim",
+        "database_name",
+        "fields",
+        "keep_alive",
+        "listener",
+        "method",
+        "path",
+        "query_text",
+        "route",
+        "state_fields",
+        "stream",
+        "unread",
+        "values",
+    )
+
+    def __init__(
+        self,
+        listener: RequestListener,
+        caller: Caller,
+        method: str,
+        path: str,
+        query_text: str,
+        fields: dict[bytes, bytes],
+        route: Route,
+        database_name: str,
+        body: bytes,
+    ) -> None:
+        self.listener = listener
+        self.caller = caller
+        self.method = method
+        self.path = path  # as sent, still percent-encoded; for error bodies
+        self.query_text = query_text
+        self.fields = fields
+        self.route = route
+        self.database_name = database_name  # decoded; "" where the route names none
+        self.body = body
+        self.began_us = now_us()
+        self.values: Any = None  # of a long body that a thread has read
+        self.stream: BodyStream | None = None  # the body of a route with Body.STREAM
+        self.claim: Claim | None = None  # of a large body
+        self.keep_alive = True
+        self.state_fields = False  # it carries fields that concern the cluster's state
+        self.unread = False  # a part of it will never be read
+        self.audit_line: AuditLine | None = None
+        self._query: Query | None = None
+
+    @property
+    def server(self) -> Server:
+        return self.listener.server
+
+    @property
+    def query(self) -> Query:
+        if self._query is None:
+            self._query = parse_query(self.query_text)
+        return self._query
+
+    @property
+    def url(self) -> str:
+        return f"{self.path}?{self.query_text}" if self.query_text else self.path
+
+    def may(self, permission: Permission, database_name: str = "") -> bool:
+        """Whether the caller has a permission for a database; "": for that of the path, or else for the server."""
+        return self.caller.holds(permission, database_name or self.database_name)
+
+    def require(self, permission: Permission, action: str = "this request", database_name: str = "") -> None:
+        """Raises: Forbidden unless the caller `may`. action: what needs the permission, for the message."""
+        name = database_name or self.database_name
+        if not self.caller.holds(permission, name):
+            where = f"the database '{name[:200]}'" if name and permission < Permission.OPERATOR else "the server"
+            who = f"the certificate '{self.caller.name}'" if self.caller.name else "the caller"
+            self.refuse(f"{who} lacks the permission '{permission.text}' for {where}, which {action} needs")
+
+    def refuse(self, reason: str) -> NoReturn:
+        """Raises: Forbidden, which the audit log hears of."""
+        refusal = Forbidden(reason)
+        if self.audit_line is None and (line := self.begin_audit()):
+            line.write(refusal)
+        raise refusal
+
+    def raft_request_id(self) -> str:
+        """The id under which the cluster makes this change once, and repeats its answer; "": the client gave none.
+
+        The cluster has one table of ids, so that of a certificate holds for its caller and its database alone.
+        """
+        given = self.text(REQUEST_ID)
+        if not given or not self.caller.id:
+            return given
+        return sha256(f"{self.caller.id}/{self.database_name.lower()}/{given}".encode()).hexdigest()[:32]
+
+    def begin_audit(self) -> AuditLine | None:
+        """Give the request a line, if the server keeps an audit log."""
+        if (log := self.listener.audit) is not None:
+            try:
+                query = self.query
+            except InvalidArgument:
+                query = {}
+            self.audit_line = AuditLine(log, self.caller, f"{self.method} {self.route.path}", self.database_name, query)
+        return self.audit_line
+
+    def note(self, **details: Any) -> None:
+        """Add to the request's line in the audit log what its body names. Never pass a secret."""
+        if self.audit_line is not None:
+            self.audit_line.details.update(details)
+
+    def start_operation(self, operations: Operations, kind: str, description: str, id: int = 0) -> Operation:
+        """Begin an operation of the caller. id: the one that the client has taken; 0: a new one."""
+        operation = operations.start(id or operations.next_id(), kind, description, self.caller.id)
+        self.note_operation(operation)
+        return operation
+
+    def note_operation(self, operation: Operation) -> None:
+        """Let the audit log take the operation's outcome for that of the request."""
+        if self.audit_line is not None:
+            self.audit_line.follow_operation(operation)
+
+    def release(self) -> None:
+        """Give a large body and its part of the budget back."""
+        if self.claim is not None:
+            self.body = b""  # the traceback of an error may keep the request for long
+            if self.values is not None:
+                values, self.values = [self.values], None
+                asyncio.get_running_loop().run_in_executor(None, let_go, values)
+            self.claim.release()
+
+    def open_database(self) -> OpenDatabase:
+        """The database that the path names. Raises DatabaseDoesNotExist or DatabaseDisabled."""
+        server = self.listener.server
+        found = server.databases.find(self.database_name)
+        if self.route.operation:  # statistics and the like make no neighbour
+            server.turns.note(found.database.id)
+        return found
+
+    def text(self, key: str, default: str = "") -> str:
+        """The first value of a query key; `key` in lower case."""
+        values = self.query.get(key)
+        return values[0] if values else default
+
+    def required(self, key: str) -> str:
+        """The first value of a query key that must be there and not empty."""
+        value = self.text(key)
+        if not value:
+            raise InvalidArgument(f"Query string value '{key}' is mandatory, but wasn't specified.")
+        return value
+
+    def named_database(self, key: str = "name") -> str:
+        """The name of a database in a query key that must be there."""
+        return one_spelling(self.required(key))
+
+    def texts(self, key: str) -> list[str]:
+        return self.query.get(key, [])
+
+    def number(self, key: str, default: int, minimum: int = 0, maximum: int = 2**63 - 1) -> int:
+        """A query key as an integer within bounds; missing or empty gives the default."""
+        text = self.text(key).strip()
+        if not text:
+            return default
+        try:
+            value = int(text) if len(text) <= 20 and text.isascii() else None
+        except ValueError:
+            value = None
+        if value is None or "_" in text:
+            raise InvalidArgument(f"Query string value '{key}' must be a number, but was '{text[:40]}'.")
+        if not minimum <= value <= maximum:
+            bounds = f"{minimum} and {maximum}"
+            raise InvalidArgument(f"Query string value '{key}' must be within {bounds}, but was {value}.")
+        return value
+
+    def flag(self, key: str, default: bool = False) -> bool:
+        """A query key as a boolean in any of the spellings that clients use; a key without a value is true."""
+        values = self.query.get(key)
+        if not values:
+            return default
+        word = values[0].strip().lower()
+        if word in TRUE_WORDS:
+            return True
+        if word in FALSE_WORDS:
+            return word == "" and f"{key}=" not in self.query_text.lower()
+        raise InvalidArgument(f"Query string value '{key}' must be true or false, but was '{word[:40]}'.")
+
+    def etag(self, name: bytes) -> str | None:
+        """A field that holds an etag, without its quotes; None when it is not there."""
+        value = self.fields.get(name)
+        if value is None:
+            return None
+        return value.decode("latin-1").strip().removeprefix("W/").strip('"')
+
+    def json(self) -> Any:
+        """The body as JSON values. Raises InvalidArgument, LimitExceeded."""
+        if self.values is not None:
+            return self.values
+        check_values(self.body)
+        try:
+            return msgspec.json.decode(self.body)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise InvalidArgument(f"the request body is not valid JSON: {error}") from None
+
+    def decoded(self, form: type[Form]) -> Form:
+        """The body as a struct of msgspec. Raises InvalidArgument, which names the wrong field, and LimitExceeded."""
+        check_values(self.body, KEPT_AS_TEXT)
+        try:
+            return msgspec.json.decode(self.body, type=form)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            raise InvalidArgument(f"the request body is wrong: {error}") from None
+
+    def json_object(self) -> dict[str, Any]:
+        """The body as a JSON object. Raises InvalidArgument."""
+        value = self.json()
+        if not isinstance(value, dict):
+            raise InvalidArgument("the request body must be a JSON object")
+        return value
+
+    def base_url(self) -> str:
+        """The address of this node to tell the client: PublicServerUrl, else the host and port that the client used."""
+        if self.server.settings.public_url:
+            return self.server.url
+        host = self.fields.get(b"host")
+        return at_host(self.server.url, host.decode("latin-1")) if host else self.server.url

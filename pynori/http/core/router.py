@@ -1,0 +1,87 @@
+"""From method and path to a route: a trie built from the table, letter case ignored, with the last paths remembered.
+
+A path segment `{db}` in the table matches the name of any database, `{file}` any other name; nothing else is variable.
+A row that another row would hide fails when the router is built.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from pynori.errors import RouteNotFound
+from pynori.http.core.request import Route, decode_percent, one_spelling
+from pynori.limits import ROUTER_PATHS_MAX
+
+DATABASE = "{db}"
+FILE = "{file}"
+
+
+class Segment:
+    """One path segment: what may follow, and the routes that end here by method."""
+
+    __slots__ = ("children", "database", "file", "routes")
+
+    def __init__(self) -> None:
+        self.children: dict[str, Segment] = {}
+        self.database: Segment | None = None  # follows on any name that is not among the children
+        self.file: Segment | None = None  # the same where no name of a database stands
+        self.routes: dict[str, Route] = {}
+
+
+class Router:
+    """Finds routes. Paths that were found are remembered as they were spelt, up to ROUTER_PATHS_MAX."""
+
+    def __init__(self, routes: Sequence[Route]) -> None:
+        self.routes = tuple(routes)
+        self._root = Segment()
+        self._found: dict[str, tuple[dict[str, Route], str]] = {}
+        for route in routes:
+            self._add(route)
+
+    def _add(self, route: Route) -> None:
+        here = self._root
+        for segment in segments(route.path):
+            if segment == DATABASE:
+                here.database = here = here.database or Segment()
+            elif segment == FILE:
+                here.file = here = here.file or Segment()
+            else:
+                here = here.children.setdefault(segment.lower(), Segment())
+        if route.method in here.routes:
+            raise ValueError(f"routes.py has two rows for {route.method} {route.path}")
+        here.routes[route.method] = route
+
+    def find(self, method: str, path: str) -> tuple[Route, str]:
+        """The route and the decoded name of the database in the path. Raises RouteNotFound."""
+        found = self._found.get(path)
+        if found is None:
+            found = self._walk(method, path)
+            if len(self._found) >= ROUTER_PATHS_MAX:
+                self._found.clear()
+            self._found[path] = found
+        routes, database_name = found
+        route = routes.get(method) or (routes.get("GET") if method == "HEAD" else None)
+        if route is None:
+            raise RouteNotFound(f"There is no handler for path: {method} {path}")
+        return route, database_name
+
+    def _walk(self, method: str, path: str) -> tuple[dict[str, Route], str]:
+        here: Segment | None = self._root
+        database_name = ""
+        for segment in segments(path):
+            assert here is not None
+            following = here.children.get(segment.lower())
+            if following is None and segment:
+                following = here.database or here.file
+                if here.database is not None:
+                    database_name = one_spelling(decode_percent(segment))
+            here = following
+            if here is None:
+                break
+        if here is None or not here.routes:
+            raise RouteNotFound(f"There is no handler for path: {method} {path}")
+        return here.routes, database_name
+
+
+def segments(path: str) -> list[str]:
+    return path.strip("/").split("/")

@@ -1,0 +1,42 @@
+"""Keeps passwords and keys in records, tasks and connection strings from callers below an operator."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Protocol
+
+from pynori.http.core.access import Permission
+from pynori.runtime.net.address import without_users
+
+# Names of fields that hold a secret, in RavenDB's connection strings and backup settings.
+SECRET_NAME = re.compile(
+    r"password|secret|credentials|token$|key$|apikey|connectionstring$|connectionoptions|base64$(?<!idbase64)|"
+    r"^arguments$",
+    re.IGNORECASE,
+)
+
+
+class Asker(Protocol):
+    """A request."""
+
+    def may(self, permission: Permission) -> bool: ...
+
+
+def shown_to(request: Asker, value: Any) -> Any:
+    """JSON values as the caller may see them: below an operator, with null in the place of each secret."""
+    return value if request.may(Permission.OPERATOR) else without_secrets(value)
+
+
+def without_secrets(value: Any) -> Any:
+    """A copy with null for each secret, and without the user and password of each URL."""
+    if isinstance(value, dict):
+        return {name: None if _is_secret(name, each) else without_secrets(each) for name, each in value.items()}
+    if isinstance(value, list):
+        return [without_secrets(each) for each in value]
+    return without_users(value) if isinstance(value, str) else value
+
+
+def _is_secret(name: str, value: Any) -> bool:
+    # The key of a definition in a table is a name that a user chose, such as "MyConnectionString".
+    is_definition = isinstance(value, dict) and value.get("Name") == name
+    return isinstance(value, str | list | dict) and not is_definition and SECRET_NAME.search(name) is not None

@@ -1,0 +1,74 @@
+"""Errors and sizes in the JSON that RavenDB's clients expect."""
+
+from __future__ import annotations
+
+import logging
+from typing import Any
+
+from pynori_core.base import EngineError
+
+from pynori.config.page import explained
+from pynori.errors import CODE_FIELD, InternalError, PynoriError, from_engine
+from pynori.http.core.response import Response, encode_json, field
+
+log = logging.getLogger("pynori.http")
+
+
+def error_body(error: PynoriError, url: str) -> dict[str, Any]:
+    """The body of an error answer. `Error` begins with the type's name and contains the message: clients show it."""
+    name = error.wire_name
+    return {
+        "Url": url,
+        "Type": name,
+        "Message": error.message,
+        "Error": f"{name}: {error.message}",
+        **error.body_fields(),
+    }
+
+
+def as_pynori_error(error: BaseException, url: str) -> PynoriError:
+    """The failure of a handler as an error that clients know. An unexpected one is logged as a defect.
+
+    An error that names a limit gets the way out that the page of limits gives.
+    """
+    if isinstance(error, EngineError):
+        error = from_engine(error)
+    if isinstance(error, PynoriError):
+        if (message := explained(error.message)) != error.message:
+            error.args = (message,)
+        return error
+    log.error("unexpected failure at %s", url, exc_info=error)
+    return InternalError(f"the server failed unexpectedly: {type(error).__name__}: {error}")
+
+
+def error_response(error: BaseException, url: str, close: bool = False) -> Response:
+    known = as_pynori_error(error, url)
+    fields = b"".join(field(name, value) for name, value in {**known.headers(), CODE_FIELD: known.code}.items())
+    return Response(known.status, encode_json(error_body(known, url)), fields, close=close)
+
+
+def operation_failure(error: BaseException, url: str) -> dict[str, Any]:
+    """The `Result` of an operation that faulted."""
+    known = as_pynori_error(error, url)
+    return {
+        "Type": known.wire_name,
+        "StatusCode": 500,
+        "Message": known.message,
+        "Error": f"{known.wire_name}: {known.message}",
+    }
+
+
+def size_shape(size_bytes: int) -> dict[str, Any]:
+    return {"SizeInBytes": size_bytes, "HumaneSize": humane_size(size_bytes)}
+
+
+def humane_size(size_bytes: int) -> str:
+    """A size as RavenDB's clients and Studio show it, such as `64 KBytes` or `1.5 MBytes`."""
+    if size_bytes < 1024:
+        return f"{size_bytes} Bytes"
+    size = float(size_bytes)
+    for unit in ("KBytes", "MBytes", "GBytes", "TBytes"):
+        size /= 1024
+        if size < 1024 or unit == "TBytes":
+            break
+    return f"{size:.2f}".rstrip("0").rstrip(".") + f" {unit}"

@@ -1,0 +1,153 @@
+"""The pieces of streamed answers: gathered into chunks of a useful size, and made of documents.
+
+The producer of an answer is a plain iterator (documents of one snapshot) or an asynchronous one. Whoever takes its
+pieces closes it by `close_chunks`, also when the client went away or the producer failed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import deque
+from collections.abc import AsyncIterator, Generator, Iterator
+
+from pynori_core.bulk import write_scan
+from pynori_core.documents import SnapshotScan
+
+from pynori.documents.database import Database
+from pynori.errors import with_our_errors
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, StreamResponse
+from pynori.http.core.response import as_async as as_async
+from pynori.http.core.response import close_chunks as close_chunks
+from pynori.limits import GIL_STEP_SIZE_BYTES, STREAM_CHUNK_SIZE_BYTES
+from pynori.queries import threads
+from pynori.runtime.scheduling import gil
+
+PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
+
+
+async def gather(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
+    """Join small pieces into chunks of STREAM_CHUNK_SIZE_BYTES or a little more, and cut very large ones."""
+    held: list[bytes] = []
+    size = 0
+    async for piece in as_async(chunks):
+        held.append(piece)
+        size += len(piece)
+        if size >= STREAM_CHUNK_SIZE_BYTES:
+            for part in held if size > GIL_STEP_SIZE_BYTES else (b"".join(held),):
+                for chunk in gil.in_slices(part):
+                    yield chunk
+            held.clear()
+            size = 0
+    if size:
+        yield b"".join(held)
+
+
+async def made_in_thread(pieces: Iterator[bytes]) -> AsyncIterator[bytes]:
+    """Pieces of which one may take long. Their producer is closed at the end, once no thread is inside it."""
+    loop = asyncio.get_running_loop()
+    step = loop.run_in_executor(None, threads.gather, pieces)
+
+    def close(last: asyncio.Future[tuple[bytes, bool]]) -> None:
+        last.exception()  # it has been raised, or nobody is left to be told
+        release(pieces)
+
+    try:
+        ended = False
+        while not ended:
+            joined, ended = await asyncio.shield(step)
+            if not ended:
+                step = loop.run_in_executor(None, threads.gather, pieces)
+            yield joined
+    finally:
+        step.add_done_callback(close)
+
+
+async def read_ahead(stream: StreamResponse, size_bytes: int) -> Response | StreamResponse:
+    """Make the beginning of an answer, whose failure can still become the status. A shorter answer is then whole."""
+    rest = as_async(stream.chunks)
+    held: deque[bytes] = deque()
+    size = 0
+    try:
+        async for piece in rest:
+            held.append(piece)
+            size += len(piece)
+            if size > size_bytes:
+                begun = _Begun(held, rest, stream.chunks)
+                return StreamResponse(begun, stream.content_type, stream.fields, stream.status)
+            if size % STREAM_CHUNK_SIZE_BYTES < len(piece):
+                await asyncio.sleep(0)  # other connections have their turn after each chunk
+    except BaseException:
+        await close_chunks(stream.chunks)
+        raise
+    return Response(stream.status, b"".join(held), stream.fields, stream.content_type)
+
+
+class _Begun(AsyncIterator[bytes]):
+    """Pieces that were read ahead, then the rest. Unlike a generator, it closes its producer even if it never ran."""
+
+    def __init__(
+        self, held: deque[bytes], rest: AsyncIterator[bytes], producer: Iterator[bytes] | AsyncIterator[bytes]
+    ) -> None:
+        self._held = held
+        self._rest = rest
+        self._producer = producer
+
+    async def __anext__(self) -> bytes:
+        return self._held.popleft() if self._held else await anext(self._rest)
+
+    async def aclose(self) -> None:
+        await close_chunks(self._rest)
+        await close_chunks(self._producer)
+
+
+# ---------------------------------------------------------------- documents as pieces
+
+
+def prefix_stream(request: Request, database: Database, between: bytes = b"") -> Iterator[bytes]:
+    """The documents that the query string asks for, in the order of their ids.
+
+    between: joins the documents of a piece; without it each document is a piece.
+    """
+    start, count = request.number("start", 0), request.number("pagesize", PAGE_SIZE_MAX)
+    if "startswith" not in request.query:
+        scan = with_our_errors(database.snapshot().recent)(start=start, count=count, ends_snapshot=True)
+    else:
+        scan = with_our_errors(database.snapshot().by_prefix)(
+            request.text("startswith"), matches=request.text("matches"), exclude=request.text("exclude"),
+            start_after=request.text("startafter"), start=start, count=count, ends_snapshot=True,
+        )  # fmt: skip
+    return _scanned(scan, between)
+
+
+def _scanned(scan: SnapshotScan, between: bytes) -> Iterator[bytes]:
+    with scan:
+        while made := write_scan(scan, STREAM_CHUNK_SIZE_BYTES if between else 1, between, b""):
+            yield b"".join(gil.in_slices(made, len(between)))  # unlike a slice, this lets other threads run
+
+
+def as_lines(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
+    """Bare documents: the Node client reads nothing else here. Only results of queries stand in an `Item`."""
+    try:
+        for document in documents:
+            yield b"".join((document, b"\n"))
+    finally:
+        release(documents)
+
+
+def as_object(documents: Iterator[bytes]) -> Generator[bytes, None, None]:
+    separator = b'{"Results":['
+    try:
+        for document in documents:
+            yield b"".join((separator, document))
+            separator = b","
+        yield b'{"Results":[]}' if separator != b"," else b"]}"
+    finally:
+        release(documents)
+
+
+def release(documents: Iterator[bytes]) -> None:
+    """Release the snapshot at once, without waiting for the garbage collector."""
+    close = getattr(documents, "close", None)
+    if close is not None:
+        close()

@@ -1,0 +1,100 @@
+"""Loads and listings that are too large for one piece: their documents are read from one snapshot while they are sent.
+
+A large document is read when the budget for answers has room for it. So clients that read slowly hold a bounded amount
+of memory together, and small documents never wait.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Iterable, Iterator
+from contextlib import aclosing, closing
+from functools import partial
+
+from pynori_core.base import EngineError, TooLarge
+from pynori_core.documents import DocumentReader, DocumentSnapshot, SnapshotScan
+
+from pynori.documents.database import Database
+from pynori.errors import from_engine
+from pynori.http.core.request import Request
+from pynori.http.core.response import Reply, Response, StreamResponse
+from pynori.limits import BUDGET_FREE_SIZE_BYTES, CHUNK_SIZE_BYTES, LISTED_DOCUMENTS_MAX, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.memory_budget import Claim
+
+
+async def document_pieces(
+    request: Request, snapshot: DocumentSnapshot, entries: Iterable[tuple[bytes, str]], metadata_only: bool = False,
+    seen: Callable[[bytes], None] | None = None,
+) -> AsyncGenerator[bytes, None]:  # fmt: skip
+    """For each (text, id) the text, then the document or null. seen: gets each of these. Raises: Overloaded."""
+    claim = Claim(request.listener.answers, request.database_name)
+    held = bytearray()
+    try:
+        for count, (text, id) in enumerate(entries, 1):
+            held += text
+            found = snapshot.json(id, metadata_only, BUDGET_FREE_SIZE_BYTES)
+            is_large = isinstance(found, int)
+            if isinstance(found, int):
+                await claim.hold(found, is_held=False)
+                if found > LOOP_BODY_SIZE_BYTES_MAX:
+                    found = await asyncio.to_thread(snapshot.json, id, metadata_only)
+                else:
+                    found = snapshot.json(id, metadata_only)
+            assert not isinstance(found, int)
+            found = found or b"null"
+            if seen is not None:
+                await gil.run(len(found) > LOOP_BODY_SIZE_BYTES_MAX, partial(seen, found))
+            for offset in range(0, len(found), CHUNK_SIZE_BYTES):
+                held += found[offset : offset + CHUNK_SIZE_BYTES]
+                if len(held) >= CHUNK_SIZE_BYTES or count % LISTED_DOCUMENTS_MAX == 0:
+                    yield bytes(held)
+                    held.clear()
+            if is_large:
+                claim.release()
+        yield bytes(held)
+    finally:
+        claim.release()
+
+
+def with_commas(ids: Iterable[str]) -> Iterator[tuple[bytes, str]]:
+    """The entries of an array."""
+    return ((b"," if place else b"", id) for place, id in enumerate(ids))
+
+
+def listing(
+    request: Request, database: Database, fields: bytes, whole: Callable[[DocumentReader], bytes],
+    scan: Callable[[DocumentSnapshot], SnapshotScan], metadata_only: bool = False, skips_many: bool = False,
+) -> Reply:  # fmt: skip
+    """The answer that `whole` makes; when that is too large, the same documents as `scan` finds them.
+
+    skips_many: even a short answer may take long, so a thread makes it.
+    """
+    answer = partial(_listing, request, database, fields, whole, scan, metadata_only)
+    return asyncio.to_thread(answer) if skips_many else answer()
+
+
+def _listing(
+    request: Request, database: Database, fields: bytes, whole: Callable[[DocumentReader], bytes],
+    scan: Callable[[DocumentSnapshot], SnapshotScan], metadata_only: bool,
+) -> Response | StreamResponse:  # fmt: skip
+    try:
+        try:
+            return Response(200, whole(database.bounded), fields)
+        except TooLarge:
+            with closing(database.snapshot()) as snapshot:
+                scan(snapshot)  # refuses what is wrong with the request, before the status is out
+    except EngineError as error:
+        raise from_engine(error) from error
+
+    async def pieces() -> AsyncGenerator[bytes, None]:
+        with closing(database.snapshot()) as snapshot:
+            steps = gil.in_steps(with_commas(head.id for head in iter(scan(snapshot).next_head, None)))
+            yield b'{"Results":['
+            while entries := await asyncio.to_thread(next, steps, None):
+                async with aclosing(document_pieces(request, snapshot, entries, metadata_only)) as documents:
+                    async for piece in documents:
+                        yield piece
+            yield b"]}"
+
+    return StreamResponse(pieces(), fields=fields)

@@ -1,0 +1,52 @@
+"""For load balancers, operators and Prometheus: health, metrics, the list of routes and the log level."""
+
+from __future__ import annotations
+
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import TEXT, Response, json_response
+from pynori.server import health
+
+METRICS = b"text/plain; version=1.0.0; charset=utf-8"
+
+
+def quick(request: Request) -> Response:
+    """Answer OK, or UNAVAILABLE with the status 503."""
+    status, body = health.quick(request.server)
+    return Response(status, body, content_type=TEXT)
+
+
+def full(request: Request) -> Response:
+    """Return the health of the node, its databases and its disk. Below an operator, only of the caller's databases."""
+    found = health.full(request.server)
+    if request.may(Permission.OPERATOR):
+        return json_response(found)
+    own = [name for name in request.server.databases.names() if request.may(Permission.READ, name)]
+    return json_response(health.of_databases(found, own))
+
+
+def metrics(request: Request) -> Response:
+    """Return the metrics in Prometheus' text format."""
+    request.listener.count_all()
+    return Response(200, request.server.metrics.render(), content_type=METRICS)
+
+
+def routes(request: Request) -> Response:
+    """Return the table of routes."""
+    return json_response(
+        [
+            {"Method": route.method, "Path": route.path, "Permission": route.permission.text, "Body": route.body.value}
+            for route in request.listener.routes
+        ]
+    )
+
+
+def get_log_configuration(request: Request) -> Response:
+    """Return what the server logs, and where to."""
+    return json_response(request.server.log_configuration.to_json())
+
+
+def set_log_configuration(request: Request) -> Response:
+    """Change what the server logs until it restarts."""
+    request.server.log_configuration.change(request.json_object())
+    return Response(204)

@@ -1,0 +1,107 @@
+"""Ranges of time series as HTTP asks for them: pages of entries, and the includes of a load."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot, format_database_id
+
+from pynori.documents.series.commands import is_incremental
+from pynori.documents.series.includes import Include, included_series
+from pynori.documents.series.reads import ALL, Chunk, Series, ShownEntry
+from pynori.documents.series.rows import Header, RowName
+from pynori.documents.series.times import Range, time_text
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.http.core.request import Request
+from pynori.http.core.response import encode_json
+from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
+from pynori.text.filters import lower
+
+
+def parallel(request: Request, *keys: str) -> list[tuple[str, ...]]:
+    """The values of query keys that are repeated together. Raises InvalidArgument."""
+    count = len(request.texts(keys[0]))
+    columns = [request.texts(key) or [""] * count for key in keys]
+    if count and any(len(each) != count for each in columns):
+        raise InvalidArgument(f"Parameters {', '.join(repr(key) for key in keys)} must be of equal length")
+    return list(zip(*columns, strict=False))
+
+
+def series_includes(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> dict[str, Any]:
+    includes = [
+        *(Include(name, Range.parse(low, high)) for name, low, high in parallel(request, "timeseries", "from", "to")),
+        *(Include.last(*each) for each in parallel(request, "timeseriestime", "timevalue", "timeunit")),
+        *(Include.last(*each) for each in parallel(request, "timeseriescount", "countvalue")),
+    ]
+    return included_series(snapshot, ((id, each) for id in ids for each in includes))
+
+
+def entry_pieces(chunks: Iterator[list[ShownEntry]]) -> Iterator[bytes]:
+    """The items of an array."""
+    return ((b"," if place else b"") + encode_json(each)[1:-1] for place, each in enumerate(chunks))
+
+
+class Pager:
+    """Cuts one page out of the ranges of a request, which count as one row of entries."""
+
+    def __init__(self, request: Request) -> None:
+        self._skip = request.number("start", 0)
+        self.left = request.number("pagesize", ALL)
+        self._with_document = request.flag("includedocument")
+        self._with_tags = request.flag("includetags")
+        self._with_shares = request.flag("full")
+        self._included: set[str] = set()  # lower-case ids that an earlier range has brought
+
+    def take(self, series: Series, part: Range) -> Iterator[bytes]:
+        """Count a range at once; its JSON is made piece by piece."""
+        low, high = part.low, part.high
+        head: dict[str, Any] = part.ends()
+        if series.first(0, low - 1) is None and series.first(high + 1) is None:
+            head["TotalResults"] = series.extent().entries
+        # The ends tell a client which range its cache has completely.
+        if self._skip and (skipped := series.extent(low, high, self._skip)).entries:
+            self._skip -= skipped.entries
+            low = skipped.last + 1
+            head["From"] = time_text(series.first(low, high) or low)
+        taken = series.extent(low, high, self.left)
+        self.left -= taken.entries
+        last = taken.last if taken.entries else low - 1
+        if not self.left and series.first(last + 1, high) is not None:
+            head["To"] = time_text(last)
+        return self._pieces(series, head, low, last)
+
+    def _pieces(self, series: Series, head: dict[str, Any], low: int, high: int) -> Iterator[bytes]:
+        ids = [series.id] if self._with_document and self._is_new(series.id) else []
+
+        def shown(chunk: Chunk) -> list[ShownEntry]:
+            if self._with_tags:
+                ids.extend(tag for tag in dict.fromkeys(chunk.tags) if tag and self._is_new(tag))
+            return _with_shares(series, chunk) if self._with_shares and is_incremental(series.name) else chunk.shown()
+
+        yield encode_json(head)[:-1] + b',"Entries":['
+        yield from entry_pieces(map(shown, series.chunks(low, high)))
+        yield b'],"Includes":{' if ids else b"]"
+        for place, found in enumerate(filter(None, map(series.snapshot.get, ids))):
+            yield b"%b%b:%b" % (b"," if place else b"", encode_json(found.id), found.json)
+        yield b"}}" if ids else b"}"
+
+    def _is_new(self, id: str) -> bool:
+        before = len(self._included)
+        self._included.add(lower(id))
+        if before > QUERY_INCLUDED_DOCUMENTS_MAX:
+            limit = f"QUERY_INCLUDED_DOCUMENTS_MAX ({QUERY_INCLUDED_DOCUMENTS_MAX})"
+            raise LimitExceeded(f"the tags name more documents than {limit}")
+        return len(self._included) > before
+
+
+def _with_shares(series: Series, chunk: Chunk) -> list[ShownEntry]:
+    """The entries, each with what the instances have added to it."""
+    by_time = dict(zip(chunk.times, chunk.shown(), strict=True))
+    for tail in series.tails():
+        lane = RowName.of(tail.name).lane
+        node = f"{Header.of(tail.body).node_tag}-{format_database_id(lane)}"
+        for shares in series.chunks(chunk.times[0], chunk.times[-1], lane=lane, share=True):
+            for time, values in zip(shares.times, shares.values(), strict=True):
+                by_time[time].node_values = {**(by_time[time].node_values or {}), node: values}
+    return list(by_time.values())

@@ -1,0 +1,1 @@
+"""Addresses, sockets, TLS, channels between nodes, and the HTTP connection of a client."""

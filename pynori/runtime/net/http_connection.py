@@ -1,0 +1,135 @@
+"""The client's side of an HTTP/1.1 connection that blocks: one request, then its answer.
+
+httptools reads the answers. `http.client` takes longer for a head than a server for a small query. It also sends a body
+apart from its head, and a request that arrives in two pieces misses the server's short cuts.
+
+Every failure is an OSError, after which the caller closes the connection.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Iterable, Iterator, Mapping
+
+import httptools
+
+from pynori.limits import REQUEST_HEAD_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.runtime.net.address import Address
+
+_is_target = re.compile(r"[!-~]+").fullmatch
+_is_value = re.compile(r"[\t -~\x80-\xff]*").fullmatch
+
+
+class Incoming:
+    """An answer as far as it has arrived. fields: by lower-case name. The methods are callbacks of the parser."""
+
+    __slots__ = ("fields", "has_ended", "keeps_alive", "parser", "pieces", "status")
+
+    def __init__(self) -> None:
+        self.status = 0  # until the head is complete
+        self.fields: dict[str, str] = {}
+        self.pieces: list[bytes] = []
+        self.has_ended = self.keeps_alive = False
+        self.parser = httptools.HttpResponseParser(self)
+
+    def on_message_begin(self) -> None:
+        if self.status:
+            raise ConnectionError("a second answer")
+        self.fields = {}
+
+    def on_header(self, name: bytes, value: bytes) -> None:
+        if not self.status:
+            self.fields[name.decode("latin-1").lower()] = value.decode("latin-1").rstrip()
+
+    def on_headers_complete(self) -> None:
+        status = self.parser.get_status_code()
+        self.status = status if status >= 200 else 0  # the real answer follows an informational one
+        self.keeps_alive = self.parser.should_keep_alive()
+
+    def on_body(self, piece: bytes) -> None:
+        self.pieces.append(piece)
+
+    def on_message_complete(self) -> None:
+        self.has_ended = self.status != 0
+
+
+class Connection:
+    """Owns a connected socket. One thread may use it at a time."""
+
+    def __init__(self, connected: socket.socket, address: Address) -> None:
+        self.socket = connected
+        host = f"[{address.host.partition('%')[0]}]" if ":" in address.host else address.host.encode("idna").decode()
+        self._own_fields = f"Host: {host}:{address.port}\r\nAccept-Encoding: identity\r\n"
+        self._answer = Incoming()
+        self.is_reusable = True  # it is open, and the last answer has been read to its end
+
+    @property
+    def status(self) -> int:
+        """Of the last answer."""
+        return self._answer.status
+
+    def close(self) -> None:
+        self.is_reusable = False
+        self.socket.close()
+
+    def ask(
+        self, method: str, target: str, body: bytes | Iterable[bytes] | None, fields: Mapping[str, str]
+    ) -> tuple[int, dict[str, str]]:
+        """Send a request; returns status and fields of its answer. ConnectionResetError: not a byte has come."""
+        if not _is_target(target) or not _is_value("".join(fields.values())):
+            raise ConnectionError("the path or a header field has characters that HTTP does not allow")
+        self.is_reusable = False
+        lines = "".join([f"{name}: {value}\r\n" for name, value in fields.items()])
+        if body is None and method in ("PATCH", "POST", "PUT"):
+            body = b""
+        self._send(f"{method} {target} HTTP/1.1\r\n{self._own_fields}{lines}".encode("latin-1"), body)
+        answer, head_bytes = self._answer, 0
+        answer.status, answer.has_ended = 0, False
+        while not answer.status:
+            if head_bytes > REQUEST_HEAD_SIZE_BYTES_MAX:
+                raise ConnectionError("the head of the answer has no end")
+            size = self._receive()
+            if not size:
+                raise (ConnectionError if head_bytes else ConnectionResetError)("the connection was closed")
+            head_bytes += size
+        if method == "HEAD":
+            answer.parser, answer.has_ended = httptools.HttpResponseParser(answer), True  # the other waits for a body
+        return answer.status, answer.fields
+
+    def pieces(self) -> Iterator[bytes]:
+        """The body of the answer, as it arrives."""
+        answer = self._answer
+        while answer.pieces or not answer.has_ended:
+            if answer.pieces:
+                piece, answer.pieces = b"".join(answer.pieces), []
+                yield piece
+            elif not self._receive():
+                if "content-length" in answer.fields or "transfer-encoding" in answer.fields:
+                    raise ConnectionError("the answer has broken off")
+                break
+        self.is_reusable = answer.has_ended and answer.keeps_alive
+        if not self.is_reusable:
+            self.close()
+
+    def _send(self, head: bytes, body: bytes | Iterable[bytes] | None) -> None:
+        if body is None:
+            self.socket.sendall(head + b"\r\n")
+        elif not isinstance(body, bytes | bytearray | memoryview):
+            self.socket.sendall(head + b"Transfer-Encoding: chunked\r\n\r\n")
+            for piece in filter(None, body):
+                self.socket.sendall(b"%x\r\n%b\r\n" % (len(piece), piece))
+            self.socket.sendall(b"0\r\n\r\n")
+        else:
+            self.socket.sendall(head + b"Content-Length: %d\r\n\r\n" % len(body) + body[:STREAM_CHUNK_SIZE_BYTES])
+            if len(body) > STREAM_CHUNK_SIZE_BYTES:
+                self.socket.sendall(memoryview(body)[STREAM_CHUNK_SIZE_BYTES:])
+
+    def _receive(self) -> int:
+        """Parse the next bytes; returns how many, 0 at the end of the connection."""
+        data = self.socket.recv(STREAM_CHUNK_SIZE_BYTES)
+        try:
+            self._answer.parser.feed_data(data)
+        except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
+            raise ConnectionError(f"the answer is not HTTP: {data[:40]!r}") from error
+        return len(data)

@@ -1,0 +1,262 @@
+"""The one place that opens sockets: `listen` takes connections at an address, `dial` makes one.
+
+    address, server = await listen(Address("http", "127.0.0.1", 0), Connection)      `address` has the port
+    transport, connection = await dial(address, Caller, timeout_ms=5_000)
+    connected = dial_blocking(address, timeout_ms=5_000)                             for a thread without an event loop
+
+Their errors say which process holds the port, or why the other side was not reached or is not trusted.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import os
+import socket
+import ssl
+from collections.abc import Callable
+from dataclasses import dataclass, replace
+from functools import cache, partial
+from pathlib import Path
+from typing import TypeVar, cast
+
+from pynori.limits import LISTEN_BACKLOG
+from pynori.runtime.net.address import Address, require_plain
+from pynori.runtime.net.tls import Handshakes, TlsTransport
+
+_LISTENING = "0A"
+
+
+def port_owner(port: int) -> str | None:
+    """`process 4242 (name)` for the process that listens on `port`, or None when that cannot be seen."""
+    sockets = _listening_sockets(port)
+    if not sockets:
+        return None
+    for process in Path("/proc").iterdir():
+        # Another user's process cannot be looked into, and any may end meanwhile.
+        with contextlib.suppress(OSError):
+            if process.name.isdigit() and any(_is_one_of(sockets, file) for file in (process / "fd").iterdir()):
+                return f"process {process.name} ({(process / 'comm').read_text().strip()})"
+    return None
+
+
+def _is_one_of(sockets: set[str], descriptor: Path) -> bool:
+    try:
+        return os.readlink(descriptor) in sockets
+    except OSError:  # closed since it was listed
+        return False
+
+
+def _listening_sockets(port: int) -> set[str]:
+    """Links such as `socket:[123]` of the sockets that listen on `port`."""
+    found = set()
+    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
+        try:
+            lines = Path(table).read_text().splitlines()[1:]
+        except OSError:
+            continue
+        for line in lines:
+            columns = line.split()
+            if columns[3] == _LISTENING and int(columns[1].rpartition(":")[2], 16) == port:
+                found.add(f"socket:[{columns[9]}]")
+    return found
+
+
+AnyProtocol = TypeVar("AnyProtocol", bound=asyncio.Protocol)
+_ISSUER_UNKNOWN = (2, 18, 19, 20, 21)  # of OpenSSL's X509_V_ERR_ codes
+_NOT_A_NODE = "its certificate is not that of a node of this cluster"
+_NOT_TLS = ("WRONG_VERSION_NUMBER", "RECORD_LAYER_FAILURE", "PACKET_LENGTH_TOO_LONG")
+
+
+class HandshakeFailed(ConnectionError):
+    """Somebody answers at an https address, but does not speak TLS or is not trusted."""
+
+
+@dataclass(slots=True)
+class ClientTls:
+    """What a caller shows at an https address, and whom it trusts. Without one it trusts what the system does."""
+
+    context: ssl.SSLContext | None  # checks issuer, dates and host; None: only a node will do
+    # A node also takes a peer that no authority vouches for, if it knows that very certificate.
+    unchecked: ssl.SSLContext | None = None
+    is_node: Callable[[bytes], bool] | None = None
+
+
+def only_nodes(tls: ClientTls | None) -> ClientTls | None:
+    """The TLS of one call within the cluster. An authority also vouches for replaced certificates, so none counts."""
+    return None if tls is None else replace(tls, context=None)
+
+
+async def listen(
+    address: Address, accept: Callable[[], asyncio.Protocol], handshakes: Handshakes | None = None
+) -> tuple[Address, asyncio.Server]:
+    """Listen at an address. `accept` makes the protocol of each connection. An https address needs `handshakes`.
+
+    Returns the address with the bound port, and the server, whose `close` ends the listening. A server that starts
+    again gets its address back at once. Raises: OSError, with a sentence as `strerror`; ValueError.
+    """
+    if handshakes is None:
+        require_plain(address)
+    else:
+        accept = partial(TlsTransport, handshakes, accept)
+    loop = asyncio.get_running_loop()
+    try:
+        server = await loop.create_server(accept, address.host, address.port, backlog=LISTEN_BACKLOG)
+    except OSError as error:
+        raise _cannot_listen(address, error) from error
+    return replace(address, port=int(server.sockets[0].getsockname()[1])), server
+
+
+def require_free(address: Address) -> None:
+    """Check whether `listen` would succeed. Raises: as `listen`."""
+    try:
+        family, kind, protocol, _, target = socket.getaddrinfo(
+            address.host, address.port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
+        )[0]
+        with socket.socket(family, kind, protocol) as probe:
+            probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            probe.bind(target)
+            probe.listen(1)
+    except OSError as error:
+        raise _cannot_listen(address, error) from error
+
+
+def _cannot_listen(address: Address, error: OSError) -> OSError:
+    """The error with a sentence that names the process at the port."""
+    if error.errno == errno.EADDRINUSE:
+        owner = port_owner(address.port) or "another process"
+        return OSError(error.errno, f"port {address.port} of {address.host} is in use by {owner}")
+    return OSError(error.errno, f"cannot listen on port {address.port} of {address.host}: {error.strerror or error}")
+
+
+async def dial(
+    address: Address, make: Callable[[], AnyProtocol], timeout_ms: int, tls: ClientTls | None = None
+) -> tuple[asyncio.Transport, AnyProtocol]:
+    """Connect to an address. `make` makes the protocol of the connection.
+
+    Raises: ConnectionError, after `timeout_ms` at the latest.
+    """
+    try:
+        async with asyncio.timeout(timeout_ms / 1_000):
+            if address.is_secure:
+                return await _dial_secure(address, make, tls or _system_tls())
+            return await asyncio.get_running_loop().create_connection(make, address.host, address.port)
+    except OSError as error:
+        raise _not_reached(address, error, timeout_ms) from error
+
+
+async def _dial_secure(
+    address: Address, make: Callable[[], AnyProtocol], tls: ClientTls
+) -> tuple[asyncio.Transport, AnyProtocol]:
+    loop = asyncio.get_running_loop()
+    refusal = OSError(_NOT_A_NODE)
+    if tls.context is not None:
+        try:
+            return await loop.create_connection(make, address.host, address.port, ssl=tls.context)
+        except ssl.SSLCertVerificationError as error:
+            refusal = error
+    if tls.unchecked is not None and tls.is_node is not None:
+        check = _NodeCheck(make, tls.is_node)
+        transport, _ = await loop.create_connection(lambda: check, address.host, address.port, ssl=tls.unchecked)
+        if check.protocol is not None:
+            return transport, cast(AnyProtocol, check.protocol)
+        transport.abort()
+    raise refusal
+
+
+class _NodeCheck(asyncio.Protocol):
+    """Hands a connection to its protocol only if the peer is a node, so that nothing is sent to anybody else."""
+
+    def __init__(self, make: Callable[[], asyncio.Protocol], is_node: Callable[[bytes], bool]) -> None:
+        self._make = make
+        self._is_node = is_node
+        self.protocol: asyncio.Protocol | None = None
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        if self._is_node(transport.get_extra_info("ssl_object").getpeercert(binary_form=True) or b""):
+            self.protocol = self._make()
+            transport.set_protocol(self.protocol)
+            self.protocol.connection_made(transport)
+
+
+@cache
+def _system_tls() -> ClientTls:
+    return ClientTls(ssl.create_default_context())
+
+
+def dial_blocking(address: Address, timeout_ms: int, tls: ClientTls | None = None) -> socket.socket:
+    """Connect to an address, and block until then. The time limit also holds for each read and write of the socket.
+
+    Raises: as `dial`.
+    """
+    try:
+        connected = socket.create_connection((address.host, address.port), timeout_ms / 1_000)
+        connected.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
+        return _wrapped(connected, address.host, tls or _system_tls()) if address.is_secure else connected
+    except OSError as error:
+        raise _not_reached(address, error, timeout_ms) from error
+
+
+def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSocket:
+    if tls.context is not None:
+        return tls.context.wrap_socket(connected, server_hostname=host)
+    assert tls.unchecked is not None and tls.is_node is not None
+    secured = tls.unchecked.wrap_socket(connected, server_hostname=host)
+    if not tls.is_node(secured.getpeercert(binary_form=True) or b""):
+        secured.close()
+        raise OSError(_NOT_A_NODE)
+    return secured
+
+
+def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int) -> tuple[int, bytes]:
+    """Send JSON to a service of others, also over TLS, and block until it answers: the status, and the body cut off.
+
+    key: a bearer token, which follows no redirection. Raises: OSError.
+    """
+    from http.client import HTTPException
+    from urllib.error import HTTPError
+    from urllib.request import Request, urlopen
+
+    request = Request(url, json, {"Content-Type": "application/json"})
+    if key is not None:
+        request.add_unredirected_header("Authorization", f"Bearer {key}")
+    try:
+        with urlopen(request, timeout=timeout_ms / 1_000) as response:
+            return response.status, response.read(size_bytes_max)
+    except HTTPError as refusal:
+        with refusal:
+            return refusal.code, refusal.read(size_bytes_max)
+    except (HTTPException, ValueError) as error:
+        raise ConnectionError(repr(error)) from error
+
+
+def _not_reached(address: Address, error: OSError, timeout_ms: int) -> ConnectionError:
+    if isinstance(error, ssl.SSLCertVerificationError):
+        way_out = "; name its issuer's certificate as the authority" if error.verify_code in _ISSUER_UNKNOWN else ""
+        return HandshakeFailed(f"the certificate of {address} is refused: {error.verify_message.rstrip('.')}{way_out}")
+    if isinstance(error, ssl.SSLError):
+        if getattr(error, "reason", None) in _NOT_TLS:
+            return HandshakeFailed(f"{address} does not speak TLS; an unsecured server's address begins with http")
+        return HandshakeFailed(f"the TLS handshake with {address} has failed: {error}")
+    if isinstance(error, TimeoutError):
+        return ConnectionError(f"{address} did not answer within {timeout_ms / 1_000:g} s")
+    return ConnectionError(f"{address} cannot be reached: {error.strerror or error}")
+
+
+def peer_has_gone(transport: asyncio.BaseTransport, *, probe: bool) -> bool:
+    """Whether a peer that sends no more has also stopped reading. Only data tells that: a closed socket resets.
+
+    probe: send such data, one urgent byte, which is no part of what a peer reads. A connection takes one probe only,
+    since a second urgent byte would put the first into the stream. The reset may come after this call.
+    """
+    own = transport.get_extra_info("socket")
+    if own is None:
+        return False
+    try:
+        if probe:
+            with own.dup() as sender:
+                sender.send(b"\n", socket.MSG_OOB | socket.MSG_DONTWAIT)
+        return bool(own.getsockopt(socket.SOL_SOCKET, socket.SO_ERROR))
+    except OSError as error:
+        return isinstance(error, ConnectionError)

@@ -1,0 +1,1 @@
+"""Who gets a thread, a processor or memory next: jobs, thread pools, fair shares and budgets."""

@@ -1,0 +1,70 @@
+"""The threads of a server's event loop, of which one database takes only its share.
+
+A task says whose work it does by `work_for`, and the tasks that it starts inherit that. Calls beyond the owner's share
+wait in a queue of their own, so they keep no other owner waiting.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable
+from concurrent.futures import Future, ThreadPoolExecutor
+from contextvars import ContextVar
+from functools import partial
+from typing import ParamSpec, TypeVar
+
+from pynori.limits import POOL_THREADS, POOL_THREADS_MAX
+from pynori.runtime.scheduling.threads import run_once
+
+T = TypeVar("T")
+P = ParamSpec("P")
+
+_owner: ContextVar[str] = ContextVar("owner", default="")  # "": the server itself
+
+
+def work_for(database_name: str) -> None:
+    """Count the threads that the current task asks for as this database's."""
+    _owner.set(database_name.lower())
+
+
+class FairPool(ThreadPoolExecutor):
+    """share: threads of one owner."""
+
+    def __init__(self, share: int = POOL_THREADS, threads_max: int = POOL_THREADS_MAX) -> None:
+        super().__init__(threads_max, "pynori-pool")
+        self._share = share
+        self._lock = threading.Lock()  # over the next two
+        self._counts = Counter[str]()  # of the calls that run or wait
+        self._waiting: defaultdict[str, deque[Callable[[], None]]] = defaultdict(deque)
+
+    def submit(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> Future[T]:
+        future: Future[T] = Future()
+        owner, run = _owner.get(), partial(run_once, future, [partial(call, *arguments, **keywords)])
+        with self._lock:
+            if self._counts[owner] < self._share:
+                super().submit(self._work, owner, run)
+            else:
+                self._waiting[owner].append(run)
+            self._counts[owner] += 1
+        return future
+
+    def _work(self, owner: str, run: Callable[[], None] | None) -> None:
+        """Run a call. The owner's next one goes behind those of others, unless the pool is shutting down."""
+        while run is not None:
+            run()
+            run = self._next(owner)
+            try:
+                if run is not None:
+                    super().submit(self._work, owner, run)
+                return
+            except RuntimeError:
+                continue
+
+    def _next(self, owner: str) -> Callable[[], None] | None:
+        with self._lock:
+            self._counts[owner] -= 1
+            if not self._counts[owner]:
+                del self._counts[owner]
+                self._waiting.pop(owner, None)
+            return waiting.popleft() if (waiting := self._waiting.get(owner)) else None

@@ -1,0 +1,38 @@
+"""An event loop in a thread of its own, for parts of the server inside a program that blocks or has another loop."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable, Coroutine
+from typing import Any, Protocol, TypeVar
+
+from pynori import limits
+from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling.threads import Pool
+
+T = TypeVar("T")
+
+
+class OnLoop(Protocol):
+    """Lets a thread wait for work on an event loop."""
+
+    def __call__(self, work: Callable[[], Awaitable[T]]) -> T: ...
+
+
+class LoopThread:
+    """Runs until `close`."""
+
+    def __init__(self, name: str, loop: asyncio.AbstractEventLoop) -> None:
+        self.loop = loop
+        self.pool = Pool(limits.LOOP_POOL_THREADS_MAX, f"pynori-{name}")
+        loop.set_default_executor(self.pool)
+        self._thread = threads.start(name, loop.run_forever)
+
+    def run(self, work: Coroutine[Any, Any, T]) -> T:
+        """Wait for a coroutine, from another thread. Ctrl-C ends the wait, and the coroutine goes on."""
+        return asyncio.run_coroutine_threadsafe(work, self.loop).result()
+
+    def close(self) -> None:
+        self.loop.call_soon_threadsafe(self.loop.stop)
+        self._thread.join()
+        self.loop.close()

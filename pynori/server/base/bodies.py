@@ -1,0 +1,112 @@
+"""Checks the types in the bodies of administration and in compare-exchange values, before anything is changed.
+
+As RavenDB does, the server takes a switch also as "true", "false", 0 or 1, and a whole number also as a text. Null
+stands for a field that is not given. Fields that no table names stay as they are, for clients send many.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pynori.errors import InvalidArgument, InvalidJson, LimitExceeded
+from pynori.limits import COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX, STATE_COMMAND_SIZE_BYTES_MAX
+from pynori.runtime.clock import wire_ticks
+from pynori.runtime.durations import timespan_ms
+
+SHOWN_SIZE_MAX = 60  # characters of a wrong value in its refusal
+DURATION_DAYS_MAX = 36_500  # so that it can be added to any date of our time
+
+
+class FieldType(NamedTuple):
+    """A type for msgspec, and what a refusal calls it."""
+
+    type: Any
+    name: str
+
+
+SWITCH = FieldType(bool, "true or false")
+NUMBER = FieldType(int, "a whole number")
+TEXT = FieldType(str, "a text")
+TEXTS = FieldType(list[str], "a list of texts")
+OBJECT = FieldType(dict[str, Any], "an object")
+OBJECTS = FieldType(list[dict[str, Any]], "a list of objects")
+NAMED_TEXTS = FieldType(dict[str, str | None], "an object of texts")
+NAMED_OBJECTS = FieldType(dict[str, dict[str, Any]], "an object of objects")
+
+
+def typed(given: Mapping[str, Any], /, **types: FieldType) -> dict[str, Any]:
+    """A copy in which the named fields have their types, unless they are missing or null. Raises: InvalidArgument."""
+    checked = dict(given)
+    for name, wanted in types.items():
+        if given.get(name) is not None:
+            try:
+                checked[name] = msgspec.convert(given[name], wanted.type, strict=False)
+            except msgspec.ValidationError:
+                shown = msgspec.json.encode(given[name]).decode()[:SHOWN_SIZE_MAX]
+                raise InvalidArgument(f"'{name}' must be {wanted.name}, but is {shown}") from None
+    return checked
+
+
+def duration_ms(field: str, value: Any) -> int:
+    """The duration in a field of a task; null is 0. A bare number has no unit. Raises: InvalidArgument."""
+    if not str(value or "").strip("0:."):
+        return 0
+    with contextlib.suppress(InvalidArgument):
+        if isinstance(value, str) and 0 < timespan_ms(value) <= DURATION_DAYS_MAX * 86_400_000:
+            return timespan_ms(value)
+    raise InvalidArgument(
+        f"'{field}' must be a duration of the form hh:mm:ss or days.hh:mm:ss, of at most {DURATION_DAYS_MAX:,} days, "
+        f"but is {str(value)[:SHOWN_SIZE_MAX]}"
+    )
+
+
+def not_supported(field: str, feature: str) -> InvalidArgument:
+    """The refusal of a field that asks for something which the server would not do."""
+    return InvalidArgument(f"'{field}' asks for {feature}, which this version does not have; leave the field out")
+
+
+class ValueBody(msgspec.Struct, omit_defaults=True):
+    """A value as clients send it: what they stored is in `Object`."""
+
+    Object: msgspec.Raw = msgspec.Raw(b"null")
+    metadata: msgspec.Raw = msgspec.field(default=msgspec.Raw(), name="@metadata")
+
+
+class ExpiringMetadata(msgspec.Struct):
+    expires: str | None = msgspec.field(default=None, name="@expires")
+
+
+def value_of(body: bytes) -> tuple[bytes, int]:
+    """The JSON text to keep for a value that was sent, and when it expires, in ticks; 0: never.
+
+    Raises: InvalidJson, InvalidArgument, LimitExceeded.
+    """
+    if len(body) > STATE_COMMAND_SIZE_BYTES_MAX:  # whatever it holds beside the value; reading it would take long
+        limit = f"COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX ({COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX})"
+        raise LimitExceeded(f"the value is longer than {limit}")
+    try:
+        value = msgspec.json.decode(body, type=ValueBody)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f'the value is not of the form {{"Object": ...}}: {error}') from None
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+        raise InvalidJson(f"the request body is not valid JSON: {error}") from None
+    return msgspec.json.encode(value), expiry_of(value)
+
+
+def expiry_of(value: ValueBody) -> int:
+    """A moment without a zone is in UTC."""
+    if b"@expires" not in bytes(value.metadata):
+        return 0
+    try:
+        text = msgspec.json.decode(value.metadata, type=ExpiringMetadata).expires
+        if text is None:
+            return 0
+        moment = datetime.fromisoformat(text)
+        return wire_ticks(moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC))
+    except (msgspec.ValidationError, ValueError, OverflowError) as error:
+        raise InvalidArgument(f"'@expires' of the value's metadata must be a moment in time: {error}") from None

@@ -1,0 +1,40 @@
+"""The face that all parts of an open database have.
+
+A part is opened with the database, follows its record, and is closed with it. `OpenDatabase` holds the parts.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from pynori.cluster.model.records import Record
+
+
+class Part:
+    """A part of an open database. Belongs to one event loop."""
+
+    __slots__ = ()
+
+    def follow(self, record: Record) -> None:
+        """Do from now on what the record says.
+
+        Called when the database has opened, and after each change of the record or of the cluster's nodes. Returns at
+        once: what takes longer goes on in a task. The record is shared by all parts, which must not change it.
+        """
+
+    def problems(self) -> list[str]:
+        """A sentence for each thing of this part that does not work, for `/health`."""
+        return []
+
+    def is_busy(self) -> bool:
+        """Whether somebody would lose something if the database were unloaded now."""
+        return False
+
+    def remember(self) -> Any:
+        """What is to outlive an unloading and is not on disk."""
+
+    def recall(self, remembered: Any) -> None:
+        """Take over what `remember` gave before the database was unloaded."""
+
+    async def close(self) -> None:
+        """End everything that is under way. Parts that were opened later are closed by now; the files are open."""

@@ -1,0 +1,74 @@
+"""Checks the code that a record holds: analyzers, sorters, and the scripts that resolve conflicts."""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+from pynori.errors import (
+    AnalyzerCompilationError,
+    CompilationError,
+    InvalidArgument,
+    JavaScriptError,
+    SorterCompilationError,
+)
+from pynori.js.engine import Program, ScriptEngine
+from pynori.queries.scripts import sorter_program
+from pynori.server.databases.record_checks import checked_conflict_rules
+from pynori.text.compose import analyzer_from, short_of
+
+Definition = dict[str, str]
+_CLASS = re.compile(r"\bclass\s+(\w+)")
+_USING = re.compile(r"^\s*using\s+[\w.]+\s*;|\bnamespace\s+[\w.]+\s*[{;]|\bclass\s+\w+\s*:", re.MULTILINE)
+
+
+def is_csharp(code: str) -> bool:
+    return _USING.search(code) is not None
+
+
+def definition_of(given: Any) -> Definition:
+    name = given.get("Name") if isinstance(given, dict) else None
+    code = given.get("Code") if isinstance(given, dict) else None
+    if not isinstance(name, str) or not name.strip() or not isinstance(code, str) or not code.strip():
+        raise InvalidArgument("a definition must have a 'Name' and a 'Code' that are not empty")
+    return {"Name": name, "Code": code}
+
+
+def check_analyzer(given: Definition) -> None:
+    try:
+        analyzer_from(given["Name"], given["Code"])
+    except CompilationError as error:
+        raise AnalyzerCompilationError(f"{error}; docs/analyzers.md describes definitions") from None
+
+
+def check_sorter(given: Definition, engine: ScriptEngine) -> None:
+    name, code = given["Name"], given["Code"]
+    if is_csharp(code):
+        declared = {found.group(1) for found in _CLASS.finditer(code)}
+        if short_of(name) not in declared:
+            raise SorterCompilationError(f"Could not find type '{name}' in given assembly.")
+        raise SorterCompilationError(
+            f"the sorter '{name}' is written in C#, which this server does not run; a sorter is a JavaScript function "
+            "that compares two values of a field, such as (a, b) => a.length - b.length"
+        )
+    try:
+        engine.define(sorter_program(code))
+    except JavaScriptError as error:
+        raise SorterCompilationError(f"the sorter '{name}' cannot be used: {error}") from None
+
+
+def checked_solver(given: dict[str, Any], engine: ScriptEngine) -> dict[str, Any]:
+    """The rules that a client sends. Raises: InvalidArgument, JavaScriptError for a script that does not compile."""
+    given = checked_conflict_rules(given)
+    scripts = given.get("ResolveByCollection") or {}
+    kept = {}
+    for collection, each in scripts.items():
+        if not (each.get("Script") or "").strip():
+            raise InvalidArgument(f"'ResolveByCollection' has no 'Script' for the collection '{collection[:60]}'")
+        engine.define(Program("resolve", (each["Script"],)))
+        kept[collection] = each
+    return {
+        "ResolveByCollection": kept,
+        "ResolveToLatest": bool(given.get("ResolveToLatest")),
+        "AuthoritativeNode": given.get("AuthoritativeNode") or None,
+    }

@@ -1,0 +1,93 @@
+"""Compacts an open database: writes new files beside the old ones, exchanges their names, and removes the old files.
+
+The new files grow in a folder whose name begins with a dot, and the exchange leaves the old files in it. The start of
+the server removes such folders. So whenever the server ends, one complete folder has the name of the database.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import shutil
+from pathlib import Path
+from typing import Any
+
+from pynori_core.base import EngineError
+from pynori_core.tools import Compaction, exchange
+
+from pynori.errors import OperationFailed, PynoriError, from_engine
+from pynori.server.base.operations import Operation
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.databases.open_databases import OpenDatabases
+
+IN_MEMORY = (
+    "Unable to cast object of type 'PureMemoryStorageEnvironmentOptions' to type 'DirectoryStorageEnvironmentOptions'"
+)
+
+
+def check_compactable(found: OpenDatabase) -> Path:
+    """The folder of the database. Raises: OperationFailed when it is in memory."""
+    if found.database.directory is None:
+        raise OperationFailed(IN_MEMORY)
+    return found.database.directory
+
+
+async def compact(databases: OpenDatabases, name: str, operation: Operation) -> None:
+    """Write the files of a database anew, without its free space; the operation tells how that goes.
+
+    Reads and writes go on until the last rows are brought over. Then the database is refused as one that is being
+    opened, streams end, the folders change their names in one step, and the new files are opened.
+    """
+    try:
+        async with databases.turn(name):
+            operation.complete(await _compact(databases, databases.find(name), operation))
+    except BaseException as error:
+        operation.fail(from_engine(error) if isinstance(error, EngineError) else error)
+        if not isinstance(error, EngineError | PynoriError | OSError):
+            raise
+
+
+async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Operation) -> dict[str, Any]:
+    """Returns what the client of the operation reads."""
+    loop = asyncio.get_running_loop()
+    directory = check_compactable(found)
+    target = directory.with_name(f".compacting-{directory.name}")
+    before_bytes = size_bytes(directory)
+    await loop.run_in_executor(None, shutil.rmtree, target, True)
+    switched = False
+
+    def before_switch() -> None:
+        nonlocal switched
+        operation.check_killed()
+        switched = True
+        databases.withdraw(found.name)
+
+    watch: list[asyncio.Task[None]] = []
+
+    def compacting(compaction: Compaction) -> None:
+        watch.append(loop.create_task(_cancel_when_killed(operation, compaction)))
+
+    try:
+        rows = await found.database.close_compacted(target, before_switch, compacting)
+        await loop.run_in_executor(None, exchange, str(directory), str(target))
+    finally:
+        for task in watch:
+            task.cancel()
+        if switched:
+            await found.close()
+            await databases.open(found.name)
+        await loop.run_in_executor(None, shutil.rmtree, target, True)
+    after_bytes = size_bytes(directory)
+    return {
+        "Message": f"Compacted {rows} rows", "Processed": True,
+        "SizeBeforeCompactionInMb": before_bytes >> 20, "SizeAfterCompactionInMb": after_bytes >> 20,
+    }  # fmt: skip
+
+
+async def _cancel_when_killed(operation: Operation, compaction: Compaction) -> None:
+    await operation.killed.wait()
+    compaction.cancel()
+
+
+def size_bytes(directory: Path) -> int:
+    """Bytes that the files of a folder take on disk."""
+    return sum(entry.stat().st_blocks * 512 for entry in directory.iterdir())

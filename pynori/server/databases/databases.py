@@ -1,0 +1,348 @@
+"""The databases of this node, and what clients change about them: create, delete, place, disable, compact.
+
+A change is agreed on by the cluster first. This node then does its part at once, and the client is answered when that
+is done; the other nodes do theirs on their own (`instances.py`), and are waited for a while.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator, Callable
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from pynori_core.base import EngineError
+
+from pynori import limits
+from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.database_topology import Topology
+from pynori.cluster.model.records import Record, check_name, instances
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import DatabaseOptions
+from pynori.errors import AlreadyExists, InvalidArgument, OperationFailed, PynoriError, Unavailable, from_engine
+from pynori.indexes.index import Index
+from pynori.runtime.clock import Clock
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.rand import Rand
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.security.key_ring import KeyRing
+from pynori.server.base.operations import Operation
+from pynori.server.databases.compaction import check_compactable, compact
+from pynori.server.databases.files import DatabaseFiles
+from pynori.server.databases.instances import Instances
+from pynori.server.databases.keys import DatabaseKeys
+from pynori.server.databases.loading import Loading
+from pynori.server.databases.ongoing import check_versions, checked_tasks
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.databases.open_databases import OpenDatabases
+from pynori.server.databases.record_checks import checked_record
+from pynori.server.process import open_files
+
+
+@dataclass(frozen=True, slots=True)
+class CreatedDatabase:
+    """Answer of a creation."""
+
+    raft_index: int
+    name: str
+    topology: dict[str, Any]
+
+
+class Databases(OpenDatabases):
+    """All databases of this node. Belongs to one event loop."""
+
+    def __init__(
+        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand,
+        ring: KeyRing | None = None,
+    ) -> None:  # fmt: skip
+        """directory: `Databases` in the data directory; None: everything is in memory."""
+        super().__init__(DatabaseFiles(directory, state, options, clock, rand, ring), state, clock)
+        self._instances = Instances(self, state)
+        self.keys = DatabaseKeys(self, self._instances, state)
+        self.loading = Loading(self, self._instances, clock)
+        self._compactions = Tasks()
+        self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
+
+    def names(self) -> list[str]:
+        """Names of all databases, open or not, in order."""
+        return self._state.records.names()
+
+    def problems(self) -> list[str]:
+        return super().problems() + self.keys.problems()
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """The channel on which an instance elsewhere sends to a database of this node.
+
+        hello: the sender's, see `replication/PROTOCOL.md`. Raises: why the channel is refused.
+        """
+        name = hello.get("database")
+        if not isinstance(name, str):
+            raise InvalidArgument("the sender must name the receiver's database in 'database'")
+        return self.find(name).replication.accept(hello)
+
+    async def catch_up(self, name: str) -> bool:
+        """Follow all that the cluster has agreed on before this call; returns whether this node was behind.
+
+        To be asked before something is refused for what this node knows. name: the database that it is about, "": none.
+        """
+        driver = self._state.driver
+        if driver.is_alone or driver.is_cut_off or name.lower() in self._restores:
+            return False
+        before = self._followed(name)
+        try:
+            async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
+                await driver.read_barrier()
+                async with self.turn(name):  # it may be on its way to be opened or closed
+                    opened, _ = self.look_up(name.lower())
+                if opened is not None:
+                    await opened.indexes.reconcile()
+        except (PynoriError, TimeoutError):
+            return False
+        return self._followed(name) != before
+
+    def _followed(self, name: str) -> tuple[int, OpenDatabase | None, list[Index]]:
+        """What tells whether this node has followed the cluster: the state, the database, and its indexes."""
+        opened, _ = self.look_up(name.lower())
+        return self._state.raft_index, opened, [] if opened is None else opened.indexes.all()
+
+    # ------------------------------------------------------------ changing
+
+    async def create(self, record: dict[str, Any], replication_factor: int) -> CreatedDatabase:
+        """Make a database from what a client gave as its record. Raises: AlreadyExists, InvalidName."""
+        name = check_name(record.get("DatabaseName"))
+        record = {**checked_record(record), **checked_tasks(record)}
+        check_versions(self._state, record)
+        if self.is_closing:
+            raise Unavailable("The server is stopping")
+        self._refuse_restoring(name)
+        if not self._state.records.has(name):
+            if is_encrypted := bool(record.get("Encrypted")):
+                record = await self.keys.placed(record, replication_factor)
+            await self.loading.make_room(name, open_files.needed_by(1 + len(record["Indexes"]), is_encrypted))
+        async with self.turn(name):
+            raft_index, complete = await self._state.records.create(record, replication_factor)
+            await self._create_here(complete)
+        if not complete["Disabled"]:
+            await self._made_elsewhere(name)
+        return CreatedDatabase(raft_index, complete["DatabaseName"], complete["Topology"])
+
+    async def _create_here(self, record: Record) -> None:
+        """Make the files of a new database, or take over those that a soft deletion has kept, and serve it."""
+        name = record["DatabaseName"]
+        is_kept = True
+        try:
+            self.unloaded.pop(name.lower(), None)  # an earlier one of this name
+            await self._instances.finish_deletion(name)
+            is_kept = self.files.exist(name)
+            if self._instances.is_wanted(name):
+                await self.serve(name, await self.files.open(name, may_make=True))
+                self._instances.note_creation(name)
+        except BaseException as error:
+            # A record must not stay without files. Files that were kept before stay, whatever is wrong with them.
+            others = [tag for tag in instances(record) if tag != self._state.node_tag]
+            await self._state.records.delete(name, not is_kept, spared=others, keeps_permissions=True)
+            if isinstance(error, EngineError):
+                raise from_engine(error) from error
+            raise
+
+    async def delete(self, names: list[str], hard: bool, nodes: list[str] | None = None) -> int:
+        """Delete databases, or their instances on some nodes; hard: with their files.
+
+        Unknown names are ignored. Returns the raft index; -1 when locks have prevented every deletion. Raises:
+        OperationFailed when a lock forbids the deletion of one; none is deleted then.
+        """
+        wanted = []
+        spared = False
+        for name in names:
+            record = self._state.records.get(name)
+            if record is None and await self.catch_up(name):
+                record = self._state.records.get(name)
+            if record is None:
+                continue
+            if record["LockMode"] == "PreventDeletesIgnore":
+                spared = True
+                continue
+            if record["LockMode"] == "PreventDeletesError":
+                raise OperationFailed(
+                    f"Database '{name}' cannot be deleted because of the set lock mode ('PreventDeletesError'). "
+                    "Please consider changing the lock mode before deleting the database."
+                )
+            wanted.append(record["DatabaseName"])
+        raft_index = -1 if spared else self._state.raft_index
+        for name in wanted:
+            raft_index = max(raft_index, await self._delete(name, hard, nodes))
+        return raft_index
+
+    async def _delete(self, name: str, hard: bool, nodes: list[str] | None) -> int:
+        """Delete one database, with the files of this node. `Instances` takes this node off the note."""
+        if self._state.records.restoring_on(name):
+            hard, nodes = True, None  # no later database may take over half of the files
+        if restore := self._restores.get(name.lower()):
+            restore.killed.set()
+        async with self.turn(name):
+            records, tag = self._state.records, self._state.node_tag
+            was_here = records.has(name) and records.is_here(name) and (nodes is None or tag in nodes)
+            spared = [tag] if self.files.in_memory else []
+            raft_index, found = await records.delete(name, hard, nodes, spared)
+            if not found or not was_here:
+                return raft_index
+            database = await self.close(name)
+            self.forget_failure(name)
+            if hard and not self.files.in_memory:
+                await self.files.remove(name, database)
+            else:
+                # A new database may take over the files that are kept, and makes its indexes anew.
+                await self.files.remove_indexes(name)
+                if self.files.in_memory:
+                    await self.files.forget_key(name)
+        return raft_index
+
+    async def add_instance(self, name: str, node: str | None, asked_mentor: str | None) -> str:
+        """Give a database an instance on one more node, by default on the one with the fewest; returns its tag."""
+        self._refuse_restoring(name)
+        state = self._state
+        nodes = topology.nodes(state.topology)
+        if node is not None and node not in nodes:
+            raise InvalidArgument(f"Node '{node}' is not in the cluster, so it cannot hold the database")
+
+        def added(known: Topology) -> Topology:
+            there = database_topology.instances(known)
+            free = [tag for tag in nodes if tag not in there]
+            if not free:
+                raise InvalidArgument(f"Database '{name}' already exists on all the nodes of the cluster")
+            loads = [each["Topology"] for each in map(state.records.get, state.records.names()) if each is not None]
+            chosen = node or database_topology.place(1, [], free, state.away(), loads)[0]
+            return database_topology.add(known, chosen, asked_mentor)
+
+        before = state.records.instances(name)
+        if state.records.is_encrypted(name):
+            planned = database_topology.instances(added(state.records.shared(name)["Topology"]))
+            node = next(tag for tag in planned if tag not in before)
+            survey = await self.keys.survey(name)
+            await self.keys.supply(name, [node, *(tag for tag in before if tag in survey)], survey)
+        await state.records.change_topology(name, added)
+        chosen = next((tag for tag in state.records.instances(name) if tag not in before), node or "")
+        await self._made_elsewhere(name)
+        return chosen
+
+    async def set_disabled(self, name: str, disabled: bool) -> int:
+        """Close a database and keep it closed, or open it again; returns the raft index."""
+        if not self._state.records.has(name):
+            await self.catch_up(name)
+        self._refuse_restoring(name)
+        async with self.turn(name):
+            raft_index = await self._state.records.update(name, lambda record: record.update(Disabled=disabled))
+            self.forget_failure(name)
+            if disabled:
+                await self.close(name)
+            elif self._state.records.is_here(name) and self.look_up(name.lower())[0] is None:
+                await self._instances.open(name)
+        return raft_index
+
+    def start_compaction(self, name: str, operation: Operation) -> None:
+        """Compact a database in the background. Raises at once when it cannot be compacted."""
+        if name.lower() not in self.unloaded:
+            check_compactable(self.find(name))
+        self._compactions.start(f"compaction of {name}", self._compact(name, operation))
+
+    async def _compact(self, name: str, operation: Operation) -> None:
+        try:
+            async with self.loading.borrowed(name):
+                await compact(self, name, operation)
+        except PynoriError as error:
+            operation.fail(error)
+
+    # ------------------------------------------------------------ restores
+
+    @contextlib.asynccontextmanager
+    async def restoring(self, name: str, operation: Operation) -> AsyncIterator[None]:
+        """Hold the turn of a name for a restore. If that leaves a reserved record, `abandon_restores` deletes it."""
+        self._refuse_restoring(name)
+        self._restores[name.lower()] = operation
+        try:
+            await self.loading.make_room(name, limits.FILES_PER_ENCRYPTED_ENVIRONMENT)
+            async with self.turn(name):
+                await self._instances.finish_deletion(name)
+                yield
+        finally:
+            del self._restores[name.lower()]
+
+    def _refuse_restoring(self, name: str) -> None:
+        if name.lower() in self._restores or self._state.records.restoring_on(name):
+            raise AlreadyExists(f"Database '{name}' is being restored")
+
+    async def abandon_restores(self) -> None:
+        """Delete what failed restores of this node have left. Without a majority the next call does it."""
+        for key in self._state.files.noted_here():  # a reserved database counts as not made yet
+            if key in self._restores or not self._is_abandoned(key):
+                continue
+            with contextlib.suppress(PynoriError, OSError):
+                async with self.turn(key):
+                    if self._is_abandoned(key):
+                        await self._state.records.delete(key, hard=True, keeps_permissions=True)
+                        await self._instances.finish_deletion(key)
+
+    def _is_abandoned(self, key: str) -> bool:
+        return bool(self._state.leader_tag) and self._state.records.restoring_on(key) == self._state.node_tag
+
+    # ------------------------------------------------------------ waiting for other nodes
+
+    async def _made_elsewhere(self, name: str) -> None:
+        """Wait until the other nodes have made the files of their instances: those that can be reached, for a while."""
+
+        def unmade() -> list[str]:
+            return self._state.files.unmade_on(name) if self._state.records.has(name) else []
+
+        await self._until_others_have(unmade, limits.DATABASE_MADE_WAIT_MS / 1_000)
+
+    async def pending_deletes(self, names: list[str], wait_s: float) -> list[str]:
+        """The tags of the nodes that have not removed the files of deleted databases, after `wait_s` at most."""
+
+        def pending() -> list[str]:
+            return sorted({tag for name in names for tag in self._state.files.deletions(name)} - {self._state.node_tag})
+
+        await self._until_others_have(pending, wait_s)
+        return pending()
+
+    async def _until_others_have(self, behind: Callable[[], list[str]], wait_s: float) -> None:
+        """Wait until `behind` names no other node that can be reached."""
+        state = self._state
+        deadline = asyncio.get_running_loop().time() + wait_s
+        while asyncio.get_running_loop().time() < deadline:
+            nodes = topology.nodes(state.topology)
+            waited_for = [tag for tag in behind() if tag != state.node_tag and tag in nodes]
+            if not any(state.is_connected(nodes[tag]["id"]) for tag in waited_for):
+                return
+            await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+
+    # ------------------------------------------------------------ the server's life
+
+    async def open_all(self) -> None:
+        """Open the databases that this node is to serve, see `Instances.open_all`."""
+        await self._instances.open_all(on_demand=self.loading.rules is not None)
+
+    async def watch(self) -> None:
+        """Restart databases that have stopped writing, and repeat notes that the cluster has not taken.
+
+        Runs until cancelled.
+        """
+        while True:
+            await self.restart_failed()
+            await self.abandon_restores()
+            self._instances.look_at_notes()
+            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+
+    def look_at_majority(self) -> None:
+        """Pause the ongoing tasks of this node while it hears of no majority, for other nodes may do them by now."""
+        for each in self.open_databases():
+            each.replication.look_at_majority()
+
+    async def close_all(self) -> None:
+        self.is_closing = True
+        await self._instances.close()
+        await self.keys.close()
+        await self.loading.close()
+        await self._compactions.finish()
+        await super().close_all()

@@ -1,0 +1,158 @@
+"""The folders of this node's databases and of their indexes: made, opened, removed.
+
+A folder has the name of its database. A folder whose name begins with "." is being made or removed; the next start of
+the server removes it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from dataclasses import replace
+from pathlib import Path
+
+from pynori_core.base import EngineError
+from pynori_core.documents import DocumentStore
+
+from pynori.cluster.model import change_vectors
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.errors import DatabaseLoadFailure, PynoriError, WrongKey
+from pynori.indexes.folders import remove_indexes
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.folders import finish_removal, leftovers, remove_folder, sync_directory
+from pynori.runtime.rand import Rand
+from pynori.security.key_ring import KeyRing, is_encrypted
+from pynori.security.keys import Key
+
+
+class DatabaseFiles:
+    """The files of one node. The caller holds the turn of the database's name, see `OpenDatabases.turn`."""
+
+    def __init__(
+        self, directory: Path | None, state: ClusterState, options: DatabaseOptions, clock: Clock, rand: Rand,
+        ring: KeyRing | None = None,
+    ) -> None:  # fmt: skip
+        """directory: `Databases` in the data directory; None: everything is in memory."""
+        self._directory = directory
+        self._state = state
+        self._options = options
+        self._clock = clock
+        self._rand = rand
+        self.ring = ring  # None: this node cannot hold encrypted databases
+
+    @property
+    def in_memory(self) -> bool:
+        return self._directory is None
+
+    def path(self, name: str) -> Path | None:
+        """The folder of a database, whether it is there or not; None: in memory."""
+        return None if self._directory is None else self._directory / name
+
+    def index_path(self, name: str) -> Path | None:
+        """The folder of a database's indexes. It lies apart, for a compaction exchanges the database's whole folder."""
+        if self._directory is None or self._options.in_memory:
+            return None
+        return self._directory.with_name("Indexes") / name
+
+    def exist(self, name: str) -> bool:
+        path = self.path(name)
+        return path is not None and path.exists()
+
+    async def open(self, name: str, may_make: bool = False) -> Database:
+        """Open the files of a database. may_make: it is new, so they may be missing, and are made then.
+
+        Raises: DatabaseLoadFailure when they are missing; EngineError, OSError.
+        """
+        path = self.path(name)
+        if path is None or (may_make and not path.exists()):
+            return await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
+        if not path.exists():
+            raise DatabaseLoadFailure(f"The files of database '{name}' are missing: there is no folder {path}")
+        return await Database.open(path, name, self._options_now(name), clock=self._clock)
+
+    async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None) -> Database:
+        """Make the files of a database that is being restored, with the content that `fill` gives them."""
+        if (path := self.path(name)) is not None:
+            # The engine builds inside a folder that is there. So its deletion takes all that a crash leaves.
+            path.mkdir(0o700)
+            await asyncio.to_thread(sync_directory, path.parent)
+        options = self._options_now(name)
+        return await Database.create(path, name, options, clock=self._clock, rand=self._rand, fill=fill)
+
+    def _options_now(self, name: str) -> DatabaseOptions:
+        """The options with the node's present tag, which changes when the node joins a cluster."""
+        return replace(self._options, node_tag=self._state.node_tag, key=self._key(name))
+
+    def _key(self, name: str) -> Key | None:
+        """The record says whether there must be one; the files do so only when it is gone. Raises: WrongKey."""
+        records = self._state.records
+        if not (records.is_encrypted(name) if records.has(name) else any(map(is_encrypted, self.folders_named(name)))):
+            return None
+        if self.ring is None or (key := self.ring.get(name)) is None:
+            raise no_key(name, self._state.node_tag)
+        return key
+
+    def folders_named(self, name: str) -> list[Path]:
+        """The folders that share the key of a name: a deletion may have kept one in another letter case."""
+        if self._directory is None:
+            return []
+        return [each for each in self._directory.iterdir() if each.name.lower() == name.lower()]
+
+    async def forget_key(self, name: str) -> None:
+        """Remove the key of a deleted database, unless files or a new instance of that name need it."""
+        records = self._state.records
+        if self.ring is not None and not (records.has(name) and records.is_here(name)) and not self.folders_named(name):
+            await asyncio.to_thread(self.ring.put, name, None)
+
+    async def has_more(self, name: str, covered: str) -> bool:
+        """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
+        if not self.exist(name):
+            return False
+        try:
+            database = await self.open(name)
+            mine = database.change_vector
+            await database.close()
+            return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(mine))
+        except (EngineError, PynoriError, OSError) as error:
+            log.warn("databases", f"what the deleted instance of {name} has cannot be read: {error}", db=name)
+            return True
+
+    async def remove(self, name: str, database: Database | None) -> None:
+        """Remove the files of a closed database and of its indexes. database: it, if it was open."""
+        existed = database is not None or self.exist(name)  # at a second call, a key is that of the next database
+        await self.remove_indexes(name)
+        loop = asyncio.get_running_loop()
+        if database is not None:
+            await loop.run_in_executor(None, database.delete_files)
+        else:
+            await loop.run_in_executor(None, self._remove_folder, name)
+        if existed:
+            await self.forget_key(name)
+
+    async def remove_indexes(self, name: str) -> None:
+        await asyncio.get_running_loop().run_in_executor(None, remove_indexes, self.index_path(name))
+
+    def _remove_folder(self, name: str) -> None:
+        path = self.path(name)
+        if path is not None:
+            remove_folder(path)
+
+    async def sweep(self) -> None:
+        """Remove the folders that creations and deletions of an earlier run have left unfinished."""
+        if self._directory is not None:
+            await asyncio.get_running_loop().run_in_executor(None, _sweep, self._directory)
+
+
+def no_key(name: str, tag: str) -> WrongKey:
+    return WrongKey(f"Node {tag} has no key for the encrypted database '{name}'; POST it to /admin/secrets?name={name}")
+
+
+def _sweep(directory: Path) -> None:
+    for entry in [*leftovers(directory), *leftovers(directory.with_name("Indexes"))]:
+        try:
+            finish_removal(entry)
+            log.info("databases", f"removed {entry.name}, left over from a creation or deletion that was cut short")
+        except OSError as error:
+            log.error("databases", f"{entry.name}, left over from an earlier run, cannot be removed: {error}")

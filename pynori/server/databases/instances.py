@@ -1,0 +1,211 @@
+"""Makes, opens, closes and removes this node's instances of databases, as the cluster's state says.
+
+A creation changes the state and the files. The record enters the state together with a note, which names the nodes that
+have files to make. Each node makes its files, completely or not at all, and takes itself off the note. A deletion goes
+the same way: the record or an instance leaves the state, a note enters it, the nodes remove the files and take
+themselves off the note. When the server ends in between, the next start reads the notes and finishes the work.
+
+So a folder that is missing without a note is a loss: the server reports it, and never makes an empty one in its place.
+A folder without a record and a note is one that a deletion has kept on request. A node removes the files of a deleted
+database before it makes those of a new one with the same name, so no database gets the folder of another.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+
+from pynori import limits
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.errors import RequestTimeout, Unavailable
+from pynori.runtime import log
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.databases.ongoing import TASK_TYPES
+from pynori.server.databases.open_databases import OpenDatabases
+from pynori.server.parts.expiration import rules_of
+from pynori.server.parts.series_policies import has_policies
+from pynori.server.process import open_files
+
+
+class Instances:
+    """The instances of one node. Belongs to one event loop."""
+
+    def __init__(self, databases: OpenDatabases, state: ClusterState) -> None:
+        self._databases = databases
+        self._files = databases.files
+        self._state = state
+        self._tasks = Tasks()
+        state.listen(self._state_changed)
+
+    # ------------------------------------------------------------ what the cluster has decided
+
+    def _state_changed(self, changed: Changed) -> None:
+        """Tell open databases that their records have changed; open, close and remove databases in tasks."""
+        # Most changes are of values and concern no record. They must not cost anything for each open database.
+        if any(table == "cluster" for table, _ in changed):
+            for each in self._databases.open_databases():
+                each.follow()
+        for table, key in changed:
+            if table == "records":
+                opened, _ = self._databases.look_up(key)
+                if opened is not None:
+                    opened.follow()
+            if table in ("records", "deleting") and not self._databases.is_closing:
+                if not self.is_wanted(key):
+                    self._databases.forget_failure(key)
+                if self._is_due(key):
+                    self._tasks.start(f"record of {key}", self._follow(key))
+            elif table == "transactions":
+                self._apply_transactions(key)
+
+    def _apply_transactions(self, place: str) -> None:
+        """Have a database apply a new cluster-wide transaction. The request does that where there is one instance."""
+        for each in self._databases.open_databases():
+            is_its = place.startswith(each.group_id + "/") and self._state.records.has(each.name)
+            if is_its and len(self._state.records.instances(each.name)) > 1:
+                each.transactions.catch_up_soon()
+
+    def is_wanted(self, name: str) -> bool:
+        """Whether this node is to have an instance of a database and to serve it."""
+        state = self._state
+        return state.records.has(name) and state.records.is_here(name) and not state.records.is_disabled(name)
+
+    def stays_loaded(self, name: str) -> bool:
+        """Whether others count on a database without asking for it: its other instances, a task, the supervisor.
+
+        So does one with a time rule, and one that is being made, disabled or deleted, until that is done.
+        """
+        if not self.is_wanted(name) or self._state.files.is_unmade(name):
+            return True
+        record = self._state.records.shared(name)
+        if len(self._state.records.instances(name)) > 1 or record["Topology"]["ReplicationFactor"] > 1:
+            return True
+        if rules_of(record) or has_policies(record):
+            return True
+        kinds = (kind for kind in TASK_TYPES if kind.runner is not None)
+        return any(not task.get("Disabled") for kind in kinds for task in record.get(kind.list_name) or ())
+
+    def may_load(self, key: str) -> bool:
+        """Whether a database is unloaded, and is still the one that this node is to serve under its name."""
+        unloaded = self._databases.unloaded.get(key)
+        if unloaded is None or not self.is_wanted(key) or self._state.files.deleted_here(key) is not None:
+            return False
+        return unloaded.group_id == self._state.records.group_id(key)
+
+    def file_count(self, name: str) -> int:
+        """How many files a database opens: its own, and those of its indexes."""
+        environments = 1 + sum(map(len, self._state.definitions.index_tables(name)))
+        return open_files.needed_by(environments, self._state.records.is_encrypted(name))
+
+    def _is_due(self, key: str) -> bool:
+        """Whether a database has to be opened, closed or removed here."""
+        if self._state.files.deleted_here(key) is not None:
+            return True
+        if key in self._databases.unloaded:
+            return not self.may_load(key) or self.stays_loaded(key)
+        opened, failure = self._databases.look_up(key)
+        if opened is not None:
+            return not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
+        return self.is_wanted(key) and failure is None
+
+    async def _follow(self, key: str) -> None:
+        """Do for one database what the state says."""
+        # Without a leader the cluster takes no note; `look_at_notes` tries again.
+        with contextlib.suppress(Unavailable, RequestTimeout):
+            async with self._databases.turn(key):
+                if not self._databases.is_closing and self._is_due(key):
+                    database = None if self.may_load(key) else await self._databases.close(key)
+                    await self.finish_deletion(key, database)
+                    if self.is_wanted(key) and self._databases.look_up(key)[1] is None:
+                        await self.open(key)
+
+    # ------------------------------------------------------------ one instance; the turn is the caller's
+
+    async def open(self, name: str) -> None:
+        """Open the instance of a database that has a record; one that is new is made first."""
+        if not open_files.leave_free(limits.FILES_RESERVED_PERCENT, self.file_count(name)):
+            self._databases.leave_unloaded(name).lacks_files = True
+            return
+        is_new = self._state.files.is_unmade(name)
+        await self._databases.open(name, may_make=is_new)
+        if is_new and self._databases.look_up(name.lower())[0] is not None:
+            self.note_creation(name)
+
+    def note_creation(self, name: str) -> None:
+        """Tell the cluster, in a task of its own, that this node has made the files of its instance."""
+        self._tasks.start(f"creation of {name}", self._note_creation(name))
+
+    async def _note_creation(self, name: str) -> None:
+        with contextlib.suppress(Unavailable, RequestTimeout):
+            async with self._databases.turn(name):  # so that one is on its way at a time
+                if self._state.records.has(name) and self._state.files.is_unmade(name):
+                    await self._state.files.made(name)
+
+    async def finish_deletion(self, key: str, database: Database | None = None) -> None:
+        """Remove the files of a deleted instance, if there is one, and take this node off the note.
+
+        database: the instance, if it was open until now.
+        """
+        name = self._state.files.deleted_here(key)
+        if name is not None:
+            await self._remove_deleted(name, database)
+            await self._state.files.removed(name)
+
+    async def _remove_deleted(self, name: str, database: Database | None) -> None:
+        """Remove the files of a deleted instance, unless they hold what was to be elsewhere and is not."""
+        covered = self._state.files.covered(name)
+        if covered is None or not await self._files.has_more(name, covered):
+            await self._files.remove(name, database)
+        else:
+            # The next instance of the database on this node takes these files over.
+            log.error("databases", f"the instance of {name} goes, with what others lack: its files stay", db=name)
+
+    # ------------------------------------------------------------ start and end of the server
+
+    async def open_all(self, on_demand: bool = False) -> None:
+        """Finish what the last run left half done, then open every database that is not disabled.
+
+        A database that cannot be opened does not stop the others: it answers 503 with the reason.
+        on_demand: of many databases, only those that stay loaded are opened.
+        """
+        _, deleting = self._state.files.unfinished()
+        for name in deleting:
+            await self._remove_deleted(name, None)
+            # The cluster may have no leader yet, since other nodes start at the same time.
+            self._tasks.start(f"deletion of {name}", self._follow(name.lower()))
+        await self._files.sweep()
+        gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
+
+        async def open_one(name: str) -> None:
+            async with gate:
+                if self._state.files.deleted_here(name) is None:
+                    async with self._databases.turn(name):
+                        if self.is_wanted(name) and self._databases.look_up(name.lower())[0] is None:
+                            await self.open(name)
+
+        names = [name for name in self._state.records.names() if self.is_wanted(name)]
+        if on_demand and len(names) > limits.DATABASES_PRELOADED_MAX:
+            for name in names:
+                is_untouched = self._databases.look_up(name.lower()) == (None, None)
+                if is_untouched and not self._databases.has_turn(name) and not self.stays_loaded(name):
+                    self._databases.leave_unloaded(name)
+        await asyncio.gather(*(open_one(name) for name in names if name.lower() not in self._databases.unloaded))
+
+    def look_at_notes(self) -> None:
+        """Repeat the changes of notes that the cluster did not take, for want of a leader."""
+        if not self._state.leader_tag or self._databases.is_closing:
+            return
+        for key in self._state.files.noted_here():
+            if self._databases.has_turn(key):
+                continue
+            if self._is_due(key):
+                self._tasks.start(f"record of {key}", self._follow(key))
+            elif self._databases.look_up(key)[0] is not None and self._state.files.is_unmade(key):
+                self.note_creation(key)
+
+    async def close(self) -> None:
+        """Finish what is under way. The next start repeats the changes of notes that the cluster has not taken."""
+        self._state.driver.give_up()
+        await self._tasks.finish()

@@ -1,0 +1,186 @@
+"""The keys of encrypted databases in a cluster: taken from operators, and brought to the nodes that need them.
+
+A key never enters the cluster's log. All instances of a database have the same key, so any of them can continue its
+backups. Every node holds the cluster's state, with values and definitions of all databases, and so needs a master key.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Any
+
+from pynori_core.storage import Env
+
+from pynori.cluster.model import database_topology, topology
+from pynori.cluster.model.records import Record, check_name
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.nodes import answer_with, ask_node
+from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.sockets import only_nodes
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.security.key_ring import KeyRing
+from pynori.security.keys import Key, check_value
+from pynori.server.databases.files import no_key
+from pynori.server.databases.instances import Instances
+from pynori.server.databases.open_databases import OpenDatabases
+from pynori.server.security.master_key import SETTINGS
+
+OPERATION = "keys"
+Survey = dict[str, str]  # by the tag of each node that has answered: the check value of its key, "" without one
+
+
+class DatabaseKeys:
+    """The keys of one node. Belongs to one event loop."""
+
+    def __init__(self, databases: OpenDatabases, instances: Instances, state: ClusterState) -> None:
+        self._databases = databases
+        self._instances = instances
+        self._state = state
+        self._tasks = Tasks()
+
+    async def close(self) -> None:
+        await self._tasks.finish()
+
+    # ------------------------------------------------------------ this node
+
+    def ring(self) -> KeyRing:
+        """Raises: InvalidArgument when this node cannot hold encrypted databases."""
+        if self._state.tls is None:
+            raise InvalidArgument("An encrypted database needs a secured server; set Security.Certificate.Path")
+        if self._databases.files.ring is None:
+            raise InvalidArgument(f"An encrypted database needs a master key on every node; set {SETTINGS}")
+        return self._databases.files.ring
+
+    def problems(self) -> list[str]:
+        if self._databases.files.ring is None and self._any_is_encrypted():
+            return [f"this node keeps the cluster's state of encrypted databases in the clear; set {SETTINGS}"]
+        return []
+
+    def _any_is_encrypted(self) -> bool:
+        return any(map(self._state.records.is_encrypted, self._state.records.names()))
+
+    async def put(self, name: str, key: Key, overwrite: bool = False) -> None:
+        """Keep a key, and open the database if it has waited for it. Raises: InvalidArgument, AlreadyExists."""
+        ring, records, databases = self.ring(), self._state.records, self._databases
+        async with databases.turn(check_name(name)):
+            if records.has(name):
+                name = records.shared(name)["DatabaseName"]
+                if not records.is_encrypted(name):
+                    raise InvalidArgument(f"Database '{name}' exists and is not encrypted, so it cannot have a key")
+            if ring.get(name) == key:
+                return
+            if ring.get(name) is not None and not overwrite:
+                raise AlreadyExists(f"There is another key for database '{name}'; overwrite=true replaces it")
+            if databases.look_up(name.lower())[0] is not None:
+                raise WrongKey(f"Database '{name}' is open with its key; a key changes by a backup and a restore")
+            await self.keep(name, key)
+            if self._instances.is_wanted(name) and databases.look_up(name.lower())[1] and not databases.is_closing:
+                databases.forget_failure(name)
+                await self._instances.open(name)
+
+    async def keep(self, name: str, key: Key) -> None:
+        """Store a key, unless it would lock out files. For who holds the turn of the name. Raises: WrongKey."""
+        for path in self._databases.files.folders_named(name):
+            await asyncio.to_thread(_try_key, path, key)
+        await asyncio.to_thread(self.ring().put, name, key)
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Another node asks about a key, or brings one."""
+        channel = Channel(lambda kind, payload: None, lambda reason: None)
+
+        async def answer() -> None:
+            answer_with(channel, await self._answer(hello))
+
+        self._tasks.start("a question about a key", answer())
+        return channel
+
+    async def _answer(self, hello: dict[str, Any]) -> dict[str, Any]:
+        name = str(hello.get("database"))
+        try:
+            if "key" in hello:
+                await self.put(name, Key(hello["key"]), hello.get("overwrite") is True)
+            return {"check": check_value(self.ring().get(name))}
+        except PynoriError as error:
+            return {"error": error.message}
+
+    # ------------------------------------------------------------ the cluster
+
+    async def distribute(self, name: str, key: Key, tags: Sequence[str], overwrite: bool = False) -> None:
+        """Raises: InvalidArgument, Unavailable; the nodes before the one that is named have the key then."""
+        self.ring()
+        for tag in tags:
+            if tag != self._state.node_tag and tag not in topology.nodes(self._state.topology):
+                raise InvalidArgument(f"There is no node '{tag[:20]}' in the cluster")
+        for tag in tags:
+            await self._ask(tag, {"database": name, "key": key.text(), "overwrite": overwrite})
+
+    async def placed(self, record: Record, replication_factor: int) -> Record:
+        """The record of a new encrypted database, with nodes that have its key by now. Raises: as `supply`."""
+        name, asked, records = record["DatabaseName"], record.get("Topology") or {}, self._state.records
+        self.ring()
+        database_topology.check_stays(asked)
+        await self._state.found()
+        survey = await self.survey(name)
+        nodes = sorted(topology.nodes(self._state.topology), key=lambda tag: tag != self._state.node_tag)
+        holders = [tag for tag in nodes if survey.get(tag)]
+        preferred = holders if len(holders) >= max(replication_factor, 1) else survey
+        members = database_topology.place(
+            replication_factor, database_topology.named_members(asked), nodes, set(nodes) - set(preferred),
+            [records.shared(each)["Topology"] for each in records.names()],
+        )  # fmt: skip
+        await self.supply(name, members, survey)
+        return {**record, "Topology": {**asked, "Members": members}}
+
+    async def supply(self, name: str, tags: Sequence[str], survey: Survey) -> None:
+        """Send this node's key to those of the nodes that lack one. Raises: InvalidArgument, Unavailable."""
+        if silent := [tag for tag in tags if tag not in survey]:
+            raise Unavailable(f"Node {silent[0]} does not answer, so it cannot get the key of database '{name}'")
+        key, lacking = self.ring().get(name), [tag for tag in tags if not survey[tag]]
+        holders = {tag for tag in [*tags, *([self._state.node_tag] if lacking else [])] if survey[tag]}
+        if len({survey[tag] for tag in holders}) > 1:
+            raise WrongKey(f"The nodes {', '.join(sorted(holders))} have different keys for database '{name}'")
+        if lacking:
+            if key is None:
+                raise no_key(name, lacking[0])
+            await self.distribute(name, key, lacking)
+
+    async def survey(self, name: str) -> Survey:
+        """Ask all nodes. Raises: InvalidArgument when one has no master key."""
+        found: Survey = {self._state.node_tag: check_value(self.ring().get(name))}
+        tags = [tag for tag in topology.nodes(self._state.topology) if tag not in found]
+        answers = await asyncio.gather(*(self._ask(tag, {"database": name}) for tag in tags), return_exceptions=True)
+        for tag, answer in zip(tags, answers, strict=True):
+            if isinstance(answer, str):
+                found[tag] = answer
+            elif isinstance(answer, InvalidArgument) or not isinstance(answer, PynoriError):
+                raise answer
+        return found
+
+    async def admit(self, url: str) -> None:
+        """Before a node joins. Raises: InvalidArgument when it lacks a master key that it would need."""
+        if self._any_is_encrypted():
+            _checked(await ask_node(url, OPERATION, {"database": ""}, self._state.tls), url)
+
+    async def _ask(self, tag: str, hello: dict[str, Any]) -> str:
+        if tag == self._state.node_tag:
+            return _checked(await self._answer(hello), tag)
+        assert self._state.tls is not None
+        url = topology.nodes(self._state.topology)[tag]["url"]
+        return _checked(await ask_node(url, OPERATION, hello, only_nodes(self._state.tls)), tag)
+
+
+def _checked(answer: dict[str, Any], node: str) -> str:
+    if "check" not in answer:
+        raise InvalidArgument(f"Node {node}: {answer.get('error')}")
+    return str(answer["check"])
+
+
+def _try_key(path: Path, key: Key) -> None:
+    """Raises: WrongKey, StorageFailed."""
+    try:
+        with_our_errors(Env.open)(path, read_only=True, key=key).close()
+    except WrongKey as error:
+        raise WrongKey(f"The key does not fit the folder of database '{path.name}': {error}") from None

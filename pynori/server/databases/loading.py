@@ -1,0 +1,147 @@
+"""Loads databases when they are asked for, and unloads those that nobody uses.
+
+A database goes when it has been idle for long enough, and sooner, the one used longest ago first, when too many are
+loaded or open files run short. It never goes while a request for it is under way, a part of it is busy, or others
+count on it (`Instances.stays_loaded`). A client that leaves cuts neither a load nor an unload short.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterable
+from dataclasses import dataclass
+from typing import Any
+
+from pynori import limits
+from pynori.errors import Overloaded
+from pynori.runtime.clock import Clock
+from pynori.server.databases.instances import Instances
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.databases.open_databases import OpenDatabases
+from pynori.server.process import open_files
+
+
+@dataclass(frozen=True, slots=True)
+class UnloadRules:
+    """When databases are unloaded."""
+
+    idle_ms: int
+    loaded_max: int  # of those that may be unloaded
+
+
+class Loading:
+    """Decides which databases of one node are loaded. Belongs to one event loop."""
+
+    def __init__(self, databases: OpenDatabases, instances: Instances, clock: Clock) -> None:
+        self.rules: UnloadRules | None = None  # None: no database is unloaded
+        self.users: list[Callable[[], Iterable[str]]] = []  # each names the databases that it uses at the moment
+        self._databases = databases
+        self._instances = instances
+        self._clock = clock
+        self._borrowed = Counter[str]()  # by lower-case name
+        self._gate = asyncio.Semaphore(limits.DATABASES_OPENING_MAX)
+        self._loads: dict[str, asyncio.Task[None]] = {}  # under way, by lower-case name
+        self._running: set[asyncio.Task[None]] = set()
+
+    async def load(self, name: str) -> None:
+        """Load a database if it is unloaded; `find` tells how that went. Raises: Overloaded for want of open files."""
+        key = name.lower()
+        if key in self._databases.unloaded:
+            if key not in self._loads:
+                self._loads[key] = self._start(self._load(key))
+            await asyncio.shield(self._loads[key])
+
+    async def make_room(self, name: str, file_count: int) -> None:
+        """Unload others for a new database and its indexes. Raises: Overloaded for want of open files."""
+        await asyncio.shield(self._start(self._unload_surplus(file_count)))
+        open_files.check_room(f"Database '{name}'", file_count)
+
+    @contextlib.asynccontextmanager
+    async def borrowed(self, name: str) -> AsyncIterator[OpenDatabase]:
+        """A database for work of the server's own. If it is loaded for that alone, it goes again. Raises: as `find`."""
+        key = name.lower()
+        was_unloaded = key in self._databases.unloaded
+        self._borrowed[key] += 1
+        try:
+            await self.load(key)
+            opened = self._databases.find(key)
+            if was_unloaded:
+                opened.used_ms = float("-inf")
+            yield opened
+        finally:
+            self._borrowed -= Counter([key])
+
+    async def run(self) -> None:
+        """Look every DATABASE_IDLE_POLL_MS, until cancelled."""
+        while True:
+            await asyncio.sleep(limits.DATABASE_IDLE_POLL_MS / 1_000)
+            await self.look()
+
+    async def look(self) -> None:
+        """Unload what is idle or too much, and load what has waited for open files."""
+        await asyncio.shield(self._start(self._unload_surplus(0)))
+        for key in [key for key, each in self._databases.unloaded.items() if each.lacks_files]:
+            if open_files.leave_free(limits.FILES_RESERVED_PERCENT, limits.FILES_PER_ENVIRONMENT):
+                with contextlib.suppress(Overloaded):  # the next look tries again
+                    await self.load(key)
+
+    async def close(self) -> None:
+        """Finish the loads and unloads that are under way."""
+        await asyncio.gather(*self._running, return_exceptions=True)
+
+    def _start(self, work: Coroutine[Any, Any, None]) -> asyncio.Task[None]:
+        task = asyncio.create_task(work)
+        self._running.add(task)
+        task.add_done_callback(self._running.discard)
+        return task
+
+    async def _load(self, key: str) -> None:
+        instances = self._instances
+        try:
+            async with self._gate:
+                if instances.may_load(key):
+                    await self.make_room(key, instances.file_count(key))
+                async with self._databases.turn(key):
+                    if instances.may_load(key) and not self._databases.is_closing:
+                        await instances.open(key)
+        finally:
+            del self._loads[key]
+
+    async def _unload_surplus(self, file_count: int) -> None:
+        """file_count: of a database that is about to open; 0: there is none."""
+        rules, databases = self.rules, self._databases
+        if rules is None:
+            return
+        in_use = self._note_users()
+        loaded = [each for each in databases.open_databases() if not self._instances.stays_loaded(each.name)]
+        staying = len(databases.open_databases()) - len(loaded)
+        for each in sorted(loaded, key=lambda each: each.used_ms):
+            is_idle = self._clock.monotonic_ms() - each.used_ms >= rules.idle_ms
+            are_few = len(databases.open_databases()) - staying + bool(file_count) <= rules.loaded_max
+            if not is_idle and are_few and open_files.leave_free(limits.FILES_UNLOAD_PERCENT, file_count):
+                return
+            if each.name.lower() in in_use or databases.has_turn(each.name):
+                continue
+            async with databases.turn(each.name):
+                if self._may_unload(each):
+                    await databases.unload(each)
+
+    def _may_unload(self, opened: OpenDatabase) -> bool:
+        key = opened.name.lower()
+        if self._databases.is_closing or self._databases.look_up(key)[0] is not opened:
+            return False
+        if opened.is_busy():
+            opened.used_ms = self._clock.monotonic_ms()
+            return False
+        return not self._instances.stays_loaded(key) and key not in self._note_users()
+
+    def _note_users(self) -> set[str]:
+        """The lower-case names of the databases in use. The idle time of those that clients use begins anew."""
+        keys = {name.lower() for names in self.users for name in names()}
+        for key in keys:
+            opened, _ = self._databases.look_up(key)
+            if opened is not None:
+                opened.used_ms = self._clock.monotonic_ms()
+        return keys | self._borrowed.keys()

@@ -1,0 +1,193 @@
+"""Ongoing tasks: what a database does for as long as its record says so. `TASK_TYPES` is the table of their types.
+
+A definition stands in a list of the record and has TaskId, Name and Disabled; it may name a MentorNode and a connection
+string. One member of the database does the task (`responsible.py`). A new type is a row here, and a part of
+`OpenDatabase` that runs it. Backups are run by the server, which loads a database for them.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Protocol
+
+from pynori import limits
+from pynori.cluster.commands import backups
+from pynori.cluster.model.records import Record
+from pynori.cluster.state import ClusterState
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.tasks import external_replication
+from pynori.server.tasks.backups import definition, status
+from pynori.server.tasks.responsible import all_tasks
+
+# By the type that a connection string states, the field of the record that holds those of the type.
+CONNECTION_STRINGS = {
+    "Raven": "RavenConnectionStrings",
+    "Sql": "SqlConnectionStrings",
+    "Olap": "OlapConnectionStrings",
+    "ElasticSearch": "ElasticSearchConnectionStrings",
+    "Queue": "QueueConnectionStrings",
+    "Snowflake": "SnowflakeConnectionStrings",
+    "Ai": "AiConnectionStrings",
+}
+
+
+class Runner(Protocol):
+    """Does the tasks of one type, those for which this node is responsible."""
+
+    def task_status(self, task_id: int) -> tuple[str, str | None] | None:
+        """The `TaskConnectionStatus` of a task, and its error if there is one; None: the task does not run here."""
+
+
+@dataclass(frozen=True, slots=True)
+class TaskType:
+    """One type of ongoing tasks."""
+
+    name: str  # as clients name it
+    list_name: str  # the field of the record that holds the definitions
+    path: str  # where clients define one, under `/admin/tasks/`; "": it has a route of its own
+    body_field: str  # what holds the definition in the body there
+    string_types: tuple[str, ...]  # of connection strings, one of which a definition names; (): it names none
+    title: str  # of a task without a name; " to " and its connection string follow, if it names one
+    runner: Callable[[OpenDatabase], Runner] | None  # None: the database need not stay loaded
+    shape: Callable[[Record, Record], dict[str, Any]]  # of a record and a definition: the fields of this type alone
+    checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
+
+
+BACKUP = TaskType(
+    name="Backup",
+    list_name=backups.LIST_NAME,
+    path="",
+    body_field="",
+    string_types=(),
+    title="Backup",
+    runner=None,
+    shape=definition.shape,
+    checked=definition.checked,
+)
+TASK_TYPES = (
+    TaskType(
+        name="Replication",
+        list_name=external_replication.LIST_NAME,
+        path="external-replication",
+        body_field="Watcher",
+        string_types=("Raven",),
+        title="External Replication",
+        runner=lambda opened: opened.replication,
+        shape=external_replication.shape,
+        checked=external_replication.checked,
+    ),
+    BACKUP,
+)
+
+
+def task_type(name: str) -> TaskType:
+    """The type that clients name so. Raises: InvalidArgument."""
+    for each in TASK_TYPES:
+        if each.name == name:
+            return each
+    known = ", ".join(each.name for each in TASK_TYPES)
+    raise InvalidArgument(f"There are no ongoing tasks of type '{name[:40]}'. The types are: {known}")
+
+
+def tasks_of(record: Record, kind: TaskType) -> list[dict[str, Any]]:
+    """The definitions of a type."""
+    return backups.backup_tasks(record) if kind is BACKUP else list(record[kind.list_name])
+
+
+def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any] | None:
+    """The definition of a task as it stands in the record, by its name if one is given, else by its id."""
+    field, value = ("Name", name) if name else ("TaskId", task_id)
+    return next((task for task in tasks_of(record, kind) if task[field] == value), None)
+
+
+def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
+    """As `find_task`. Raises: InvalidArgument when there is none."""
+    found = find_task(record, kind, task_id, name)
+    if found is None:
+        which = f"the name '{name[:40]}'" if name else f"the id {task_id}"
+        raise InvalidArgument(f"Database '{record['DatabaseName']}' has no task of type '{kind.name}' with {which}")
+    return found
+
+
+def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any]:
+    """As `known_task`, for a change. Raises: InvalidArgument also for the copy of a server-wide task."""
+    task = known_task(record, kind, task_id, name)
+    if task.get(backups.ORIGIN):
+        raise InvalidArgument(f"'{task['Name']}' is a task of all databases: change it there, or exclude this database")
+    return task
+
+
+def named(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
+    """A definition as a client gives it, with the fields that every task has; TaskId 0: it is new.
+
+    Raises: InvalidArgument.
+    """
+    given = typed(
+        given, TaskId=NUMBER, Name=TEXT, Disabled=SWITCH, ConnectionStringName=TEXT, Database=TEXT, MentorNode=TEXT,
+        PinToMentorNode=SWITCH,
+    )  # fmt: skip
+    if given.get("PinToMentorNode") and not given.get("MentorNode"):
+        raise InvalidArgument("'PinToMentorNode' needs a 'MentorNode'")
+    given = kind.checked(given)
+    string = given.get("ConnectionStringName")
+    name = given.get("Name") or (f"{kind.title} to {string}" if string else kind.title)
+    return {**given, "TaskId": given.get("TaskId") or 0, "Name": name, "Disabled": bool(given.get("Disabled"))}
+
+
+def check_versions(state: ClusterState, record: Record) -> None:
+    """Raises: OperationFailed when a node's version would do a task of this record wrongly, or not at all."""
+    for task in record[external_replication.LIST_NAME]:
+        if task.get("PinToMentorNode") or external_replication.delay_ms(task):
+            state.require_upgraded("a delayed or pinned task")
+    if any(not task.get("Disabled") for task in tasks_of(record, BACKUP)):
+        state.require_upgraded(status.FEATURE)
+
+
+def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: int) -> int:
+    """Put a definition into the record, in the place of the one with its id; returns the id.
+
+    A new task gets an id that no other task of the record has: `first_id`, or the next one that is free.
+    """
+    id = task["TaskId"]
+    if id:
+        # A program that defines its task anew at each start must not put off the first run each time.
+        if created_at := own_task(record, kind, id).get("CreatedAt"):
+            task = {**task, "CreatedAt": created_at}
+    elif kind is BACKUP and len(tasks_of(record, kind)) >= limits.BACKUP_TASKS_MAX:
+        raise LimitExceeded(f"BACKUP_TASKS_MAX: the database has {limits.BACKUP_TASKS_MAX} backup tasks")
+    else:
+        taken = {each["TaskId"] for each in all_tasks(record)}
+        id = next(number for number in itertools.count(first_id) if number not in taken)
+    others = [each for each in tasks_of(record, kind) if each["TaskId"] != id]
+    record[kind.list_name] = [*others, {**task, "TaskId": id}]
+    return int(id)
+
+
+def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The lists of tasks in a record that a client gives, with the ids and names that are missing.
+
+    Raises: InvalidArgument.
+    """
+    lists: dict[str, Any] = {}
+    for kind in TASK_TYPES:
+        tasks = typed(given, **{kind.list_name: OBJECTS}).get(kind.list_name) or []
+        lists[kind.list_name] = [_brought(kind, each) for each in tasks if not each.get(backups.ORIGIN)]
+    taken = {each["TaskId"] for each in all_tasks({**given, **lists})}
+    free = (number for number in itertools.count(1) if number not in taken)
+    for task in itertools.chain.from_iterable(lists.values()):
+        task["TaskId"] = task["TaskId"] or next(free)
+    return lists
+
+
+def _brought(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
+    """A backup task that is switched off may hold anything. It is checked when somebody switches it on."""
+    try:
+        return named(kind, given)
+    except InvalidArgument:
+        if kind is not BACKUP or not typed(given, Disabled=SWITCH).get("Disabled"):
+            raise
+        return named(replace(kind, checked=dict), given)

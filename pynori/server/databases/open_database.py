@@ -1,0 +1,147 @@
+"""One database of this node that serves requests: its files, and the parts that live as long as these are open.
+
+A new part is a class with the face of `Part`, and one line in `OpenDatabase`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any, TypeVar
+
+from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database, DatabaseStatistics
+from pynori.errors import DatabaseDoesNotExist, PynoriError
+from pynori.indexes.worker import IndexThreads
+from pynori.queries.ready import ReadyQueries
+from pynori.queries.running import RunningQueries
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.server.base.operations import Operations
+from pynori.server.base.part import Part
+from pynori.server.databases.record_checks import why_failed
+from pynori.server.parts.changes.feed import ChangeFeed
+from pynori.server.parts.cluster_transactions import ClusterTransactions
+from pynori.server.parts.expiration import TimeRules
+from pynori.server.parts.indexes import DatabaseIndexes
+from pynori.server.parts.replication import DatabaseReplication
+from pynori.server.parts.revisions import DatabaseRevisions
+from pynori.server.parts.series_policies import SeriesPolicies
+from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
+from pynori.server.tasks.backups.part import DatabaseBackups
+from pynori.server.tasks.replication_standby import ReplicationStandby
+
+P = TypeVar("P", bound=Part)
+UNFOLLOWED = "a record that cannot be followed"  # as an owner of tombstones
+
+
+@dataclass(slots=True)
+class UnloadedDatabase:
+    """A database of this node that the next request loads, and what is known of it from when it was last open."""
+
+    group_id: str
+    statistics: DatabaseStatistics | None = None
+    problems: list[str] = field(default_factory=list)
+    remembered: dict[type[Part], Any] = field(default_factory=dict)
+    lacks_files: bool = False  # it should be open, and is loaded as soon as the process has the open files
+
+
+class OpenDatabase:
+    """One database of this node that serves requests. `open` before use."""
+
+    def __init__(
+        self, database: Database, record: Record, state: ClusterState, index_path: Path | None, threads: IndexThreads,
+        clock: Clock, tenants: Tenants | None = None,
+    ) -> None:  # fmt: skip
+        self.database = database
+        self.name: str = record["DatabaseName"]
+        self.group_id = group_id(record)  # a later database of the same name has another one
+        self.used_ms = clock.monotonic_ms()  # when somebody used it last
+        self._state = state
+        self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
+        self._unfollowed: list[str] = []  # why parts could not follow the record as it is now
+        self._parts: list[Part] = []  # in the order in which they open
+        self.revisions = self._part(DatabaseRevisions(database, clock))
+        self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
+        self.limits = self._part(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
+        self.ready_queries = ReadyQueries(database, self.indexes, clock)
+        self.transactions = self._part(ClusterTransactions(database, record, state))
+        self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
+        self._part(ReplicationStandby(database, record, state, self.replication))
+        self.time_rules = self._part(TimeRules(database, state, clock))
+        self._part(SeriesPolicies(database, clock))
+        self.changes = self._part(ChangeFeed(database, self.indexes, state))
+        self.operations = self._part(Operations(clock, self.changes.operation_changed))
+        self.backups = self._part(DatabaseBackups(database, state))
+
+    def _part(self, part: P) -> P:
+        self._parts.append(part)
+        return part
+
+    async def open(self) -> None:
+        """Open the indexes. When that fails the database is closed."""
+        try:
+            await self.indexes.open()
+            await self.limits.look()  # before the first write
+        except BaseException:
+            await self.close()
+            raise
+
+    @property
+    def record(self) -> Record:
+        """A copy of the database's complete record."""
+        record = self._state.records.get(self.name)
+        if record is None:
+            raise DatabaseDoesNotExist(self.name)
+        return record
+
+    def follow(self) -> None:
+        """Let every part follow the record as it is now. One that cannot goes on as before, and is a problem."""
+        record = self._state.records.get(self.name)
+        # The record of a later database of the same name is nothing to this one, which is about to be closed.
+        if record is None or group_id(record) != self.group_id:
+            return
+        self._unfollowed = []
+        for part in self._parts:
+            try:
+                part.follow(record)
+            except Exception as error:
+                why = f"{type(part).__name__} cannot follow the record: {why_failed(record, error)}"
+                self._unfollowed.append(why)
+                log.error("databases", f"database {self.name}: {why}", error=error, db=self.name)
+        if self._unfollowed:
+            self.database.tombstones.hold(UNFOLLOWED, 0)  # nobody knows who has yet to hear of deletions
+        else:
+            self.database.tombstones.release(UNFOLLOWED)
+
+    def problems(self) -> list[str]:
+        """A sentence for each thing of this database that does not work."""
+        return [*self._unfollowed, *(each for part in self._parts for each in part.problems())]
+
+    def is_busy(self) -> bool:
+        """Whether it has to stay loaded at the moment. One that has failed waits for its recovery."""
+        try:
+            return self.database.failure is not None or any(part.is_busy() for part in self._parts)
+        except PynoriError:
+            return True
+
+    def remember(self) -> UnloadedDatabase:
+        """What stands for it while it is unloaded."""
+        remembered = {type(part): part.remember() for part in self._parts}
+        unloaded = UnloadedDatabase(self.group_id, None, self.problems(), remembered)
+        with contextlib.suppress(PynoriError, OSError):
+            unloaded.statistics = self.database.statistics()
+        return unloaded
+
+    def recall(self, unloaded: UnloadedDatabase) -> None:
+        for part in self._parts:
+            if type(part) in unloaded.remembered:
+                part.recall(unloaded.remembered[type(part)])
+
+    async def close(self) -> None:
+        """Close the parts, the last one first, then the files."""
+        for part in reversed(self._parts):
+            await part.close()
+        await self.database.close()

@@ -1,0 +1,245 @@
+"""The databases of this node that are open: found by name, opened, closed, and opened again after a failed sync.
+
+`find` is a lookup, and never waits: it refuses a database that is unloaded, which `loading.py` then loads. Whoever
+opens, closes or changes a database of some name takes the turn of that name first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from weakref import WeakValueDictionary
+
+from pynori_core.base import EngineError
+
+from pynori import limits
+from pynori.cluster.model.records import Record
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.errors import (
+    DatabaseDisabled,
+    DatabaseDoesNotExist,
+    DatabaseLoadFailure,
+    DatabaseNotLoaded,
+    DatabaseNotRelevant,
+    PynoriError,
+    Unavailable,
+    from_engine,
+)
+from pynori.indexes.worker import IndexThreads
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.server.databases.files import DatabaseFiles
+from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
+from pynori.server.databases.record_checks import why_failed
+from pynori.server.parts.tenants.part import Tenants
+from pynori.server.process import open_files
+
+
+class OpenDatabases:
+    """The open databases of one node. Belongs to one event loop."""
+
+    def __init__(self, files: DatabaseFiles, state: ClusterState, clock: Clock) -> None:
+        self.files = files
+        self.is_closing = False  # the server is: nothing is opened any more
+        # By lower-case name, from the beginning of an unload to the end of the next load.
+        self.unloaded: dict[str, UnloadedDatabase] = {}
+        self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
+        self.tenants = Tenants()
+        self._state = state
+        self._clock = clock
+        self._open: dict[str, OpenDatabase] = {}  # by lower-case name
+        self._failures: dict[str, PynoriError] = {}  # why a database that should be open is not
+        self._restarts: dict[str, int] = {}  # how often a database was opened again after a failed sync
+        self._turns: WeakValueDictionary[str, asyncio.Lock] = WeakValueDictionary()
+        self._index_threads = IndexThreads()
+
+    # ------------------------------------------------------------ reading
+
+    def find(self, name: str) -> OpenDatabase:
+        """The open database of this name, whatever its case.
+
+        Raises: DatabaseDoesNotExist, DatabaseDisabled, DatabaseNotLoaded, DatabaseLoadFailure (all 503).
+        """
+        found = self._open.get(name) or self._open.get(name.lower())
+        if found is not None:
+            found.used_ms = self._clock.monotonic_ms()
+            return found
+        failure = self._failures.get(name.lower())
+        if failure is not None:
+            raise DatabaseLoadFailure(str(failure)) from failure
+        if self.is_closing:
+            raise Unavailable("The server is stopping")
+        if not self._state.records.is_here(name):  # raises when there is none
+            raise DatabaseNotRelevant(f"Database '{name}' is not on node {self._state.node_tag}")
+        if self._state.records.restoring_on(name):
+            raise DatabaseDisabled(f"The database '{name}' is being restored")
+        if self._state.records.is_disabled(name):
+            raise DatabaseDisabled(f"The database '{name}' is disabled")
+        if name.lower() in self.unloaded:
+            raise DatabaseNotLoaded(name)
+        # The record is there, and the files are being opened or closed.
+        raise DatabaseLoadFailure(f"The database '{name}' is being opened or closed; try again")
+
+    def open_databases(self) -> list[OpenDatabase]:
+        return list(self._open.values())
+
+    def look_up(self, key: str) -> tuple[OpenDatabase | None, PynoriError | None]:
+        """The open database of a lower-case name, or why it failed to open; neither: unloaded, or on its way."""
+        return self._open.get(key), self._failures.get(key)
+
+    def failures(self) -> dict[str, str]:
+        """Databases that should be open and are not, with the reason."""
+        return {name: str(error) for name, error in self._failures.items()}
+
+    def problems(self) -> list[str]:
+        """A line for each database that cannot be opened, and for each thing of the others that does not work."""
+        found = list(self.failures().items())
+        found += [(each.name, problem) for each in self._open.values() for problem in each.problems()]
+        found += [(key, problem) for key, each in self.unloaded.items() for problem in each.problems]
+        waits = f"it waits for open files: {open_files.shortage()}"
+        found += [(key, waits) for key, each in self.unloaded.items() if each.lacks_files]
+        return [f"database {name}: {problem}" for name, problem in found]
+
+    # ------------------------------------------------------------ opening and closing, one at a time for each name
+
+    def turn(self, name: str) -> asyncio.Lock:
+        """Held by whoever opens, closes, makes or removes the database of this name."""
+        return self._turns.setdefault(name.lower(), asyncio.Lock())
+
+    def has_turn(self, name: str) -> bool:
+        """Whether somebody holds the turn of this name."""
+        turn = self._turns.get(name.lower())
+        return turn is not None and turn.locked()
+
+    async def open(self, name: str, may_make: bool = False) -> None:
+        """Open the database of a record and serve it; if that fails, keep the reason for those who ask for it.
+
+        may_make: it is new, so its files may be missing, and are made then.
+        """
+        record = self._state.records.get(name)
+        if record is None:
+            return
+        name = record["DatabaseName"]
+        try:
+            await self.serve(name, await self.files.open(name, may_make))
+        except Exception as error:  # whatever it is, the other databases and the server go on
+            self.unloaded.pop(name.lower(), None)
+            if self._state.records.has(name):
+                self._failures[name.lower()] = failure = _load_failure(record, error)
+                log.error("databases", f"database {name} cannot be opened: {failure}", db=name)
+
+    async def serve(self, name: str, database: Database) -> None:
+        """Open the parts of a database whose files are open, and let requests find it."""
+        await self.admit(await self.assemble(name, database))
+
+    async def assemble(self, name: str, database: Database) -> OpenDatabase:
+        """Open its parts. Nobody finds it yet, and its tasks and rules stand still."""
+        record = self._state.records.get(name)
+        try:
+            if record is None:
+                raise DatabaseDoesNotExist(name)
+            opened = OpenDatabase(
+                database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
+                tenants=self.tenants,
+            )  # fmt: skip
+        except BaseException:
+            await database.close()
+            raise
+        await opened.open()
+        self.on_open(database)
+        return opened
+
+    async def admit(self, opened: OpenDatabase) -> None:
+        """Let requests find it."""
+        name = opened.name
+        unloaded = self.unloaded.pop(name.lower(), None)
+        if unloaded is not None:
+            opened.recall(unloaded)
+        self._failures.pop(name.lower(), None)
+        self._open[name.lower()] = opened
+        opened.follow()
+        await opened.transactions.catch_up_at_start()
+
+    async def close(self, name: str) -> Database | None:
+        """Stop serving a database and close its files; returns it, or None when it was not open."""
+        self.unloaded.pop(name.lower(), None)
+        found = self._open.pop(name.lower(), None)
+        if found is None:
+            return None
+        await found.close()
+        return found.database
+
+    async def unload(self, opened: OpenDatabase) -> None:
+        """Close a database until the next request for it."""
+        self.unloaded[opened.name.lower()] = opened.remember()
+        self.withdraw(opened.name)
+        try:
+            await opened.close()
+        except (EngineError, PynoriError) as error:
+            # Its journal holds every write, and the next load recovers from it.
+            log.error("databases", f"closing database {opened.name} failed: {error}", db=opened.name)
+
+    def leave_unloaded(self, name: str) -> UnloadedDatabase:
+        """Let a database that is not open wait for its first request."""
+        return self.unloaded.setdefault(name.lower(), UnloadedDatabase(self._state.records.group_id(name)))
+
+    def withdraw(self, name: str) -> None:
+        """Refuse a database as one that is being opened, until it is opened again."""
+        self._open.pop(name.lower(), None)
+
+    def forget_failure(self, name: str) -> None:
+        """Let a database be opened again that could not be opened, or has failed."""
+        self._failures.pop(name.lower(), None)
+        self._restarts.pop(name.lower(), None)
+
+    async def close_all(self) -> None:
+        """Close every database; what was accepted before is written first."""
+        names = list(self._open)
+        for name, outcome in zip(
+            names, await asyncio.gather(*(self.close(name) for name in names), return_exceptions=True), strict=True
+        ):
+            if isinstance(outcome, BaseException):
+                log.error("databases", f"closing database {name} failed: {outcome}", error=outcome)
+        self._index_threads.close()
+
+    # ------------------------------------------------------------ after a failed sync
+
+    async def restart_failed(self) -> None:
+        """Take down the databases that have stopped writing, and open them again."""
+        for each in self.open_databases():
+            failure = each.database.failure
+            if failure is not None:
+                async with self.turn(each.name):
+                    if self._open.get(each.name.lower()) is each:  # else it was deleted or disabled meanwhile
+                        await self._restart(each, failure)
+
+    async def _restart(self, each: OpenDatabase, failure: PynoriError) -> None:
+        """Close a database and open it again through recovery, which reads past the cache.
+
+        After a failed sync only the disk knows what it holds. A second failure says that the disk is broken: then the
+        database stays closed.
+        """
+        key = each.name.lower()
+        self._failures[key] = failure
+        log.error("databases", f"database {each.name} is closed: {failure}", db=each.name)
+        try:
+            await self.close(key)
+        except (EngineError, PynoriError) as error:
+            log.error("databases", f"closing database {each.name} failed: {error}", db=each.name)
+        restarts = self._restarts.get(key, 0)
+        if restarts >= limits.DATABASE_REOPENS_MAX or self.files.in_memory:
+            log.error("databases", f"database {each.name} stays closed until somebody enables it", db=each.name)
+            return
+        self._restarts[key] = restarts + 1
+        await self.open(key)
+        if key in self._open:
+            log.warn("databases", f"database {each.name} was recovered and serves again", db=each.name)
+
+
+def _load_failure(record: Record, error: Exception) -> PynoriError:
+    if isinstance(error, EngineError):
+        return from_engine(error)
+    if isinstance(error, PynoriError):
+        return error
+    return DatabaseLoadFailure(str(error) if isinstance(error, OSError) else why_failed(record, error))

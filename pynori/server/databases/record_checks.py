@@ -1,0 +1,145 @@
+"""Checks a database's record, and its parts, as a client gives them. The checks raise InvalidArgument."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pynori.cluster.model.records import DEFAULTS, NULLABLE, RESTORED_AT, RESTORING_ON, Record
+from pynori.documents.time_rules import TIME_RULES
+from pynori.errors import InvalidArgument
+from pynori.indexes.settings import check_database_settings
+from pynori.indexes.tables import checked_tables
+from pynori.server.base.bodies import (
+    NAMED_OBJECTS,
+    NAMED_TEXTS,
+    NUMBER,
+    OBJECT,
+    OBJECTS,
+    SWITCH,
+    TEXT,
+    TEXTS,
+    not_supported,
+    typed,
+)
+from pynori.server.parts.expiration import checked_configuration
+from pynori.server.parts.revisions import REVISION_FIELDS
+from pynori.server.parts.series_policies import checked_series
+from pynori.server.parts.tenants.settings import check_limits
+
+# Fields of a record that switch on what the server would not do: lists of tasks.
+MISSING_TASKS = {
+    **dict.fromkeys(("SinkPullReplications", "HubPullReplications"), "pull replication"),
+    **dict.fromkeys(("RavenEtls", "SqlEtls", "OlapEtls", "ElasticSearchEtls", "QueueEtls", "SnowflakeEtls"), "ETL"),
+    **dict.fromkeys(("QueueSinks", "CdcSinks"), "sinks"),
+}
+RECORD_TYPES = {
+    **dict.fromkeys(("Disabled", "Encrypted"), SWITCH),
+    **dict.fromkeys(("EtagForBackup", "TruncatedClusterTransactionCommandsCount"), NUMBER),
+    **dict.fromkeys(("DatabaseState", "LockMode"), TEXT),
+    **dict.fromkeys(("Topology", "Settings", "ConflictSolverConfig", "DocumentsCompression", *NULLABLE), OBJECT),
+    **dict.fromkeys(("Sorters", "Analyzers"), NAMED_OBJECTS),
+    **{field: NAMED_OBJECTS for field in DEFAULTS if field.endswith("ConnectionStrings")},
+    **dict.fromkeys(MISSING_TASKS, OBJECTS),
+    "DeletionInProgress": NAMED_TEXTS,
+    "UnusedDatabaseIds": TEXTS,
+}
+
+
+def checked_record(given: Mapping[str, Any]) -> Record:
+    """The record of a new database, but for its tasks. Also raises CompilationError, for one of its indexes."""
+    record = _typed_record({field: each for field, each in given.items() if field not in (RESTORING_ON, RESTORED_AT)})
+    _refuse_missing_features(record)
+    return {**record, "RollingIndexes": {}, **checked_tables(record)}
+
+
+def why_failed(stored: Record, error: Exception) -> str:
+    """The cause of an unexpected error in using a stored record: its field of a wrong type, if it has one."""
+    try:
+        _typed_record(stored)
+    except InvalidArgument as wrong:
+        return wrong.message
+    return f"{type(error).__name__}: {error}"
+
+
+def _typed_record(given: Mapping[str, Any]) -> Record:
+    record = typed(given, **RECORD_TYPES)
+    for field, checked in (
+        ("Topology", checked_topology),
+        ("Settings", checked_settings),
+        ("Client", checked_client),
+        ("TimeSeries", checked_series),
+        ("ConflictSolverConfig", checked_conflict_rules),
+        *REVISION_FIELDS.items(),
+    ):
+        if record.get(field):
+            record[field] = checked(record[field])
+    for rule in TIME_RULES:
+        if record.get(rule.record_field) is not None:
+            record[rule.record_field] = checked_configuration(rule, record[rule.record_field])
+    for string in (record.get("RavenConnectionStrings") or {}).values():
+        checked_connection_string(string)
+    for field in ("Sorters", "Analyzers"):
+        for name, each in (record.get(field) or {}).items():
+            if not typed(each, Name=TEXT, Code=TEXT).get("Code"):
+                raise InvalidArgument(f"'{name[:60]}' in '{field}' must have a 'Code'")
+    return record
+
+
+def _refuse_missing_features(record: Record) -> None:
+    if (record.get("Sharding") or {}).get("Shards"):
+        raise not_supported("Sharding", "shards")
+    for field, feature in MISSING_TASKS.items():
+        if any(map(_is_on, record.get(field) or ())):
+            raise not_supported(field, feature)
+
+
+def _is_on(configuration: Mapping[str, Any] | None) -> bool:
+    return configuration is not None and not typed(configuration, Disabled=SWITCH).get("Disabled")
+
+
+def checked_topology(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The nodes of a database, and how the cluster may change them."""
+    return typed(
+        given, DynamicNodesDistribution=SWITCH, ReplicationFactor=NUMBER, PredefinedMentors=NAMED_TEXTS,
+        DemotionReasons=NAMED_TEXTS, PromotablesStatus=NAMED_TEXTS,
+    )  # fmt: skip
+
+
+def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The settings of a database, with numbers and switches as texts."""
+    for name, value in given.items():
+        if isinstance(value, dict | list):
+            raise InvalidArgument(f"the setting '{name[:100]}' must be a text, a number, true or false")
+    settings = {name: None if value is None else str(value) for name, value in given.items()}
+    check_database_settings(settings)
+    check_limits(settings)
+    return settings
+
+
+def checked_client(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The configuration that clients fetch. One that they cannot read would stop them all."""
+    client = typed(
+        given, Disabled=SWITCH, Etag=NUMBER, MaxNumberOfRequestsPerSession=NUMBER, LoadBalancerContextSeed=NUMBER,
+        IdentityPartsSeparator=TEXT,
+    )  # fmt: skip
+    for field, words in (
+        ("ReadBalanceBehavior", ("None", "RoundRobin", "FastestNode")),
+        ("LoadBalanceBehavior", ("None", "UseSessionContext")),
+    ):
+        if client.get(field) not in (None, *words, *range(len(words))):
+            raise InvalidArgument(f"'{field}' must be one of {', '.join(words)}")
+    return client
+
+
+def checked_conflict_rules(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The rules that resolve conflicts; their scripts are not compiled."""
+    rules = typed(given, ResolveByCollection=NAMED_OBJECTS, ResolveToLatest=SWITCH, AuthoritativeNode=TEXT)
+    for each in (rules.get("ResolveByCollection") or {}).values():
+        typed(each, Script=TEXT)
+    return rules
+
+
+def checked_connection_string(given: Mapping[str, Any]) -> dict[str, Any]:
+    """A connection string of the type Raven."""
+    return typed(given, Name=TEXT, Database=TEXT, TopologyDiscoveryUrls=TEXTS)

@@ -1,0 +1,220 @@
+"""Who watches what in one database, and the messages that they get.
+
+A topic is a subject, such as `collection`, and a lower-case name; a subject without names has the name "". A watcher
+gets each change once, however many of its topics match. Documents and indexes are followed only while somebody watches
+them, so a database without watchers does no work for this.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from typing import Any, Protocol
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model.records import Record
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database, StreamItem
+from pynori.errors import InvalidArgument, LimitExceeded, Overloaded
+from pynori.indexes.indexes import Indexes
+from pynori.server.base.operations import Operation
+from pynori.server.base.part import Part
+from pynori.server.parts.changes.documents import DocumentChanges
+from pynori.server.parts.changes.extensions import WATCHED_KINDS, WatchedKind
+from pynori.server.parts.changes.indexes import IndexChanges
+from pynori.text.filters import lower
+
+Topic = tuple[str, str]
+
+PLAIN_OF_KINDS = {each.everything for each in WATCHED_KINDS.values()}
+NAMED_OF_KINDS = {
+    name for each in WATCHED_KINDS.values() for name in (each.by_name, each.by_document, each.by_document_and_name)
+}
+NAME_SEPARATOR = "\n"  # between the id of a document and a name; no id has it
+NAMED_SUBJECTS = ("doc", "prefix", "collection", "index", "operation", *NAMED_OF_KINDS)
+PLAIN_SUBJECTS = ("docs", "indexes", "operations", "topology-change", "aggressive-caching", *PLAIN_OF_KINDS)
+DOCUMENT_CHANGES = {"DOCUMENT": "Put", "TOMBSTONE": "Delete", "CONFLICT": "Conflict"}  # by the kind of an item
+CACHE_CHANGE = b'{"Type":"AggressiveCacheChange"}'
+
+
+class Watcher(Protocol):
+    """The connection of one client. Its methods do not call back into the feed."""
+
+    url: str  # of this node, as the client knows it
+
+    def send(self, message: bytes) -> None:
+        """Send a JSON object soon."""
+
+    def end(self, reason: str) -> None:
+        """Close the connection."""
+
+    def may_follow(self, operation: Operation) -> bool:
+        """Whether the client may hear of this operation."""
+
+
+class ChangeFeed(Part):
+    """The watchers of an open database."""
+
+    def __init__(self, database: Database, indexes: Indexes, state: ClusterState) -> None:
+        self._database = database
+        self._indexes = indexes
+        self._state = state
+        self._topics: dict[Watcher, set[Topic]] = {}
+        self._watchers: dict[str, dict[str, set[Watcher]]] = {each: {} for each in NAMED_SUBJECTS + PLAIN_SUBJECTS}
+        self._prefix_lengths = Counter[int]()  # how many watches of a prefix have each length
+        self._document_changes: DocumentChanges | None = None
+        self._index_changes: IndexChanges | None = None
+        self._topology_etag = -1
+        self._closed = False
+
+    # ---- watchers
+
+    def check_room(self) -> None:
+        """Raises: Overloaded when no further watcher may join."""
+        if len(self._topics) >= limits.CHANGES_CONNECTIONS_MAX:
+            raise Overloaded(f"CHANGES_CONNECTIONS_MAX: {limits.CHANGES_CONNECTIONS_MAX} clients watch this database")
+
+    def join(self, watcher: Watcher) -> None:
+        if self._closed:
+            watcher.end("the database is closed")
+        else:
+            self._topics[watcher] = set()
+
+    def leave(self, watcher: Watcher) -> None:
+        for topic in self._topics.pop(watcher, ()):
+            self._remove(watcher, topic)
+        self._follow_watched()
+
+    def watch(self, watcher: Watcher, subject: str, name: str | None) -> None:
+        """Raises: InvalidArgument, LimitExceeded, DatabaseClosed."""
+        subject, name = topic = _topic(subject, name)
+        topics = self._topics[watcher]
+        if topic in topics:
+            return
+        if len(topics) >= limits.CHANGES_TOPICS_MAX:
+            raise LimitExceeded(f"the connection watches more than CHANGES_TOPICS_MAX ({limits.CHANGES_TOPICS_MAX})")
+        topics.add(topic)
+        self._watchers[subject].setdefault(name, set()).add(watcher)
+        if subject == "prefix":
+            self._prefix_lengths[len(name)] += 1
+        self._follow_watched()
+
+    def unwatch(self, watcher: Watcher, subject: str, name: str | None) -> None:
+        """Raises: InvalidArgument."""
+        topic = _topic(subject, name)
+        if topic in self._topics[watcher]:
+            self._topics[watcher].remove(topic)
+            self._remove(watcher, topic)
+            self._follow_watched()
+
+    def _remove(self, watcher: Watcher, topic: Topic) -> None:
+        subject, name = topic
+        by_name = self._watchers[subject]
+        by_name[name].remove(watcher)
+        if not by_name[name]:
+            del by_name[name]
+        if subject == "prefix":
+            self._prefix_lengths -= Counter([len(name)])
+
+    def _follow_watched(self) -> None:
+        """Start or stop following documents and indexes, as the topics need it."""
+        watched = {subject for subject, by_name in self._watchers.items() if by_name and not self._closed}
+        reads_extensions = bool(watched & (PLAIN_OF_KINDS | NAMED_OF_KINDS))
+        reads_items = reads_extensions or bool(watched & {"docs", "doc", "prefix", "collection"})
+        if reads_items or "aggressive-caching" in watched:
+            if self._document_changes is None:
+                self._document_changes = DocumentChanges(self._database, self._documents_changed, self._end_all)
+            self._document_changes.reads_items = reads_items
+            self._document_changes.reads_extensions = reads_extensions
+        elif self._document_changes is not None:
+            self._document_changes.stop()
+            self._document_changes = None
+        if watched & {"indexes", "index", "aggressive-caching"}:
+            self._index_changes = self._index_changes or IndexChanges(self._indexes, self._index_changed)
+        elif self._index_changes is not None:
+            self._index_changes.stop()
+            self._index_changes = None
+
+    def _watching(self, *topics: Topic) -> set[Watcher]:
+        return {watcher for subject, name in topics for watcher in self._watchers[subject].get(name, ())}
+
+    def is_busy(self) -> bool:
+        return bool(self._topics)
+
+    async def close(self) -> None:
+        self._closed = True
+        self._follow_watched()
+        self._end_all("the database is closed")
+
+    def _end_all(self, reason: str) -> None:
+        for watcher in self._topics:
+            watcher.end(reason)
+
+    # ---- changes
+
+    def _documents_changed(self, items: list[StreamItem]) -> None:
+        self._expire_caches()
+        for item in items:
+            if item.kind in WATCHED_KINDS:
+                self._extension_changed(WATCHED_KINDS[item.kind], item)
+            if item.kind not in DOCUMENT_CHANGES:
+                continue
+            id = lower(item.id)
+            prefixes = [("prefix", id[:length]) for length in self._prefix_lengths]
+            if watchers := self._watching(("docs", ""), ("doc", id), ("collection", lower(item.collection)), *prefixes):
+                change = {
+                    "Type": DOCUMENT_CHANGES[item.kind], "Id": item.id, "CollectionName": item.collection,
+                    "ChangeVector": item.change_vector,
+                }  # fmt: skip
+                _publish(watchers, "DocumentChange", change)
+
+    def _extension_changed(self, kind: WatchedKind, item: StreamItem) -> None:
+        change = kind.describe(item)
+        if change is None:
+            return
+        id, name = lower(item.id), lower(change["Name"])
+        both = (kind.by_document_and_name, id + NAME_SEPARATOR + name)
+        if watchers := self._watching((kind.everything, ""), (kind.by_name, name), (kind.by_document, id), both):
+            change |= {"DocumentId": item.id, "CollectionName": item.collection, "ChangeVector": item.change_vector}
+            _publish(watchers, kind.message, change)
+
+    def _index_changed(self, name: str, change: str) -> None:
+        self._expire_caches()
+        _publish(self._watching(("indexes", ""), ("index", lower(name))), "IndexChange", {"Name": name, "Type": change})
+
+    def _expire_caches(self) -> None:
+        for watcher in self._watching(("aggressive-caching", "")):
+            watcher.send(CACHE_CHANGE)
+
+    def operation_changed(self, operation: Operation) -> None:
+        """Report the progress or the end of an operation."""
+        watching = self._watching(("operations", ""), ("operation", str(operation.id)))
+        if watchers := {watcher for watcher in watching if watcher.may_follow(operation)}:
+            _publish(watchers, "OperationStatusChange", {"OperationId": operation.id, "State": operation.state()})
+
+    def follow(self, record: Record) -> None:
+        """Report a new topology. Clients then read it from this node."""
+        name = record["DatabaseName"]
+        etag = self._state.shapes.database_topology_etag(name)
+        if etag != self._topology_etag:
+            self._topology_etag = etag
+            for watcher in self._watching(("topology-change", "")):
+                _publish({watcher}, "TopologyChange", {"Url": watcher.url, "Database": name})
+
+
+def _topic(subject: str, name: str | None) -> Topic:
+    if subject in PLAIN_SUBJECTS:
+        return subject, ""
+    if subject not in NAMED_SUBJECTS:
+        known = ", ".join(sorted(NAMED_SUBJECTS + PLAIN_SUBJECTS))
+        raise InvalidArgument(f"the server cannot watch '{subject[:40]}', only: {known}")
+    if name is None:
+        raise InvalidArgument(f"'Param' must name the {subject}")
+    return subject, lower(name)
+
+
+def _publish(watchers: set[Watcher], kind: str, value: dict[str, Any]) -> None:
+    message = msgspec.json.encode({"Type": kind, "Value": value})
+    for watcher in watchers:
+        watcher.send(message)

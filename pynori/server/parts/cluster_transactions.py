@@ -1,0 +1,226 @@
+"""Applies cluster-wide transactions to a database: in the order of their raft indexes, each once, all or nothing.
+
+The cluster's state keeps a transaction until all instances have applied it. The database writes the raft index of the
+last one together with its documents, so neither a restart nor a second look applies it again.
+
+Every instance gives a document the same change vector and time, so it has the same bytes everywhere, and the instances
+do not send it to each other. The number in the vector grows with each document command. It shows when a version that
+another instance sent is newer than a command, which then leaves the document as it is.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import AsyncIterator, Awaitable, Callable
+from dataclasses import dataclass
+from functools import partial
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.model.compare_exchange import POSITION, Transaction
+from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Batch, CommandResult, Database
+from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
+from pynori.runtime import log
+from pynori.runtime.scheduling import gil
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.part import Part
+
+
+class ClusterTransactions(Part):
+    """Applies the cluster-wide transactions of one database."""
+
+    def __init__(self, database: Database, record: Record, state: ClusterState) -> None:
+        self._database = database
+        self._record = record
+        self._name: str = record["DatabaseName"]
+        self._state = state
+        self._turn = asyncio.Lock()
+        self._applied = database.position(POSITION)
+        self._reported = self._applied
+        self._waiting = 0  # callers of `run`
+        self._results: dict[int, list[CommandResult | Seen]] = {}  # by raft index, while there are callers of `run`
+        self._is_due = False
+        self._is_reporting = False
+        self._tasks = Tasks()
+
+    async def run(self, proposal: Awaitable[int]) -> tuple[int, list[CommandResult | Seen]]:
+        """Apply the transaction that is being proposed; returns its raft index and a result for each of its commands.
+
+        proposal: gives the raft index once the cluster has agreed.
+        """
+        self._waiting += 1
+        try:
+            index = await proposal
+            await self.catch_up()
+            return index, self._results.pop(index, [])
+        finally:
+            self._waiting -= 1
+            if not self._waiting:
+                self._results.clear()
+
+    def seen(self, documents: list[dict[str, Any]]) -> list[CommandResult | Seen]:
+        """The versions that documents have now, as results of a transaction that was applied before."""
+        vectors = self._present([each["id"] for each in documents])
+        return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
+
+    def catch_up_soon(self) -> None:
+        """Apply what the cluster has agreed on, in a task. A failure goes to the log, and the next call tries again."""
+        if not self._is_due:
+            self._is_due = True
+            self._tasks.start(f"cluster-wide transactions of {self._name}", self._catch_up_later())
+
+    async def _catch_up_later(self) -> None:
+        self._is_due = False
+        await self.catch_up_at_start()
+
+    async def catch_up_at_start(self) -> None:
+        """Apply what the last run of the server has left. A failure goes to the log."""
+        try:
+            await self.catch_up()
+        except PynoriError as error:
+            log.error("cluster", f"cluster-wide transactions of {self._name} cannot be applied: {error}", db=self._name)
+
+    @property
+    def own(self) -> str:
+        """The vector of the message Own: from these counters on, the other instances need not send what is agreed on.
+
+        The cluster's state keeps those transactions until this instance has applied them.
+        """
+        if not self._state.records.has(self._name):
+            return ""
+        left = self._state.transactions.oldest(self._name, 1, self._applied)
+        first = left[0].first if left else self._state.transactions.command_count(self._name) + 1
+        return f"RAFT:{first}-{group_id(self._record)}, TRXN:1-{self._trxn_id}"
+
+    @property
+    def _trxn_id(self) -> str:
+        return str(self._record["Topology"]["ClusterTransactionIdBase64"])
+
+    def follow(self, record: Record) -> None:
+        """Apply the next transactions with the ids and instances of this record."""
+        self._record = record
+
+    def remember(self) -> int:
+        return self._reported
+
+    def recall(self, remembered: int) -> None:
+        self._reported = remembered
+
+    def is_busy(self) -> bool:
+        return bool(self._waiting) or self._turn.locked() or self._is_reporting
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+
+    async def catch_up(self) -> None:
+        """Apply everything that the cluster has agreed on so far."""
+        async with self._turn:
+            await self._apply_until(math.inf)
+        # The state drops applied transactions many at a time, for that takes a command as well. Nobody waits for it.
+        if not self._is_reporting and self._applied >= self._reported + limits.CLUSTER_TRANSACTIONS_REPORTED:
+            self._is_reporting = True
+            self._tasks.start(f"report of what {self._name} has applied", self._report(self._applied))
+
+    @contextlib.asynccontextmanager
+    async def standing_still(self) -> AsyncIterator[Callable[[int], Awaitable[None]]]:
+        """Inside it, transactions are applied only by the function that it gives, up to a raft index."""
+        async with self._turn:
+            await self._apply_until(self._state.raft_index)
+            yield self._apply_until
+
+    async def _apply_until(self, index: float) -> None:
+        while found := self._state.transactions.oldest(self._name, limits.CLUSTER_TRANSACTIONS_STEP, self._applied):
+            for transaction in found:
+                if transaction.index > index:
+                    return
+                await self._apply(transaction)
+
+    async def _report(self, applied: int) -> None:
+        try:
+            await self._state.transactions.applied(self._name, applied)
+            self._reported = applied
+        except PynoriError as error:
+            log.info("cluster", f"the next report will name what {self._name} has applied: {error}", db=self._name)
+        finally:
+            self._is_reporting = False
+
+    async def _apply(self, transaction: Transaction) -> None:
+        for tries_left in reversed(range(limits.CLUSTER_TRANSACTION_TRIES_MAX)):
+            try:
+                results = await self._submit(transaction)
+                break
+            except ConcurrencyError:
+                # Another instance or a client has written the document since its version was read.
+                if not tries_left:
+                    raise
+        self._applied = transaction.index
+        if self._waiting:
+            if len(self._results) >= limits.STATE_COMMANDS_WAITING_MAX:
+                # The oldest is of another node's transaction, for fewer than that are proposed here at once.
+                del self._results[next(iter(self._results))]
+            self._results[transaction.index] = results
+
+    async def _submit(self, transaction: Transaction) -> list[CommandResult | Seen]:
+        commands = transaction.commands
+        sizes = (len(command.document or "") for command in commands)
+        is_long = len(commands) > limits.GIL_STEP_ITEMS or sum(sizes) > limits.LOOP_BODY_SIZE_BYTES_MAX
+        batch, seen = await gil.run(is_long, partial(self._batch, transaction))
+        results = await self._database.submit_accepted(batch)
+        written = iter(results[len(results) - len(commands) + len(seen) :])
+        return await gil.run(is_long, lambda: [seen.get(place) or next(written) for place in range(len(commands))])
+
+    def _present(self, ids: list[str]) -> dict[str, str]:
+        """The change vectors of documents, "" for one that is not there. Those in conflict are left out: they end."""
+        vectors = {}
+        for id in ids:
+            with contextlib.suppress(DocumentConflict):
+                document = self._database.head(id)
+                vectors[id] = "" if document is None else document.change_vector
+        return vectors
+
+    def _batch(self, transaction: Transaction) -> tuple[Batch, dict[int, Seen]]:
+        """The batch, and by their places the results of the commands that it leaves out. Any thread may ask."""
+        group, seen = group_id(self._record), dict[int, Seen]()
+        has_others = len(instances(self._record)) > 1
+        vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
+        batch = self._database.batch()
+        batch.set_position(POSITION, transaction.index)
+        # A document may stand in a transaction more than once; what is expected of it holds before the first.
+        expected = dict(vectors)
+        for number, command in enumerate(transaction.commands, transaction.first):
+            if counted(vectors.get(command.id, ""), group) >= number:
+                seen[number - transaction.first] = Seen(command.id, command.document is None, vectors[command.id])
+                continue
+            vector = f"RAFT:{number}-{group}"
+            if transaction.guarded:
+                vector += f", TRXN:{transaction.index}-{self._trxn_id}"
+            before = expected.pop(command.id, None)
+            if command.document is None:
+                batch.delete(command.id, before, source_change_vector=vector, exact=True, ticks=transaction.ticks)
+            else:
+                body = command.document.encode()
+                batch.put(
+                    command.id, body, before, source_change_vector=vector, exact=True, ticks=transaction.ticks
+                )  # fmt: skip
+        return batch, seen
+
+
+@dataclass(frozen=True, slots=True)
+class Seen:
+    """The result of a command whose document came from another instance first: the version that is there."""
+
+    id: str
+    is_delete: bool
+    change_vector: str
+
+
+def counted(change_vector: str, group: str) -> int:
+    """The number of the last document command that a version includes, of cluster-wide transactions; 0: none."""
+    for entry in change_vector.split(", "):
+        if entry.startswith("RAFT:") and entry.endswith(f"-{group}"):
+            return int(entry[5 : -len(group) - 1])
+    return 0

@@ -1,0 +1,78 @@
+"""Indexes follow the cluster: what one node defines is built on every node that has the database."""
+
+from __future__ import annotations
+
+import contextlib
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.errors import DatabaseDoesNotExist
+from pynori.indexes.indexes import Indexes
+from pynori.indexes.settings import skipped_settings
+from pynori.indexes.worker import IndexThreads
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.server.base.part import Part
+from pynori.server.process import open_files
+
+
+class DatabaseIndexes(Indexes, Part):
+    """The indexes of an open database, in line with its record."""
+
+    def __init__(
+        self, database: Database, record: Record, state: ClusterState, directory: Path | None, threads: IndexThreads,
+        clock: Clock,
+    ) -> None:  # fmt: skip
+        super().__init__(database, state.definitions, directory, threads, clock)
+        self._followed = self._defined_by(record)
+        self._skipped_settings: list[str] = []
+        self._stop_watching = state.compare_exchange.watch(group_id(record), self.values_changed)
+
+    async def close(self) -> None:
+        self._stop_watching()
+        await super().close()
+
+    def follow(self, record: Record) -> None:
+        """Build, change and delete indexes when something that defines them has changed."""
+        before, self._skipped_settings = self._skipped_settings, skipped_settings(record["Settings"])
+        for each in self._skipped_settings:
+            if each not in before:
+                log.warn("indexes", each, db=self._database.name)
+        defined = self._defined_by(record)
+        if defined != self._followed:
+            self._followed = defined
+            self._tasks.start(f"indexes of {record['DatabaseName']}", self._reconcile_followed())
+
+    def problems(self) -> list[str]:
+        reasons = {each.name: each.broken or each.progress.failure for each in self.all()}
+        return [*self._skipped_settings, *(f"index {name}: {why}" for name, why in reasons.items() if why)]
+
+    def is_busy(self) -> bool:
+        """A pause counts too: it holds until the server restarts."""
+        return self.is_paused or self._turn.locked() or any(each.is_paused or each.has_work() for each in self.all())
+
+    def remember(self) -> dict[str, tuple[datetime | None, float]]:
+        """When each index was asked last, so that automatic ones still grow idle."""
+        return {each.name: (each.last_query, each.queried_ms) for each in self.all()}
+
+    def recall(self, remembered: dict[str, tuple[datetime | None, float]]) -> None:
+        for each in self.all():
+            if each.name in remembered:
+                each.last_query, each.queried_ms = remembered[each.name]
+
+    def _check_room(self, names: list[str]) -> None:
+        new = [name for name in names if self.get(name) is None]
+        if new:
+            count = open_files.needed_by(len(new), self._database.options.key is not None)
+            open_files.check_room(f"Index '{new[0]}'" if len(new) == 1 else f"A set of {len(new)} indexes", count)
+
+    def _defined_by(self, record: Record) -> tuple[Any, ...]:
+        return record["Indexes"], record["AutoIndexes"], record["Settings"], self._record.analyzers()
+
+    async def _reconcile_followed(self) -> None:
+        with contextlib.suppress(DatabaseDoesNotExist):  # it was deleted meanwhile and is about to be closed
+            await self.reconcile()

@@ -1,0 +1,168 @@
+"""The configurations of revisions in a database's record: their checks, and the part that hands them to the writer."""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+from collections.abc import Mapping
+from typing import Any
+
+from pynori_core.documents import Batch, CommandResult, key_of
+
+from pynori import limits
+from pynori.cluster.model.records import Record
+from pynori.documents.database import Database
+from pynori.documents.revision_upkeep import empty_bin
+from pynori.documents.revisions import NO_LIMIT, RevisionRule, RevisionRules
+from pynori.errors import InvalidArgument, PynoriError
+from pynori.runtime import log
+from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.durations import timespan_ms
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.bodies import NAMED_OBJECTS, NUMBER, OBJECT, SWITCH, TEXT, typed
+from pynori.server.base.part import Part
+
+COUNT, AGE = "MinimumRevisionsToKeep", "MinimumRevisionAgeToKeep"
+REMOVALS = "MaximumRevisionsToDeleteUponDocumentUpdate"
+BIN_AGE, BIN_INTERVAL = "MinimumEntriesAgeToKeepInMin", "CleanerFrequencyInSec"
+CONFLICTS_DEFAULT = {COUNT: limits.CONFLICT_REVISIONS_KEPT}
+POSITION = "revisions"  # holds the fingerprint of the rules that the writer has
+TICKS_PER_MS = 10_000
+
+
+def checked_rule(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The configuration of one collection with all its fields. Raises: InvalidArgument."""
+    rule = typed(given, Disabled=SWITCH, PurgeOnDelete=SWITCH, **{AGE: TEXT})
+    age = rule.get(AGE)
+    if age is not None and timespan_ms(age) == 0 and "-" in age:
+        raise InvalidArgument(f"'{AGE}' must not be negative, but is {age}")
+    return {
+        "Disabled": bool(rule.get("Disabled")),
+        COUNT: _number(given, COUNT, 0),
+        AGE: age,
+        "PurgeOnDelete": bool(rule.get("PurgeOnDelete")),
+        REMOVALS: _number(given, REMOVALS, 0),
+    }
+
+
+def checked_revisions(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The default and the configurations of collections. Raises: InvalidArgument."""
+    found = typed(given, Default=OBJECT, Collections=NAMED_OBJECTS)
+    collections = found.get("Collections") or {}
+    if not all(0 < len(name.encode()) <= limits.ID_SIZE_BYTES_MAX for name in collections):
+        raise InvalidArgument(f"a name in 'Collections' must have 1 to {limits.ID_SIZE_BYTES_MAX} bytes")
+    if len(set(map(key_of, collections))) < len(collections):
+        raise InvalidArgument("Cannot have two different revision configurations for one collection; case is ignored")
+    default = None if found.get("Default") is None else checked_rule(found["Default"])
+    return {"Default": default, "Collections": {name: checked_rule(each) for name, each in collections.items()}}
+
+
+def checked_bin(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The configuration of the bin's cleaner. Raises: InvalidArgument."""
+    return {
+        "Disabled": bool(typed(given, Disabled=SWITCH).get("Disabled")),
+        BIN_AGE: _number(given, BIN_AGE, 0, 30 * 24 * 60),
+        BIN_INTERVAL: _number(given, BIN_INTERVAL, 1, 300),
+    }
+
+
+def _number(given: Mapping[str, Any], name: str, least: int, default: int | None = None) -> int | None:
+    number: int | None = typed(given, **{name: NUMBER}).get(name)
+    if number is not None and not least <= number < 2**63:
+        raise InvalidArgument(f"'{name}' must be {least} or more, within 64 bits, but is {number}")
+    return default if number is None else number
+
+
+REVISION_FIELDS = {"Revisions": checked_revisions, "RevisionsForConflicts": checked_rule, "RevisionsBin": checked_bin}
+
+
+def revision_rules(record: Record) -> RevisionRules:
+    found = checked_revisions(record.get("Revisions") or {})
+    collections = {key_of(name): _rule(each) for name, each in found["Collections"].items()}
+    default = None if found["Default"] is None else _rule(found["Default"])
+    if default is not None:
+        collections.setdefault(b"@hilo", RevisionRule(enabled=False))  # a revert must not give ids out again
+    conflicts = checked_rule(record.get("RevisionsForConflicts") or CONFLICTS_DEFAULT)
+    return RevisionRules(default, collections, _rule(conflicts))
+
+
+def _rule(checked: Mapping[str, Any]) -> RevisionRule:
+    count, age, removals = checked[COUNT], checked[AGE], checked[REMOVALS]
+    return RevisionRule(
+        keep_count=NO_LIMIT if count is None and age is None else count or 0,
+        keep_ticks=min(timespan_ms(age or 0) * TICKS_PER_MS, NO_LIMIT),
+        removals_max=NO_LIMIT if removals is None else removals,
+        enabled=not checked["Disabled"],
+        purge_on_delete=checked["PurgeOnDelete"],
+    )
+
+
+def _fingerprint(rules: RevisionRules) -> int:
+    """0 for the rules that the writer has by itself."""
+    if rules == RevisionRules():
+        return 0
+    return int.from_bytes(hashlib.blake2b(rules.command().payload, digest_size=8).digest(), "little")
+
+
+class DatabaseRevisions(Part):
+    """Keeps the writer's rules equal to the record's. Of a group, the first member empties the bin for all."""
+
+    def __init__(self, database: Database, clock: Clock) -> None:
+        self.rules = RevisionRules()
+        self._database = database
+        self._clock = clock
+        self._handed: int | None = database.position(POSITION)  # None: the last try has failed
+        self._bin: dict[str, Any] | None = None
+        self._failure = ""
+        self._tasks = Tasks()
+
+    def follow(self, record: Record) -> None:
+        self.rules = revision_rules(record)
+        self._hand_over()
+        cleaner = checked_bin(record.get("RevisionsBin") or {"Disabled": True})
+        if cleaner["Disabled"] or record["Topology"]["Members"][:1] != [self._database.node_tag]:
+            self._bin = None
+        elif cleaner != self._bin:
+            self._bin = cleaner
+            self._tasks.start(f"revisions bin of {self._database.name}", self._clean(cleaner))
+
+    def problems(self) -> list[str]:
+        return [self._failure] if self._failure else []
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+
+    def _hand_over(self) -> None:
+        """The batch is queued at once, so every write that follows the change of the record has the new rules."""
+        fingerprint = _fingerprint(self.rules)
+        if fingerprint == self._handed:
+            return
+        self._handed = fingerprint
+        batch = Batch()
+        self.rules.command().add(batch)
+        batch.set_position(POSITION, fingerprint)
+        try:
+            written = self._database.submit(batch)
+        except PynoriError as error:
+            written = asyncio.get_running_loop().create_future()
+            written.set_exception(error)
+        self._tasks.start(f"rules of revisions of {self._database.name}", self._confirm(written))
+
+    async def _confirm(self, written: asyncio.Future[list[CommandResult]]) -> None:
+        try:
+            await written
+            self._failure = ""
+        except PynoriError as error:
+            self._failure = f"the configuration of revisions is not in force yet: {error}"
+            self._handed = None
+            await asyncio.sleep(limits.REVISION_RULES_RETRY_MS / 1_000)
+            self._hand_over()
+
+    async def _clean(self, cleaner: dict[str, Any]) -> None:
+        while self._bin is cleaner:
+            try:
+                age_ticks = cleaner[BIN_AGE] * 60_000 * TICKS_PER_MS
+                await empty_bin(self._database, wire_ticks(self._clock.now()) - age_ticks)
+            except PynoriError as error:  # a busy queue; the next round tries again
+                log.error("revisions", f"emptying the bin failed: {error}", db=self._database.name)
+            await asyncio.sleep(cleaner[BIN_INTERVAL])

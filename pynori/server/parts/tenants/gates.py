@@ -1,0 +1,122 @@
+"""Counts the connections of a database and its requests under way, and refuses those beyond its limits.
+
+Nothing reports its end here, so no place can be lost: a gate that seems full looks which connections have closed or
+fallen idle. A connection runs one request at a time, so busy connections are the requests under way.
+Everything here belongs to the event loop.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from typing import Protocol
+
+from pynori.errors import Overloaded
+from pynori.server.parts.tenants.settings import Limit, Limits
+
+
+class Client(Protocol):
+    """A connection, as a gate knows it."""
+
+    @property
+    def is_at_work(self) -> bool:
+        """Whether a request is arriving, running or being answered."""
+
+    def forget_short_cuts(self) -> None:
+        """Let the next request pass the gate."""
+
+
+class Gate:
+    """That of one database."""
+
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.connections_max = self.requests_max = 0  # 0: no limit
+        self.connections: set[asyncio.BaseTransport] = set()  # also those that have left HTTP for a WebSocket
+        self.busy: set[Client] = set()
+        self.refusals = Counter[Limit]()
+        self._short_cuts: set[Client] = set()  # may read without passing the gate, while it has a free place
+
+    def connect(self, transport: asyncio.BaseTransport) -> None:
+        """Count a connection. Raises: Overloaded."""
+        if not self.connections_max or transport in self.connections:
+            return
+        if len(self.connections) >= self.connections_max:
+            self._drop_closed()
+        if len(self.connections) >= self.connections_max:
+            raise self._refusal(Limit.CONNECTIONS, f"({self.connections_max}) open connections. Close some")
+        self.connections.add(transport)
+
+    def begin(self, client: Client) -> None:
+        """Count a request. Raises: Overloaded."""
+        if not self.requests_max:
+            return
+        if client not in self.busy and not self._has_place():
+            raise self._refusal(Limit.REQUESTS, f"({self.requests_max}) requests under way. Repeat the request later")
+        self.busy.discard(client)
+        if self._short_cuts and not self._has_place(2):
+            self._end_short_cuts()
+        self.busy.add(client)
+
+    def allows_short_cut(self, client: Client, writes: bool) -> bool:
+        """Whether a connection may answer by itself. A read ends at once; a write would need a place until it ends."""
+        if not self.requests_max:
+            return True
+        if writes or not self._has_place():
+            return False
+        self._short_cuts.add(client)
+        return True
+
+    def leave(self, client: Client, transport: asyncio.BaseTransport) -> None:
+        """A connection has turned to another database."""
+        self.connections.discard(transport)
+        self.busy.discard(client)
+
+    def tidy(self) -> None:
+        """Bring the counts up to date, and keep no connection that has ended."""
+        self._drop_closed()
+        self._drop_idle()
+        self._end_short_cuts()
+
+    def _has_place(self, count: int = 1) -> bool:
+        if len(self.busy) + count > self.requests_max:
+            self._drop_idle()
+        return len(self.busy) + count <= self.requests_max
+
+    def _drop_closed(self) -> None:
+        self.connections = {each for each in self.connections if not each.is_closing()}
+
+    def _drop_idle(self) -> None:
+        self.busy = {each for each in self.busy if each.is_at_work}
+
+    def _end_short_cuts(self) -> None:
+        while self._short_cuts:
+            self._short_cuts.pop().forget_short_cuts()
+
+    def _refusal(self, limit: Limit, text: str) -> Overloaded:
+        self.refusals[limit] += 1
+        return Overloaded(f"the database '{self.name}' has {limit} {text}, or ask an operator to raise the limit.")
+
+
+class Gates:
+    """Those of one node. A gate outlives the unloading of its database, as connections do."""
+
+    def __init__(self) -> None:
+        self.by_name: dict[str, Gate] = {}  # by lower-case name; only of databases with one of the two limits
+        self.listeners: list[Callable[[], None]] = []  # called when limits have changed
+
+    def keep(self, exists: Callable[[str], bool]) -> None:
+        """Drop the gates of deleted databases."""
+        for name in [name for name in self.by_name if not exists(name)]:
+            del self.by_name[name]
+
+    def follow(self, name: str, limits: Limits) -> None:
+        gate = self.by_name.pop(name.lower(), None) or Gate(name)
+        before, now = (gate.connections_max, gate.requests_max), (limits[Limit.CONNECTIONS], limits[Limit.REQUESTS])
+        gate.connections_max, gate.requests_max = now
+        if any(now):
+            self.by_name[name.lower()] = gate
+        if now != before:
+            for listener in self.listeners:
+                listener()

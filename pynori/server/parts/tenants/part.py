@@ -1,0 +1,162 @@
+"""Hands the limits of an open database to those who keep them, watches its size, and tells how near the limits are."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, field
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
+from prometheus_client.metrics_core import Metric
+from pynori_core.base import EngineError
+
+from pynori.cluster.model.records import Record, group_id
+from pynori.cluster.state import ClusterState
+from pynori.config import Settings
+from pynori.documents.database import Database
+from pynori.documents.patch import patch_realm
+from pynori.indexes.indexes import Indexes
+from pynori.limits import LIMIT_HINT_MS, LIMIT_SIZE_WARN_PERCENT, LIMIT_WATCH_MS, MIB
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.part import Part
+from pynori.server.parts.tenants.gates import Gate, Gates
+from pynori.server.parts.tenants.settings import Limit, Limits, default_limits, limits_of
+from pynori.server.parts.tenants.size import ValuesSize, used_bytes
+
+
+@dataclass(slots=True)
+class Tenants:
+    """What the databases of one node share."""
+
+    defaults: Limits = field(default_factory=lambda: default_limits(Settings()))
+    gates: Gates = field(default_factory=Gates)
+
+
+class DatabaseLimits(Part):
+    """Does nothing while the database has no limit."""
+
+    def __init__(
+        self, database: Database, record: Record, state: ClusterState, indexes: Indexes, tenants: Tenants, clock: Clock
+    ) -> None:
+        self.name = database.name
+        self.limits = limits_of(record["Settings"], tenants.defaults)
+        self._database = database
+        self._indexes = indexes
+        self._values = ValuesSize(state, group_id(record))
+        self._tenants = tenants
+        self._clock = clock
+        self._tasks = Tasks()
+        self._is_watching = False
+        self._size_bytes = 0  # as last measured
+        self._refusals = self.refusals()  # as of the last look
+        self._refused_ms: dict[Limit, float] = {}  # when each limit last refused something
+
+    def follow(self, record: Record) -> None:
+        self.limits = limits_of(record["Settings"], self._tenants.defaults)
+        self._tenants.gates.follow(self.name, self.limits)
+        self._database.query_memory.size_bytes_max = self.limits[Limit.QUERY_MEMORY] * MIB
+        self._limit_scripts(self.limits[Limit.SCRIPT_MEMORY] * MIB)
+        self._judge_size()
+        if any(self.limits.values()) and not self._is_watching:
+            self._is_watching = True
+            self._tasks.start(f"limits of {self.name}", self._watch())
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+        self._limit_scripts(0)
+
+    async def look(self) -> None:
+        """Measure the size, and note what has been refused since the last look."""
+        if limit_bytes := self.limits[Limit.SIZE] * MIB:
+            with contextlib.suppress(EngineError, OSError):  # the last size holds; a broken database reports itself
+                self._values.step()
+                own_bytes = await asyncio.to_thread(used_bytes, self._database, self._indexes.all(), limit_bytes)
+                self._size_bytes = own_bytes + self._values.size_bytes
+            self._judge_size()
+        before, self._refusals = self._refusals, self.refusals()
+        for limit, count in self._refusals.items():
+            if count > before[limit]:
+                if not self._has_refused(limit):
+                    log.warn("limits", f"database {self.name}: {self._refusing(limit)}", db=self.name)
+                self._refused_ms[limit] = self._clock.monotonic_ms()
+
+    def problems(self) -> list[str]:
+        return [reason] if (reason := self._database.size_refused) else []
+
+    def hints(self) -> list[str]:
+        """A sentence for each limit that has refused something lately, or is about to."""
+        found = [self._refusing(limit) for limit in self._refused_ms if self.limits[limit] and self._has_refused(limit)]
+        if (megabytes := self.limits[Limit.SIZE]) and not self._database.size_refused:
+            percent = 100 * self._size_bytes // (megabytes * MIB)
+            if percent >= LIMIT_SIZE_WARN_PERCENT:
+                found.append(f"it takes {percent} % of {Limit.SIZE} ({megabytes})")
+        return [f"database {self.name}: {each}" for each in found]
+
+    def use(self) -> dict[Limit, float]:
+        """In the unit of each limit."""
+        gate = self._gate()
+        gate.tidy()
+        return {
+            Limit.CONNECTIONS: len(gate.connections),
+            Limit.REQUESTS: len(gate.busy),
+            Limit.QUERY_MEMORY: self._database.query_memory.held_bytes / MIB,
+            Limit.SIZE: self._size_bytes / MIB,
+        }
+
+    def refusals(self) -> dict[Limit, int]:
+        at_gate = self._gate().refusals
+        return {
+            Limit.CONNECTIONS: at_gate[Limit.CONNECTIONS],
+            Limit.REQUESTS: at_gate[Limit.REQUESTS],
+            Limit.QUERY_MEMORY: self._database.query_memory.refusals,
+        }
+
+    async def _watch(self) -> None:
+        while any(self.limits.values()):
+            await self.look()
+            await asyncio.sleep(LIMIT_WATCH_MS / 1_000)
+        self._is_watching = False
+
+    def _gate(self) -> Gate:
+        return self._tenants.gates.by_name.get(self.name.lower()) or Gate(self.name)
+
+    def _limit_scripts(self, size_bytes: int) -> None:
+        for realm in (self._database.id, patch_realm(self._database.id)):
+            self._database.scripts.workers.limit_memory(realm, size_bytes)
+
+    def _judge_size(self) -> None:
+        megabytes, reason = self.limits[Limit.SIZE], None
+        if 0 < megabytes * MIB <= self._size_bytes:
+            reason = (
+                f"the database '{self.name}' takes {self._size_bytes // MIB:,} MB and has reached {Limit.SIZE} "
+                f"({megabytes}). Reads and deletions go on. Delete documents or indexes, or ask an operator to raise "
+                "the limit."
+            )
+        if reason and not self._database.size_refused:
+            log.warn("limits", reason, db=self.name)
+        elif self._database.size_refused and not reason:
+            log.info("limits", f"database {self.name} takes documents again", db=self.name)
+        self._database.size_refused = reason
+
+    def _has_refused(self, limit: Limit) -> bool:
+        return limit in self._refused_ms and self._clock.monotonic_ms() - self._refused_ms[limit] < LIMIT_HINT_MS
+
+    def _refusing(self, limit: Limit) -> str:
+        return f"{limit} ({self.limits[limit]}) has refused requests"
+
+
+def limit_families(parts: Iterable[DatabaseLimits]) -> Iterator[Metric]:
+    """The metrics of the limits that are set."""
+    labels = ["database", "limit"]
+    values = GaugeMetricFamily("pynori_limit", "The value of a database's limit.", labels=labels)
+    uses = GaugeMetricFamily("pynori_limit_used", "How much of it is in use, in the limit's unit.", labels=labels)
+    refusals = CounterMetricFamily("pynori_limit_refusals", "Requests that the limit has refused.", labels=labels)
+    for part in parts:
+        for family, numbers in ((values, part.limits), (uses, part.use()), (refusals, part.refusals())):
+            for limit, number in numbers.items():
+                if part.limits[limit]:
+                    family.add_metric([part.name, limit.value], number)
+    yield from (values, uses, refusals)

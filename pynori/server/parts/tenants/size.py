@@ -1,0 +1,72 @@
+"""Measures the room that a database takes with its journals, indexes and compare-exchange values.
+
+Files never shrink, yet deleting has to make room. So free pages do not count, and journals count with at most a
+quarter of the limit: an empty database keeps those of its busiest moment.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Mapping
+from pathlib import Path
+
+from pynori_core.base import EngineError
+
+from pynori.cluster.model.compare_exchange import VALUES
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.indexes.index import Index
+from pynori.limits import LIMIT_VALUES_STEP, LIMIT_VALUES_STEP_SIZE_BYTES
+
+JOURNAL_SHARE = 4
+PAGE_SIZE_BYTES = 8192  # ext/FORMAT.md
+
+
+class ValuesSize:
+    """Adds up the compare-exchange values of a database, a few at each step. Belongs to the event loop."""
+
+    def __init__(self, state: ClusterState, group_id: str) -> None:
+        self.size_bytes = 0
+        self._state = state
+        self._prefix = f"{group_id}/"
+        self._raft_index = -1  # when the last pass began
+        self._next_key = ""  # of the pass under way
+        self._passed_bytes = 0
+
+    def step(self) -> None:
+        if not self._next_key:
+            if self._raft_index == self._state.raft_index:
+                return
+            self._raft_index, self._passed_bytes = self._state.raft_index, 0
+        until_bytes = self._passed_bytes + LIMIT_VALUES_STEP_SIZE_BYTES
+        for count, (key, value) in enumerate(self._state.store.scan(VALUES, self._prefix, start=self._next_key)):
+            if count == LIMIT_VALUES_STEP or self._passed_bytes >= until_bytes:
+                self._next_key, self.size_bytes = key, max(self.size_bytes, self._passed_bytes)
+                return
+            self._passed_bytes += len(key) + len(value)
+        self._next_key, self.size_bytes = "", self._passed_bytes
+
+
+def used_bytes(database: Database, indexes: Iterable[Index], limit_bytes: int) -> int:
+    """Blocks. Raises: EngineError when the database is closed."""
+    pages_bytes, folders = _pages_bytes(database.store.environment()), [str(database.directory)]
+    for index in indexes:
+        if (store := index.store) is not None:
+            with contextlib.suppress(EngineError):  # it is being replaced or deleted
+                pages_bytes += _pages_bytes(store.statistics())
+                folders.append(store.directory)
+    if database.directory is None:
+        return pages_bytes
+    return pages_bytes + min(sum(map(_journal_bytes, folders)), limit_bytes // JOURNAL_SHARE)
+
+
+def _pages_bytes(statistics: Mapping[str, int]) -> int:
+    return (statistics["file_pages"] - statistics["free_pages"]) * PAGE_SIZE_BYTES
+
+
+def _journal_bytes(folder: str) -> int:
+    size_bytes = 0
+    for file in Path(folder).glob("journal.*"):
+        with contextlib.suppress(FileNotFoundError):  # it has been recycled
+            size_bytes += file.stat().st_size
+    return size_bytes

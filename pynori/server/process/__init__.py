@@ -1,0 +1,1 @@
+"""The resources of the server process: data directory, memory, open files and the log."""

@@ -1,0 +1,1 @@
+"""The audit log, the master key and the certificate of a node."""

@@ -1,0 +1,107 @@
+"""The start of a server with a master key: gets the key, opens the ring, and encrypts a state that is in the clear."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import subprocess
+from pathlib import Path
+
+from pynori_core.base import EngineError
+from pynori_core.storage import Env
+
+from pynori.cluster.consensus.store import encrypt_store
+from pynori.config import Settings
+from pynori.errors import BadRequest, CannotStart, StorageFailed
+from pynori.runtime import log
+from pynori.security.key_ring import KEYS, KeyRing, is_encrypted
+from pynori.security.keys import Key, key_in
+from pynori.security.sodium import install_cipher
+from pynori.server.process.data_directory import DataDirectory
+
+SETTINGS = "Security.MasterKey.Path or Security.MasterKey.Exec"
+
+
+def open_ring(settings: Settings, directory: DataDirectory | None) -> KeyRing | None:
+    """None: this server cannot hold encrypted databases. Blocks. Raises: CannotStart."""
+    try:
+        master = _master_key(settings)
+        if directory is None:
+            return KeyRing() if settings.secured else None
+        if master is not None:
+            return _ring_of(directory, master)
+    except (BadRequest, StorageFailed, OSError) as error:
+        raise CannotStart(str(error)) from None
+    if (directory.path / KEYS).exists() or is_encrypted(directory.system):
+        raise CannotStart(f"data directory {directory.path} is encrypted; give its master key by {SETTINGS}")
+    return None
+
+
+def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
+    install_cipher()
+    with contextlib.suppress(OSError):
+        Path("/proc/self/coredump_filter").write_text("0")  # a core dump of it or its children holds no memory
+    path = directory.path / KEYS
+    if path.exists() or is_encrypted(directory.system):
+        ring = KeyRing.read(path, master)
+    else:
+        ring = KeyRing(path, master)
+        ring.note_system(is_encrypted=False)
+    if not ring.system_is_encrypted:
+        from pynori.security.held import seal_held_file
+
+        seal_held_file(directory.path, ring.system)
+        if directory.system.exists():
+            _encrypt_state(directory, ring.system)
+        ring.note_system(is_encrypted=True)
+    if directory.system.exists() and not is_encrypted(directory.system):
+        raise CannotStart(f"{directory.system} is not encrypted, so it does not belong to {path}")
+    return ring
+
+
+def _encrypt_state(directory: DataDirectory, key: Key) -> None:
+    """After a failure, such as a full disk, the server can still start without a master key."""
+    try:
+        encrypt_store(directory.system, key)
+    except (EngineError, OSError) as error:
+        with contextlib.suppress(EngineError):
+            Env.open(directory.system, read_only=True).close()  # proves that the state needs no key
+            (directory.path / KEYS).unlink()  # it gets the keys of databases only after this step
+        raise CannotStart(f"{directory.system} cannot be encrypted: {error}") from error
+    log.info("security", "the cluster's state is encrypted now; the server needs its master key from now on")
+
+
+def _master_key(settings: Settings) -> Key | None:
+    path, program = settings.master_key_path, settings.master_key_program
+    if path is None and program is None:
+        if settings.master_key_arguments:
+            raise CannotStart("Security.MasterKey.Exec.Arguments needs Security.MasterKey.Exec")
+        return None
+    if path is not None and program is not None:
+        raise CannotStart(f"set {SETTINGS}, not both")
+    if not settings.secured:
+        raise CannotStart("a master key needs Security.Certificate.Path: without it anybody reads the data over HTTP")
+    if program is not None:
+        return _output_of(program, settings.master_key_arguments or "", settings.master_key_timeout_seconds)
+    if path is not None and not settings.run_in_memory and path.resolve().is_relative_to(settings.data_dir.resolve()):
+        raise CannotStart(f"Security.MasterKey.Path: {path} lies in the data directory; keep it apart from the data")
+    return key_in(path)
+
+
+def _output_of(program: str, arguments: str, timeout_seconds: int) -> Key:
+    """The program writes its errors to those of the server. No message repeats its arguments or its output."""
+    name = f"Security.MasterKey.Exec: {program}"
+    try:
+        done = subprocess.run(
+            [program, *shlex.split(arguments)], stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
+            timeout=timeout_seconds, check=False,
+        )  # fmt: skip
+    except ValueError as error:
+        raise CannotStart(f"Security.MasterKey.Exec.Arguments: {error}") from None
+    except OSError as error:
+        raise CannotStart(f"{name} cannot be run: {error.strerror}") from None
+    except subprocess.TimeoutExpired:
+        raise CannotStart(f"{name} takes longer than Security.MasterKey.Exec.TimeoutInSec") from None
+    if done.returncode != 0:
+        raise CannotStart(f"{name} has failed with exit code {done.returncode}")
+    return Key(done.stdout, f"{name}: its output")

@@ -1,0 +1,1 @@
+"""Services, which live as long as the server does."""

@@ -1,0 +1,96 @@
+"""One backup to one destination: finds the file to continue, and writes the next. All of it blocks, within a job."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator
+
+from pynori.backup import names
+from pynori.backup.chains import newest_summary, read_summary
+from pynori.backup.destinations import Destination
+from pynori.backup.files import Summary
+from pynori.backup.retention import BEHIND
+from pynori.backup.source import Source
+from pynori.backup.writing import Backup
+from pynori.errors import Corrupt, InvalidArgument, PynoriError
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling import jobs
+from pynori.server.tasks.backups.definition import Configuration
+from pynori.server.tasks.backups.status import Made
+
+
+class Delivery:
+    """mark: the file with which a task marks its chains; "" for a one-time backup."""
+
+    def __init__(self, source: Source, configuration: Configuration, mark: str, clock: Clock) -> None:
+        self.backup: Backup | None = None  # tells the progress
+        self._source = source
+        self._configuration = configuration
+        self._mark = mark
+        self._clock = clock
+
+    def make(self, destination: Destination, is_full: bool, last: Made | None, may_be_behind: bool) -> Made | None:
+        """last: the task's last file there. A task gets None when nothing has changed since."""
+        source, configuration, clock = self._source, self._configuration, self._clock
+        check_key(configuration, source.key is not None)
+        began_at, began_ms = clock.now(), clock.monotonic_ms()
+        previous, size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
+        is_snapshot = configuration.backup_type == "Snapshot"
+        self.backup = backup = Backup(
+            source, began_at, previous=previous, snapshot=configuration.has_indexes, key=configuration.key,
+            in_the_clear=configuration.encryption == "None",
+        )  # fmt: skip
+        if self._mark and not backup.is_needed():
+            return None
+        if self._mark:
+            destination.delete_unfinished(backup.folder)
+        with self._marked(destination, backup, may_be_behind), destination.write(backup.path) as file:
+            summary = backup.write_here(file.write, jobs.check)
+        return Made(
+            began_at=began_at, duration_ms=round(clock.monotonic_ms() - began_ms), node=source.node_tag,
+            directory=destination.address_of(backup.folder), folder=backup.folder, name=backup.name,
+            is_full=backup.is_full, is_snapshot=is_snapshot, is_encrypted=summary.is_encrypted,
+            size_bytes=backup.size_bytes, chain_size_bytes=backup.size_bytes + (0 if backup.is_full else size_bytes),
+            documents=summary.documents, instance=summary.database_id, last_etag=summary.last_etag,
+            change_vector=summary.change_vector, raft_index=summary.raft_index,
+        )  # fmt: skip
+
+    def _end_of_chain(self, destination: Destination, last: Made | None) -> tuple[Summary | None, int]:
+        """The file to continue, and the size of its chain. The destination is asked: the status may lag behind it."""
+        if not self._mark:
+            newest = newest_summary(destination, self._source.database_id)
+            return newest, sum(_sizes(destination, newest.folder).values()) if newest else 0
+        if last is not None and last.instance == self._source.database_id:
+            sizes, last_path = _sizes(destination, last.folder), f"{last.folder}/{last.name}"
+            is_whole = sum(size for path, size in sizes.items() if path <= last_path) == last.chain_size_bytes
+            if is_whole:
+                with contextlib.suppress(Corrupt):
+                    return read_summary(destination, max(sizes)), sum(sizes.values())
+        return None, 0
+
+    @contextlib.contextmanager
+    def _marked(self, destination: Destination, backup: Backup, may_be_behind: bool) -> Iterator[None]:
+        """The mark comes first, so that the task finds what a kill leaves behind."""
+        if not (self._mark and backup.is_full):
+            yield
+            return
+        path = f"{backup.folder}/{self._mark}{BEHIND if may_be_behind else ''}"
+        with destination.write(path):
+            pass
+        try:
+            yield
+        except Exception:
+            with contextlib.suppress(PynoriError):
+                destination.delete(path)
+            raise
+
+
+def check_key(configuration: Configuration, is_encrypted: bool) -> None:
+    """Raises: InvalidArgument when a backup asks for the key of a database that has none."""
+    if configuration.encryption == "UseDatabaseKey" and not is_encrypted:
+        raise InvalidArgument("The mode UseDatabaseKey needs an encrypted database; give a 'Key' with UseProvidedKey")
+
+
+def _sizes(destination: Destination, folder: str) -> dict[str, int]:
+    sizes = destination.files(folder, 0)
+    return {file.path: sizes[file.path] for chain in names.chains(sizes) for file in chain.files}

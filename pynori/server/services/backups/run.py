@@ -1,0 +1,176 @@
+"""One run of a task, or a one-time backup, as an operation: each destination in turn, its status, and retention."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import TypeVar
+
+from pynori import limits
+from pynori.backup.destinations import Destination
+from pynori.backup.retention import delete_expired, mark_name
+from pynori.backup.working import in_own_thread
+from pynori.cluster.commands.task_statuses import ONE_TIME
+from pynori.cluster.state import ClusterState
+from pynori.errors import OperationCanceled, PynoriError, StorageFailed
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.services.backups.delivery import Delivery
+from pynori.server.services.backups.source import source_of
+from pynori.server.tasks.backups import shapes
+from pynori.server.tasks.backups.definition import Configuration, Places, Plan
+from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Statuses
+from pynori.server.tasks.statuses import TaskKey
+
+T = TypeVar("T")
+
+
+@dataclass(frozen=True, slots=True)
+class Node:
+    """What the runs of one node share."""
+
+    state: ClusterState
+    statuses: Statuses
+    places: Places
+    clock: Clock
+    slots: asyncio.Semaphore  # one for each backup that may run
+    current_plan: Callable[[TaskKey], Plan | None]  # None: the task is switched off, or gone
+
+
+class Run:
+    """wanted: by kind of destination, whether its backup is to be a full one. plan: None for a one-time backup."""
+
+    def __init__(
+        self, node: Node, opened: OpenDatabase, configuration: Configuration, wanted: Mapping[str, bool],
+        plan: Plan | None, operation_id: int = 0, owner: str = "",
+    ) -> None:  # fmt: skip
+        self.name = plan.name if plan else "One-time backup"
+        operations = opened.operations
+        self.operation = operations.start(operation_id or operations.next_id(), "DatabaseBackup", self.name, owner)
+        self.ended = asyncio.Event()
+        self.is_scheduled = False  # a kill then leaves out what is due, or it would begin again at once
+        self._node = node
+        self._opened = opened
+        self._configuration = configuration
+        self._wanted = wanted
+        self._key = TaskKey(opened.name, opened.group_id, plan.id if plan else ONE_TIME)
+        self._mark = mark_name(opened.group_id, plan.id) if plan else ""
+        self._delivery = Delivery(source_of(opened, node.state, node.clock), configuration, self._mark, node.clock)
+        self._began_at = self._advanced_at = node.clock.now()
+        self._size_bytes = 0  # at `_advanced_at`
+        self._told_ms = node.clock.monotonic_ms()
+        self._made: dict[str, Made] = {}
+
+    def start(self, on_end: Callable[[], object] = lambda: None) -> None:
+        running = self._opened.backups.runs.start(f"backup of {self._opened.name}", self._run())
+        # Callbacks also follow a task that is cancelled before its first step.
+        running.add_done_callback(lambda _: on_end())
+        running.add_done_callback(lambda _: self._end())
+
+    @property
+    def progress(self) -> Progress:
+        backup = self._delivery.backup
+        so_far = (backup.is_full, backup.items, backup.size_bytes) if backup else (any(self._wanted.values()), 0, 0)
+        return Progress(self.operation.id, self._began_at, self._advanced_at, self._node.clock.now(), *so_far)
+
+    async def _run(self) -> None:
+        errors = []
+        async with self._opened.backups.turn, self._node.slots:
+            for kind, is_full in self._wanted.items():
+                try:
+                    await self._deliver(kind, is_full)
+                except OperationCanceled:
+                    return
+                except Exception as error:
+                    note_failure(self._node, self._key, self.name, kind, error)
+                    errors.append(error)
+        if errors:
+            self.operation.fail(errors[0])
+        else:
+            self.operation.complete(shapes.result(self._made, self._configuration.notes))
+
+    def _end(self) -> None:
+        is_killed = self.operation.killed.is_set()
+        self.operation.fail(OperationCanceled("The backup was stopped"))  # unless it has ended otherwise
+        with self._node.statuses.changing(self._key) as status:
+            status.node, status.operation_id, status.progress = self._node.state.node_tag, self.operation.id, None
+            kinds = self._configuration.destinations
+            status.destinations = {kind: each for kind, each in status.destinations.items() if kind in kinds}
+            if is_killed and self.is_scheduled:
+                status.skipped_at = self._began_at
+        self.ended.set()
+
+    async def _deliver(self, kind: str, is_full: bool) -> None:
+        node, began_at = self._node, self._node.clock.now()
+        known = node.statuses.get(self._key).destinations.get(kind, DestinationStatus())
+        destination = await self._watched(partial(node.places.destination, self._configuration, kind))
+        made = await self._watched(partial(self._delivery.make, destination, is_full, known.last, self._may_be_behind))
+        full, incremental = known.full, known.incremental
+        if made is not None:
+            self._made[kind] = made
+            full, incremental = (made, None) if made.is_full else (full, made)
+            written = f"{made.size_bytes:,} bytes to {made.directory}/{made.name} in {made.duration_ms} ms"
+            log.info("backup", f"'{self.name}' wrote {written}", db=self._opened.name)
+        place, is_retention_due = self._configuration.place(kind), known.is_retention_due or full is not known.full
+        with node.statuses.changing(self._key) as status:
+            status.destinations[kind] = DestinationStatus(full, incremental, began_at, place, is_retention_due)
+        if is_retention_due and full is not None:
+            await self._delete_expired(kind, destination, full)
+
+    @property
+    def _may_be_behind(self) -> bool:
+        """Such a node's backups may lack changes, and must not push better ones out."""
+        state = self._node.state
+        return state.driver.is_cut_off or state.node_tag not in self._opened.record["Topology"]["Members"]
+
+    async def _delete_expired(self, kind: str, destination: Destination, full: Made) -> None:
+        # Somebody who needs an old chain may have changed the task since the run began.
+        plan = self._node.current_plan(self._key)
+        if plan is None or self._may_be_behind:
+            return
+        now = self._node.clock.now()
+        try:
+            await self._watched(partial(delete_expired, destination, self._mark, full.folder, plan.retention, now))
+        except StorageFailed as error:
+            raise StorageFailed(f"The backup is made, but older ones stay. {error}") from error
+        with self._node.statuses.changing(self._key) as status:
+            status.destinations.get(kind, DestinationStatus()).is_retention_due = False
+
+    async def _watched(self, work: Callable[[], T]) -> T:
+        """Do blocking work and tell its progress. It has ended when this returns, also after a kill."""
+        self.operation.check_killed()
+        job = Job(self._opened.name)
+        running = asyncio.ensure_future(in_own_thread(lambda _: job.step(work), nice=limits.BACKUP_THREAD_NICE))
+        try:
+            while not self.operation.killed.is_set():
+                if (await asyncio.wait({running}, timeout=limits.BACKUP_LOOK_MS / 1_000))[0]:
+                    break
+                self._tell_progress()
+        finally:
+            job.cancel(OperationCanceled("The backup was stopped"))
+            await asyncio.gather(running, return_exceptions=True)
+        return running.result()
+
+    def _tell_progress(self) -> None:
+        if (size_bytes := self.progress.size_bytes) != self._size_bytes:
+            self._size_bytes, self._advanced_at = size_bytes, self._node.clock.now()
+        self.operation.progress = shapes.progress(self.progress)
+        if (now_ms := self._node.clock.monotonic_ms()) - self._told_ms >= limits.BACKUP_PROGRESS_MS:
+            self._told_ms = now_ms
+            with self._node.statuses.changing(self._key) as status:
+                status.progress = self.progress
+
+
+def note_failure(node: Node, key: TaskKey, name: str, kind: str, error: Exception) -> None:
+    """Log why the task `name` could not write to a kind of destination, and keep it in its status."""
+    message = str(error) or type(error).__name__
+    trace = {} if isinstance(error, PynoriError) else {"error": error}
+    log.error("backup", f"'{name}' failed: {message}", db=key.database, **trace)
+    with node.statuses.changing(key) as status:
+        status.node = node.state.node_tag
+        known = status.destinations.setdefault(kind, DestinationStatus())
+        known.error, known.failed_at, known.failures = message, node.clock.now(), known.failures + 1

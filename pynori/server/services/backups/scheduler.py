@@ -1,0 +1,261 @@
+"""Starts the backups of a node when they are due, and loads their databases for them.
+
+A gap is worse than a double. So a task goes on without a majority, and when the responsible node cannot be reached, the
+first member that can stands in for it, long before the supervisor gives the task away.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator, Mapping
+from datetime import datetime, timedelta
+from typing import Any
+
+from pynori import limits
+from pynori.backup.schedule import Due
+from pynori.cluster.commands.backups import backup_tasks
+from pynori.cluster.commands.task_statuses import STATUSES
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.state import ClusterState
+from pynori.config import Settings
+from pynori.errors import OperationFailed
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.services.backups.run import Node, Run, note_failure
+from pynori.server.tasks.backups import shapes
+from pynori.server.tasks.backups.definition import Configuration, Places, Plan, plan_of
+from pynori.server.tasks.backups.status import Status, Statuses
+from pynori.server.tasks.responsible import responsible_node
+from pynori.server.tasks.statuses import TaskKey
+
+
+class Backups:
+    """The backups of one node. Belongs to one event loop."""
+
+    def __init__(self, databases: Databases, state: ClusterState, settings: Settings, clock: Clock) -> None:
+        self.places = Places(settings)
+        # By lower-case name, when a database's next backup is due. A look must cost little for those with nothing due.
+        self._due_at: dict[str, datetime] = {}
+        self._looked_at = clock.now()
+        self._statuses = Statuses(state, lambda database: self._due_at.pop(database.lower(), None))
+        slots = asyncio.Semaphore(settings.backups_running_max)
+        self._node = Node(state, self._statuses, self.places, clock, slots, self._current_plan)
+        self._databases = databases
+        self._state = state
+        self._settings = settings
+        self._clock = clock
+        # By lower-case name and id, the tasks that are switched on: the plan, or why this node cannot follow it.
+        self._plans: dict[str, dict[int, Plan | str]] = {}
+        self._runs: dict[TaskKey, Run] = {}  # under way
+        self._scheduled: set[TaskKey] = set()  # from the loading of the database to the end of the run
+        self._away_ms: dict[str, float] = {}  # since when nodes cannot be reached
+        self._started_ms = 0.0
+        self._changed = asyncio.Event()
+        self._tasks = Tasks()
+
+    def open(self) -> None:
+        self._started_ms = self._clock.monotonic_ms()
+        self._state.listen(self._state_changed)
+        self._state_changed({("records", key) for key in self._state.tables["records"]})
+        self._tasks.start("backup schedules", self._watch())
+        self._tasks.start("backup statuses", self._statuses.run())
+
+    async def close(self) -> None:
+        """Start nothing more. The backups that run end with their databases."""
+        await self._tasks.cancel()
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._statuses.publish(), limits.BACKUP_LOOK_MS / 1_000)
+
+    # ---- what callers ask for
+
+    def start_once(
+        self, opened: OpenDatabase, configuration: Configuration, is_full: bool, operation_id: int, owner: str
+    ) -> Run:
+        wanted = dict.fromkeys(configuration.destinations, is_full)
+        run = Run(self._node, opened, configuration, wanted, None, operation_id, owner)
+        run.start()
+        return run
+
+    def start_task(self, opened: OpenDatabase, plan: Plan, wanted: Mapping[str, bool]) -> Run:
+        """Raises: OperationFailed when the task is running."""
+        key = TaskKey(opened.name, opened.group_id, plan.id)
+        if key in self._runs:
+            raise OperationFailed(f"The backup '{plan.name}' is running, as operation {self._runs[key].operation.id}")
+        self._runs[key] = run = Run(self._node, opened, plan.configuration, wanted, plan)
+        run.start(lambda: self._runs.pop(key))
+        return run
+
+    def delay(self, database: str, task_id: int, duration: timedelta) -> None:
+        """Stop a task's backup if it runs, and start none for a while."""
+        key = self._key(database, task_id)
+        with self._statuses.changing(key) as status:
+            status.delayed_until = self._clock.now() + duration
+        self._stop(key)
+
+    def status(self, database: str, task_id: int) -> Status:
+        key, now = self._key(database, task_id), self._clock.now()
+        status = self._statuses.get(key)
+        if key in self._runs:
+            status.progress = self._runs[key].progress
+        elif status.progress and now - status.progress.told_at > timedelta(milliseconds=3 * limits.BACKUP_PROGRESS_MS):
+            status.progress = None  # its node has died
+        return status
+
+    def next_backup(self, plan: Plan, status: Status) -> Due:
+        return min(status.due(plan, self._clock.now()).values())
+
+    def shape(self, database: str, task_id: int) -> dict[str, Any]:
+        """What clients read of a task beside its definition."""
+        plan, status = self._plans.get(database.lower(), {}).get(task_id), self.status(database, task_id)
+        due = self.next_backup(plan, status) if isinstance(plan, Plan) else None
+        error = plan if isinstance(plan, str) else self._error(plan, status) if plan else status.error
+        is_here = responsible_node(self._state.records.shared(database), task_id) == self._state.node_tag
+        connection = "NotActive" if due is None else "Active" if is_here else "NotOnThisNode"
+        told = shapes.task(status, due, self._clock.now())
+        return told | {"Error": error or None, "TaskConnectionStatus": connection}
+
+    def plans(self) -> Iterator[tuple[str, Plan]]:
+        """The tasks that are switched on, each with the name of its database."""
+        return (each for database in self._plans for each in self._plans_of(database))
+
+    def _plans_of(self, database: str) -> list[tuple[str, Plan]]:
+        name = self._state.records.shared(database)["DatabaseName"]
+        return [(name, plan) for plan in self._plans[database].values() if isinstance(plan, Plan)]
+
+    def _current_plan(self, key: TaskKey) -> Plan | None:
+        plan = self._plans.get(key.database.lower(), {}).get(key.task_id)
+        return plan if isinstance(plan, Plan) else None
+
+    def unusable(self) -> Iterator[tuple[str, dict[str, Any], str]]:
+        """The tasks that are switched on and cannot run: the name of the database, the task, and why."""
+        for key, plans in self._plans.items():
+            record = self._state.records.shared(key)
+            for task in backup_tasks(record):
+                if isinstance(why := plans.get(task["TaskId"]), str):
+                    yield record["DatabaseName"], task, why
+
+    def problems(self) -> list[str]:
+        """A line for each task that has failed or is late, on whichever node."""
+        found = [(name, why) for name, _, why in self.unusable()]
+        for name, plan in self.plans():
+            if error := self._error(plan, self.status(name, plan.id)):
+                found.append((name, f"the backup '{plan.name}' has failed: {error}"))
+        return [f"database {name}: {problem}" for name, problem in found]
+
+    def _error(self, plan: Plan, status: Status) -> str:
+        long_ago = self._clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)
+        if status.error:
+            return f"Node {status.node}: {status.error}"
+        if status.progress is not None:
+            since = status.progress.advanced_at
+            return f"It has written nothing since {since:%Y-%m-%d %H:%M} UTC" if since < long_ago else ""
+        return "It is overdue, and no node has begun it" if self.next_backup(plan, status).at < long_ago else ""
+
+    # ---- following the cluster
+
+    def _key(self, database: str, task_id: int) -> TaskKey:
+        records = self._state.records
+        return TaskKey(records.shared(database)["DatabaseName"], records.group_id(database), task_id)
+
+    def _state_changed(self, changed: Changed) -> None:
+        for table, key in changed:
+            if table in ("records", STATUSES):
+                self._due_at.pop(key, None)
+            if table == "records":
+                self._read_plans(key)
+            elif table == STATUSES and self._state.records.has(key) and (opened := self._databases.look_up(key)[0]):
+                opened.backups.follow(self._state.records.shared(key))
+
+    def _read_plans(self, key: str) -> None:
+        records, before = self._state.records, self._plans.pop(key, {})
+        for task in backup_tasks(records.shared(key)) if records.has(key) and not records.is_disabled(key) else ():
+            if not task.get("Disabled"):
+                plans = self._plans.setdefault(key, {})
+                try:
+                    plans[task["TaskId"]] = plan_of(task)
+                except Exception as error:  # whatever version 0.1 has stored, the server and the other tasks go on
+                    plans[task["TaskId"]] = f"the backup '{task['Name']}' cannot run: {error}"
+                self._changed.set()
+        for task_id in before.keys() - self._plans.get(key, {}).keys() if records.has(key) else ():
+            self._stop(self._key(key, task_id))
+
+    def _stop(self, key: TaskKey) -> None:
+        """What the run was to do stays due."""
+        if run := self._runs.get(key):
+            run.is_scheduled = False
+            run.operation.killed.set()
+
+    # ---- the schedules
+
+    async def _watch(self) -> None:
+        while True:
+            self._changed.clear()
+            try:
+                self._look()
+            except Exception as error:  # a mistake in this program must not end all schedules
+                log.error("backup", f"looking for due backups failed: {error}", error=error)
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(limits.BACKUP_LOOK_MS / 1_000 if self._plans else None):
+                    await self._changed.wait()
+
+    def _look(self) -> None:
+        now, now_ms = self._clock.now(), self._clock.monotonic_ms()
+        self._away_ms = {tag: self._away_ms.get(tag, now_ms) for tag in self._state.away()}
+        if now < self._looked_at:
+            self._due_at.clear()  # the clock was set back
+        self._looked_at = now
+        for database in self._plans.keys() - self._due_at.keys():
+            self._due_at[database] = min((self._next_time(*each) for each in self._plans_of(database)), default=now)
+        for _, database in sorted((at, database) for database, at in self._due_at.items() if at <= now):
+            for name, plan in sorted(self._plans_of(database), key=lambda each: self._next_time(*each)):
+                if len(self._scheduled) >= self._settings.backups_running_max:
+                    return
+                self._start_if_due(self._key(name, plan.id), plan)
+
+    def _next_time(self, database: str, plan: Plan) -> datetime:
+        return self.next_backup(plan, self.status(database, plan.id)).at
+
+    def _start_if_due(self, key: TaskKey, plan: Plan) -> None:
+        # A database makes one backup at a time: a second one would only take the place of another database's.
+        if not any(key.database == each.database for each in self._scheduled) and self._wanted(key, plan):
+            self._scheduled.add(key)
+            self._tasks.start(f"backup of {key.database}", self._run_scheduled(key, plan))
+
+    def _wanted(self, key: TaskKey, plan: Plan) -> dict[str, bool]:
+        """The destinations to which this node has to write now, each with whether its backup is a full one."""
+        if self._current_plan(key) != plan or key in self._runs or not self._is_mine(key.database, plan):
+            return {}
+        now = self._clock.now()
+        return {kind: each.is_full for kind, each in self._statuses.get(key).due(plan, now).items() if each.at <= now}
+
+    def _is_mine(self, database: str, plan: Plan) -> bool:
+        record, node = self._state.records.shared(database), self._state.node_tag
+        members = sorted(record["Topology"]["Members"])
+        earlier_ms = self._clock.monotonic_ms() - self._settings.rotate_after_seconds * 1_000
+        if len(members) > 1 and self._started_ms > earlier_ms:
+            return False  # a node that has just started has yet to hear what happened without it
+        if self._databases.has_turn(database) or self._state.files.is_unmade(database):
+            return False
+        lost = {tag for tag, since_ms in self._away_ms.items() if since_ms <= earlier_ms}
+        candidates = [responsible_node(record, plan.id), *(() if plan.is_pinned else members)]
+        return next((tag for tag in candidates if tag not in lost), "") == node
+
+    async def _run_scheduled(self, key: TaskKey, plan: Plan) -> None:
+        try:
+            # A node that was frozen may have lost the task. Its old data must not become the newest backup.
+            await self._databases.catch_up("")
+            async with self._databases.loading.borrowed(key.database) as opened:
+                if opened.group_id == key.group_id and (wanted := self._wanted(key, plan)):
+                    run = self.start_task(opened, plan, wanted)
+                    run.is_scheduled = True
+                    await run.ended.wait()
+                    self._changed.set()
+        except Exception as error:
+            for kind in self._wanted(key, plan):
+                note_failure(self._node, key, plan.name, kind, error)
+        finally:
+            self._scheduled.remove(key)

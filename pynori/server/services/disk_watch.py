@@ -1,0 +1,178 @@
+"""Watches the free space of the disk: warns early, and refuses documents before the disk is full.
+
+Below the watermark the databases refuse documents with the reason; reads, deletes and checkpoints go on. Above it they
+take documents again, without a restart.
+
+The watch looks every DISK_WATCH_MS, so a fast writer may pass the watermark and fill the disk. For this case a file
+holds DISK_RESERVE_BYTES from the start. The watch removes it, and deletes and the checkpoint that frees journals have
+its blocks. It makes the file again once there is room.
+
+A database whose folder is a file system of its own is watched alone: when it is full, the others go on.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import errno
+import functools
+import os
+import shutil
+from dataclasses import dataclass, replace
+from pathlib import Path
+
+from pynori import limits
+from pynori.config import Settings
+from pynori.documents.database import Database
+from pynori.errors import PynoriError
+from pynori.runtime import log
+from pynori.server.databases.databases import Databases
+
+RESERVE_NAME = "reserve"
+
+
+@dataclass(frozen=True, slots=True)
+class DiskSpace:
+    """Free space of a disk, and the watermarks."""
+
+    free_bytes: int
+    total_bytes: int
+    warn_bytes: int  # with less free space health is degraded
+    refuse_bytes: int  # with less free space databases refuse documents
+
+    @property
+    def free_percent(self) -> float:
+        return 100.0 * self.free_bytes / max(self.total_bytes, 1)
+
+    @property
+    def warns(self) -> bool:
+        return self.free_bytes < max(self.warn_bytes, self.refuse_bytes)
+
+    @property
+    def refuses(self) -> bool:
+        return self.free_bytes < self.refuse_bytes
+
+
+class DiskWatch:
+    """Looks at the disk of a data directory and tells the databases. Belongs to one event loop."""
+
+    def __init__(self, directory: Path, settings: Settings, databases: Databases) -> None:
+        self._directory = directory
+        self._settings = settings
+        self._databases = databases
+        self._reserve = directory / RESERVE_NAME
+        self._refusing = False
+        self.last: DiskSpace | None = None  # as the last look found it
+        self._device = directory.stat().st_dev
+        self._devices: dict[Path, int] = {}  # of the databases' folders
+        databases.on_open = self._opened
+
+    def _opened(self, database: Database) -> None:
+        """A database that is loaded for a write must not take it before the next look."""
+        if self.last is not None and database.directory is not None:
+            with contextlib.suppress(OSError):
+                if database.directory.stat().st_dev == self._device:
+                    database.growth_refused = _refusal(self._directory, self.last)
+                else:
+                    database.growth_refused = _refusal(database.directory, self._measure_at(database.directory))
+
+    def measure(self) -> DiskSpace:
+        """The free space of the data directory's disk now."""
+        space = self._measure_at(self._directory)
+        if space.refuse_bytes and not self._reserve.exists():
+            # The blocks of the reserve are not for documents: the file is made again first.
+            return replace(space, refuse_bytes=space.refuse_bytes + limits.DISK_RESERVE_BYTES)
+        return space
+
+    def _measure_at(self, directory: Path) -> DiskSpace:
+        usage = shutil.disk_usage(directory)
+        settings = self._settings
+        refuse = max(
+            usage.total * settings.disk_free_refuse_percent // 100, settings.disk_free_refuse_megabytes * limits.MIB
+        )
+        return DiskSpace(usage.free, usage.total, usage.total * settings.disk_free_warn_percent // 100, refuse)
+
+    def _measure_apart(self, directories: list[Path]) -> dict[Path, DiskSpace]:
+        """The free space of each folder that is a file system of its own. Blocks."""
+        found = {}
+        for directory in directories:
+            try:
+                if directory not in self._devices:
+                    self._devices[directory] = directory.stat().st_dev
+                if self._devices[directory] != self._device:
+                    found[directory] = self._measure_at(directory)
+            except OSError as error:
+                log.warn("disk", f"the free space of {directory} cannot be read: {error}")
+        self._devices = {directory: self._devices[directory] for directory in directories if directory in self._devices}
+        return found
+
+    async def run(self) -> None:
+        """Look again and again, until cancelled."""
+        while True:
+            await self.look()
+            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+
+    async def look(self) -> None:
+        """Look once: measure the free space, and tell the databases whether they take documents."""
+        opened = [each.database for each in self._databases.open_databases()]
+        directories = [each.directory for each in opened if each.directory is not None]
+        look = functools.partial(self._measure_and_reserve, directories)
+        space, apart = await asyncio.get_running_loop().run_in_executor(None, look)
+        self.last = space
+        reason = _refusal(self._directory, space)
+        for database in opened:
+            own = None if database.directory is None else apart.get(database.directory)
+            database.growth_refused = reason if own is None else _refusal(str(database.directory), own)
+        if space.refuses == self._refusing:
+            return
+        self._refusing = space.refuses
+        if reason is None:
+            log.info("disk", f"databases take documents again: {space.free_bytes:,} bytes are free")
+            return
+        log.error("disk", f"databases refuse documents: {reason}")
+        await self._checkpoint_all()
+
+    async def _checkpoint_all(self) -> None:
+        """Free journals for the next commits, which then need no new blocks."""
+        loop = asyncio.get_running_loop()
+        for each in self._databases.open_databases():
+            try:
+                await loop.run_in_executor(None, each.database.checkpoint)
+            except PynoriError as error:
+                log.warn("disk", f"the checkpoint of database {each.name} failed: {error}", db=each.name)
+
+    def _measure_and_reserve(self, directories: list[Path]) -> tuple[DiskSpace, dict[Path, DiskSpace]]:
+        space = self.measure()
+        if space.refuses and space.free_bytes < limits.DISK_RESERVE_BYTES:
+            self._give_reserve()
+        elif space.refuse_bytes and not space.refuses:
+            self._take_reserve()
+        return space, self._measure_apart(directories)
+
+    def _give_reserve(self) -> None:
+        if self._reserve.exists():
+            self._reserve.unlink()
+            log.warn("disk", f"the disk is full: the reserve of {limits.DISK_RESERVE_BYTES:,} bytes is used up")
+
+    def _take_reserve(self) -> None:
+        if self._reserve.exists():
+            return
+        temporary = self._reserve.with_suffix(".new")
+        try:
+            with temporary.open("wb") as file:
+                os.posix_fallocate(file.fileno(), 0, limits.DISK_RESERVE_BYTES)
+            temporary.rename(self._reserve)
+        except OSError as error:
+            temporary.unlink(missing_ok=True)
+            if error.errno not in (errno.ENOSPC, errno.EDQUOT):
+                log.warn("disk", f"the reserve cannot be made: {error}")
+
+
+def _refusal(directory: object, space: DiskSpace) -> str | None:
+    """Why databases refuse documents; None: they take them."""
+    if not space.refuses:
+        return None
+    return (
+        f"the disk of {directory} has {space.free_bytes:,} bytes free, and documents need {space.refuse_bytes:,} "
+        "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reading and deleting go on"
+    )

@@ -1,0 +1,154 @@
+"""Imports within the server. The importer blocks, so each has a thread, which asks the loop for input and for writes.
+
+The folder `Imports` of the data directory holds what lets a second request continue the first.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+import tempfile
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any, TypeVar
+
+from pynori import limits
+from pynori.documents.database import Batch, Database
+from pynori.documents.export.storing import store_lines
+from pynori.documents.numbers import exists
+from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
+from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling.loop_thread import OnLoop
+from pynori.server.base.operations import Operation
+
+Result = TypeVar("Result")
+
+
+class LoopCalls:
+    """Lets a thread wait for work on the loop, until its operation is killed."""
+
+    def __init__(self, operation: Operation) -> None:
+        self._loop = asyncio.get_running_loop()
+        self._operation = operation
+
+    def __call__(self, work: Callable[[], Awaitable[Result]]) -> Result:
+        """Raises: OperationCanceled, and what the work raises."""
+        self._operation.check_killed()
+        return asyncio.run_coroutine_threadsafe(self._unless_killed(work), self._loop).result()
+
+    async def _unless_killed(self, work: Callable[[], Awaitable[Result]]) -> Result:
+        working, killed = asyncio.ensure_future(work()), asyncio.ensure_future(self._operation.killed.wait())
+        try:
+            await asyncio.wait((working, killed), return_when=asyncio.FIRST_COMPLETED)
+            if not working.done():
+                self._operation.check_killed()
+            return working.result()
+        finally:
+            working.cancel()
+            killed.cancel()
+
+
+class Imports:
+    """The threads and the folder of a server's imports."""
+
+    def __init__(self, folder: Path | None, clock: Clock) -> None:
+        """folder: None for a server in memory, which gets a temporary one."""
+        self._folder = folder
+        self._clock = clock
+        self._temporary: tempfile.TemporaryDirectory[str] | None = None
+        self._threads = concurrent.futures.ThreadPoolExecutor(limits.IMPORTS_RUNNING_MAX, "import")
+        self._running: dict[asyncio.Future[Any], Operation] = {}
+
+    async def run(self, operation: Operation, work: Callable[[Path], Result]) -> Result:
+        """Call `work` with the folder in a thread. Raises: Overloaded, and what the work raises."""
+        if len(self._running) >= limits.IMPORTS_RUNNING_MAX:
+            raise Overloaded(f"IMPORTS_RUNNING_MAX: {limits.IMPORTS_RUNNING_MAX} imports are running")
+        if self._folder is None:
+            self._temporary = tempfile.TemporaryDirectory(prefix="pynori-imports-")
+            self._folder = Path(self._temporary.name)
+        folder = self._folder
+        future = asyncio.wrap_future(self._threads.submit(lambda: work(self._swept(folder))))
+        self._running[future] = operation
+        future.add_done_callback(self._running.pop)
+        try:
+            return await asyncio.shield(future)
+        except asyncio.CancelledError:
+            operation.killed.set()
+            await asyncio.gather(asyncio.shield(future), return_exceptions=True)
+            raise
+
+    async def close(self) -> None:
+        """End the imports, and wait for their threads."""
+        for operation in self._running.values():
+            operation.killed.set()
+        await asyncio.gather(*self._running, return_exceptions=True)
+        self._threads.shutdown()
+        if self._temporary is not None:
+            self._temporary.cleanup()
+
+    def _swept(self, folder: Path) -> Path:
+        try:
+            folder.mkdir(0o700, exist_ok=True)
+        except OSError as error:
+            raise StorageFailed(f"the import cannot make its folder: {error}") from error
+        oldest_s = self._clock.now().timestamp() - limits.IMPORT_UNFINISHED_KEPT_MS / 1_000
+        for path in folder.iterdir():
+            with suppress(FileNotFoundError, IsADirectoryError):  # an import has just ended; a folder is not ours
+                if path.stat().st_mtime < oldest_s:
+                    path.unlink()
+        return folder
+
+
+class LocalTarget:
+    """A database of this process, as the target of an import in a thread."""
+
+    def __init__(self, database: Database, on_loop: OnLoop) -> None:
+        self._database = database
+        self._on_loop = on_loop
+
+    def facts(self) -> DatabaseFacts:
+        async def look() -> DatabaseFacts:
+            database = self._database
+            return DatabaseFacts(
+                "", database.name, database.id, database.change_vector, database.statistics().documents
+            )
+
+        return self._on_loop(look)
+
+    def has(self, id: str) -> bool:
+        async def look() -> bool:
+            return exists(self._database, id)
+
+        return self._on_loop(look)
+
+    def new_ids(self, prefix: str, count: int) -> list[str]:
+        if not count:
+            return []
+        taken = self._on_loop(lambda: self._database.next_hilo(prefix.removesuffix("/"), count, None, "/", 0))
+        return [f"{prefix}{number}-{taken.server_tag}" for number in range(taken.low, taken.high + 1)[:count]]
+
+    def store(self, documents: Sequence[tuple[str, bytes]]) -> None:
+        try:
+            batch = _batch_of(documents)
+            self._on_loop(lambda: self._database.submit(batch))
+        except PynoriError as error:
+            if error.status not in REFUSING_STATUSES or isinstance(error, OperationCanceled | StorageFailed):
+                raise
+            raise Refused(str(error)) from error
+
+    def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
+        async def read() -> AsyncIterator[bytes]:
+            while piece := await asyncio.to_thread(next, pieces, b""):
+                yield piece
+
+        return self._on_loop(lambda: store_lines(self._database, read()))
+
+
+@with_our_errors
+def _batch_of(documents: Sequence[tuple[str, bytes]]) -> Batch:
+    batch = Batch()
+    for id, body in documents:
+        batch.put(id, body)
+    return batch

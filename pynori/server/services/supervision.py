@@ -1,0 +1,224 @@
+"""Supervises the groups of databases: every node reports its instances to the leader, and the leader decides.
+
+Both happen every REPORT_MS, in a cluster of several nodes. `cluster/supervision` makes the decisions; this module
+proposes them to the cluster. A new leader knows nothing of the other nodes until they report.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.model import topology
+from pynori.cluster.state import ClusterState
+from pynori.cluster.supervision import reports
+from pynori.cluster.supervision.reports import FAILED, FULL, IDLE, OPEN, OPENING, InstanceReport, NodeHealth, Sender
+from pynori.cluster.supervision.supervisor import Change, Periods, decide, lives_unheard, others_say
+from pynori.config import Settings
+from pynori.errors import InvalidArgument, PynoriError
+from pynori.runtime import log
+from pynori.runtime.clock import Clock, wire_time
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+
+Disk = Callable[[], tuple[int, int]]  # free and total bytes
+
+
+async def run_expiry(state: ClusterState, every_seconds: int) -> None:
+    """Remove the compare-exchange values that have expired, while this node leads. Runs until cancelled."""
+    while True:
+        await asyncio.sleep(every_seconds)
+        if state.driver.is_leader:
+            try:
+                await state.compare_exchange.expire()
+            except PynoriError as error:
+                log.warn("cluster", f"expired compare-exchange values stay until the next look: {error}")
+
+
+class Supervision:
+    """Sends the reports of this node and, while it leads, makes the decisions. Belongs to one event loop."""
+
+    def __init__(self, state: ClusterState, databases: Databases, disk: Disk, settings: Settings, clock: Clock) -> None:
+        self._state = state
+        self._databases = databases
+        self._disk = disk
+        self._clock = clock
+        self._periods = Periods(
+            # A leader that is cut off stops leading within this time.
+            max(settings.rotate_after_seconds * 1_000, 3 * settings.election_timeout_ms),
+            max(settings.rehab_after_seconds * 1_000, 3 * settings.election_timeout_ms),
+            settings.replace_after_seconds * 1_000,
+        )
+        self._connection: object = None  # of `_sender`: the leader, its term, the channel to it
+        self._sender = Sender()
+        self._etags: dict[str, int] = {}  # the last etag of each database at the last report
+        self._term = 0  # in which this node leads; 0: it does not
+        self._leads_since_ms = 0.0
+        self._nodes: dict[str, NodeHealth] = {}  # by tag, while this node leads
+        self._unheard: set[str] = set()  # tags of silent nodes that others reach: their databases stay as they are
+        state.on_report = self._take
+
+    async def run(self) -> None:
+        """Report and decide every REPORT_MS, until cancelled."""
+        while True:
+            await asyncio.sleep(limits.REPORT_MS / 1_000)
+            self._databases.look_at_majority()
+            if len(topology.nodes(self._state.topology)) > 1:
+                try:
+                    await self.round()
+                except PynoriError as error:
+                    log.warn("supervisor", f"a round of supervision failed: {error}")
+
+    async def round(self) -> None:
+        """Send one report, and look once at all groups if this node leads."""
+        self._keep_up()
+        self._report()
+        if self._term and not self._state.decisions.are_suspended:
+            await self._decide()
+
+    # ------------------------------------------------------------ telling
+
+    def _report(self) -> None:
+        state, driver = self._state, self._state.driver
+        channel = None if driver.is_leader else driver.transport.channel(driver.leader_id)
+        connection = (driver.leader_id, driver.term, channel)
+        if connection != self._connection:
+            self._connection, self._sender = connection, Sender()
+        if channel is None and not driver.is_leader:
+            return  # nobody to tell
+        instances = self._instances()
+        frame = self._sender.frame(state.node_tag, self._disk(), instances, limits.REPORT_INSTANCES_MAX)
+        if channel is None:
+            self._take_report(frame)
+        else:
+            driver.transport.report(channel, reports.encode(frame))
+
+    def _instances(self) -> dict[str, InstanceReport]:
+        tag = self._state.node_tag
+        found = {}
+        for key, group in self._state.records.topologies().items():
+            if tag in group["Members"] or tag in group["Promotables"] or tag in group["Rehabs"]:
+                found[key] = self._instance(key, group, is_member=tag in group["Members"])
+        self._etags = {key: each.last_etag for key, each in found.items()}
+        return found
+
+    def _instance(self, key: str, group: dict[str, Any], is_member: bool) -> InstanceReport:
+        id, stamp = group["DatabaseTopologyIdBase64"], int(group["Stamp"]["Index"])
+        opened, failure = self._databases.look_up(key)
+        unloaded = self._databases.unloaded.get(key)
+        if unloaded is not None:
+            state, reason = (FAILED, "its node has too few open files") if unloaded.lacks_files else (IDLE, "")
+            return InstanceReport(id, state, reason, stamp=stamp)
+        if opened is None:
+            reason = "" if failure is None else str(failure)[: limits.REPORT_REASON_SIZE_MAX]
+            return InstanceReport(id, OPENING if failure is None else FAILED, reason, stamp=stamp)
+        database = opened.database
+        broken = database.failure
+        state, reason = OPEN, ""
+        if broken is not None:
+            state, reason = FAILED, str(broken)[: limits.REPORT_REASON_SIZE_MAX]
+        elif database.growth_refused is not None:
+            state, reason = FULL, "its disk is full"
+        last_etag = database.last_etag
+        stale = 0 if is_member else self._stale_indexes(opened, self._etags.get(key, last_etag))
+        return InstanceReport(id, state, reason, database.change_vector, last_etag, stamp, stale)
+
+    @staticmethod
+    def _stale_indexes(opened: OpenDatabase, etag: int) -> int:
+        """The number of indexes at work that have not read everything up to an etag."""
+        waited = (each for each in opened.indexes.all() if each.store is not None)
+        return sum(each.state in ("Normal", "Idle") and each.is_stale(etag) for each in waited)
+
+    # ------------------------------------------------------------ of the leader
+
+    def _keep_up(self) -> None:
+        """Begin an empty account when this node has become the leader, and drop it when another one leads."""
+        driver = self._state.driver
+        term = driver.term if driver.is_leader else 0
+        if term != self._term:
+            self._term = term
+            self._leads_since_ms = self._clock.monotonic_ms()
+            self._nodes = {}
+            self._unheard = set()
+            self._state.gossip.watch(())
+        if not term:
+            return
+        tags = topology.nodes(self._state.topology)
+        self._nodes = {tag: self._nodes.get(tag) or NodeHealth(self._leads_since_ms) for tag in tags}
+
+    def _take(self, payload: bytes) -> None:
+        """Take the report of another node."""
+        self._take_report(reports.decode(payload))
+
+    def _take_report(self, report: reports.NodeReport) -> None:
+        self._keep_up()
+        node = self._nodes.get(report.tag)
+        if node is not None:
+            node.take(report, self._clock.monotonic_ms())
+
+    def _ask_others(self) -> None:
+        """Note what the nodes say of each other, and have gossip probe the silent ones."""
+        gossip, nodes = self._state.gossip, topology.nodes(self._state.topology)
+        now_ms = self._clock.monotonic_ms()
+        silent = [tag for tag, health in self._nodes.items() if now_ms - health.seen_ms > 2 * limits.REPORT_MS]
+        gossip.watch(nodes[tag]["id"] for tag in silent)
+        for tag, health in self._nodes.items():
+            health.sight = gossip.sight(nodes[tag]["id"])
+        late = (tag for tag in silent if now_ms - self._nodes[tag].seen_ms > self._periods.rotate_ms)
+        unheard = {tag for tag in late if lives_unheard(self._nodes[tag], now_ms, self._periods)}
+        for tag in sorted(unheard - self._unheard):
+            others = others_say(self._nodes[tag]) or "it answers"
+            log.warn("supervisor", f"node {tag} does not report, but lives: {others}. Its databases stay as they are")
+        self._unheard = unheard
+
+    async def _decide(self) -> None:
+        self._ask_others()
+        changes = decide(self._state.records.topologies(), self._nodes, self._clock.monotonic_ms(), self._periods)
+        for start in range(0, len(changes), limits.DECISIONS_STEP):
+            step = changes[start : start + limits.DECISIONS_STEP]
+            await asyncio.gather(*(self._propose(change, self._term) for change in step))
+
+    async def _propose(self, change: Change, term: int) -> None:
+        try:
+            await self._state.decisions.propose(change, wire_time(self._clock.now()), term)
+        except PynoriError as error:
+            log.info("supervisor", f"the cluster did not take a decision about {change.name}: {error.message}")
+            return
+        for each in change.decisions:
+            log.info("supervisor", f"{each.kind} of {each.tag} in {change.name}: {each.reason}", db=change.name)
+
+    # ------------------------------------------------------------ for people
+
+    def health(self) -> dict[str, Any]:
+        """What the leader knows of all nodes and their instances. Raises: InvalidArgument when another node leads."""
+        self._keep_up()
+        if not self._term:
+            leader = self._state.leader_tag
+            url = topology.urls(self._state.topology).get(leader, "")
+            who = f"node {leader} at {url}" if leader else "there is none at present"
+            raise InvalidArgument(f"Only the leader knows this: {who}")
+        now_ms = self._clock.monotonic_ms()
+        return {tag: self._node_shape(tag, node, now_ms) for tag, node in self._nodes.items()}
+
+    def _node_shape(self, tag: str, node: NodeHealth, now_ms: float) -> dict[str, Any]:
+        silent_ms = now_ms - node.seen_ms
+        return {
+            "Status": "OK" if node.number and silent_ms <= limits.REPORT_FRESH_MS else "NotSeen",
+            "SilentForMs": int(silent_ms),
+            "OthersSay": others_say(node),
+            "FreeBytes": node.free_bytes,
+            "TotalBytes": node.total_bytes,
+            "Report": {
+                name: {
+                    "State": each.report.state,
+                    "Reason": each.report.reason,
+                    "SinceMs": int(now_ms - each.since_ms),
+                    "ChangeVector": each.report.change_vector,
+                    "LastEtag": each.report.last_etag,
+                    "StaleIndexes": each.report.stale_indexes,
+                }
+                for name, each in node.instances.items()
+            },
+        }

@@ -1,0 +1,1 @@
+"""Ongoing tasks: which node is responsible for one, and how far it has come."""

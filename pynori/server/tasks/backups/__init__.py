@@ -1,0 +1,1 @@
+"""Backup tasks: their definition and status. `server/services/backups` runs them."""

@@ -1,0 +1,241 @@
+"""What a client's configuration of a backup means. The checks raise InvalidArgument, and repeat no secret.
+
+The settings that say where backups may be stored are checked when a task is defined, and again for each backup.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, field
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from typing import Any, Final
+
+from pynori.backup.destinations import Bucket, Destination, Folder
+from pynori.backup.retention import Retention
+from pynori.backup.schedule import LONG_AGO, Schedule
+from pynori.cluster.model.records import is_encrypted
+from pynori.config import Settings
+from pynori.errors import InvalidArgument
+from pynori.runtime.durations import timespan_text
+from pynori.runtime.extras import require_extra
+from pynori.security.keys import Key
+from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, duration_ms, not_supported, typed
+
+LOCAL, S3 = "Local", "S3"
+SCRIPT: Final = "GetBackupConfigurationScript"
+AGE, COUNT = "MinimumBackupAgeToKeep", "MinimumBackupCountToKeep"
+# By kind of destination, the fields that the Python client insists on when it reads the settings.
+_DESTINATIONS: Final = {
+    LOCAL: ("FolderPath",),
+    S3: (),
+    "Azure": (),
+    "Ftp": ("Url", "UserName", "Password", "CertificateAsBase64"),
+    "Glacier": ("AwsAccessKey", "AwsSecretKey", "AwsSessionToken", "AwsRegionName", "RemoteFolderName", "VaultName"),
+    "GoogleCloud": ("BucketName", "RemoteFolderName", "GoogleCredentialsJson"),
+}
+_PLACE: Final = ("FolderPath", "CustomServerUrl", "BucketName", "RemoteFolderName")
+_MODES: Final = ("None", "UseDatabaseKey", "UseProvidedKey")
+
+
+@dataclass(frozen=True, slots=True)
+class Configuration:
+    """What a backup holds and where it goes."""
+
+    backup_type: str
+    destinations: Mapping[str, Mapping[str, Any]] = field(repr=False)  # their settings, by kind
+    encryption: str  # of _MODES; "": as the database is
+    key: Key | None
+    has_indexes: bool  # a full backup holds their files
+    notes: tuple[str, ...]  # a sentence for each setting that has no effect
+
+    def place(self, kind: str) -> str:
+        """A text that changes when a destination moves."""
+        return " ".join(filter(None, (str(self.destinations[kind].get(name) or "") for name in _PLACE)))
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """A task that is switched on."""
+
+    id: int
+    name: str
+    is_pinned: bool
+    configuration: Configuration
+    schedule: Schedule
+    retention: Retention
+    created_at: datetime
+
+
+def configuration_of(given: Mapping[str, Any]) -> Configuration:
+    """Of a one-time backup, or of a task that is to run."""
+    given = _completed(given)
+    destinations = {kind: given[f"{kind}Settings"] for kind in destination_kinds(given)}
+    for kind, settings in destinations.items():
+        if kind not in (LOCAL, S3):
+            raise not_supported(f"{kind}Settings", f"backups to {kind}")
+        if settings[SCRIPT]:
+            raise not_supported(SCRIPT, "a script that gives the destination")
+    if not destinations:
+        raise InvalidArgument("A backup needs a destination: 'LocalSettings' with a 'FolderPath', or 'S3Settings'")
+    if LOCAL in destinations and not (destinations[LOCAL]["FolderPath"] or "").strip():
+        raise InvalidArgument("'LocalSettings' need a 'FolderPath'")
+    if S3 in destinations:
+        Bucket(destinations[S3])
+    encryption = given["BackupEncryptionSettings"] or {}
+    key = Key(encryption["Key"]) if encryption.get("Key") else None
+    snapshot = given["SnapshotSettings"] or {}
+    has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
+    mode = encryption.get("EncryptionMode", "")
+    return Configuration(given["BackupType"], destinations, mode, key, has_indexes, tuple(_notes(given, snapshot)))
+
+
+def plan_of(task: Mapping[str, Any]) -> Plan:
+    created_at = LONG_AGO
+    with contextlib.suppress(ValueError):
+        created_at = max(LONG_AGO, datetime.fromisoformat(str(task.get("CreatedAt"))).replace(tzinfo=UTC))
+    return Plan(
+        task["TaskId"], str(task["Name"]), bool(task.get("PinToMentorNode")), configuration_of(task), _schedule(task),
+        _retention(_object(task, "RetentionPolicy")), created_at,
+    )  # fmt: skip
+
+
+def checked(given: dict[str, Any]) -> dict[str, Any]:
+    """A task as it is stored. One that is switched off may name any destination, or none."""
+    task = dict.fromkeys(("MentorNode", "FullBackupFrequency", "IncrementalBackupFrequency")) | _completed(given)
+    _schedule(task)
+    if not task.get("Disabled"):
+        configuration_of(task)
+    if policy := _object(task, "RetentionPolicy"):
+        _retention(policy)
+        age_ms = duration_ms(AGE, policy.get(AGE))
+        policy |= {"Disabled": bool(policy.get("Disabled")), AGE: timespan_text(age_ms)}
+    kinds = ", ".join(destination_kinds(task))
+    name = task.get("Name") or f"{task['BackupType']} {f'to {kinds}' if kinds else 'w/o destinations'}"
+    is_pinned = bool(task.get("PinToMentorNode"))
+    return task | {"Name": name, "RetentionPolicy": policy or None, "PinToMentorNode": is_pinned}
+
+
+def destination_kinds(given: Mapping[str, Any]) -> list[str]:
+    """Of the destinations that are switched on."""
+    found = ((kind, given.get(f"{kind}Settings")) for kind in _DESTINATIONS)
+    return [kind for kind, settings in found if isinstance(settings, Mapping) and not settings.get("Disabled")]
+
+
+def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
+    """What clients read of a definition beside the fields that all types of tasks have."""
+    encryption, kinds = task.get("BackupEncryptionSettings"), destination_kinds(task)
+    mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
+    told = ("RetentionPolicy", "FullBackupFrequency", "IncrementalBackupFrequency", "TimeZone")
+    return {
+        **{name: task.get(name) for name in told},
+        "BackupType": task.get("BackupType") or "Backup",
+        "BackupDestinations": kinds,
+        "IsEncrypted": mode != "None" if mode else is_encrypted(record),
+        "BackupUploadMode": "DirectUpload" if S3 in kinds else "Default",
+        "HasCloudBackup": S3 in kinds,
+    }
+
+
+def _completed(given: Mapping[str, Any]) -> dict[str, Any]:
+    found = {**given, "BackupType": _word(given, "BackupType", ("Backup", "Snapshot")) or "Backup"}
+    for kind, fields in _DESTINATIONS.items():
+        settings = typed(_object(given, f"{kind}Settings"), FolderPath=TEXT, RemoteFolderName=TEXT)
+        whole = dict.fromkeys((SCRIPT, *fields)) | settings | {"Disabled": bool(settings.get("Disabled"))}
+        found[f"{kind}Settings"] = whole if settings else None
+    snapshot = typed(_object(given, "SnapshotSettings"), ExcludeIndexes=SWITCH)
+    found["SnapshotSettings"] = {"CompressionLevel": "Fastest", **snapshot} if snapshot else None
+    found["BackupEncryptionSettings"] = _encryption(_object(given, "BackupEncryptionSettings"))
+    return found
+
+
+def _notes(given: Mapping[str, Any], snapshot: Mapping[str, Any]) -> Iterator[str]:
+    """Clients fill in some of these by themselves, and none changes what a backup holds. So they are not refused."""
+    for name, ours in (("CompressionLevel", "Fastest"), ("CompressionAlgorithm", "Zstd")):
+        if snapshot.get(name) not in (None, ours):
+            yield f"'{name}' of 'SnapshotSettings' has no effect: it is always {ours}"
+    if given.get("MaxReadOpsPerSecond"):
+        yield "'MaxReadOpsPerSecond' has no effect"
+
+
+def _encryption(given: Mapping[str, Any]) -> dict[str, Any] | None:
+    key = Key(given["Key"], "'Key' of 'BackupEncryptionSettings'").text() if given.get("Key") else None
+    mode = _word(given, "EncryptionMode", _MODES) or ("UseProvidedKey" if key else "")
+    if bool(key) != (mode == "UseProvidedKey"):
+        raise InvalidArgument("'BackupEncryptionSettings' need a 'Key' for the mode UseProvidedKey, and for no other")
+    return {"EncryptionMode": mode, "Key": key} if mode else None
+
+
+def _schedule(task: Mapping[str, Any]) -> Schedule:
+    fields = ("FullBackupFrequency", "IncrementalBackupFrequency", "TimeZone")
+    task = typed(task, **dict.fromkeys(fields, TEXT))
+    return Schedule(*((task.get(name) or "").strip() for name in fields))
+
+
+def _retention(policy: Mapping[str, Any]) -> Retention:
+    count = typed(policy, **{COUNT: NUMBER}).get(COUNT) or 0
+    if count < 0:
+        raise InvalidArgument(f"'{COUNT}' must not be negative")
+    age = timedelta(milliseconds=duration_ms(AGE, policy.get(AGE)))
+    return Retention() if policy.get("Disabled") else Retention(age, count)
+
+
+def _object(given: Mapping[str, Any], name: str) -> dict[str, Any]:
+    if not isinstance(given.get(name), dict | None):
+        raise InvalidArgument(f"'{name}' must be an object")
+    return typed(given.get(name) or {}, Disabled=SWITCH)
+
+
+def _word(given: Mapping[str, Any], name: str, words: tuple[str, ...]) -> str:
+    """A value of one of RavenDB's enumerations, by its name or its number; "": none is given."""
+    if given.get(name) is None:
+        return ""
+    for number, word in enumerate(words):
+        if str(given[name]).lower() in (word.lower(), str(number)):
+            return word
+    raise InvalidArgument(f"'{name}' must be one of {', '.join(words)}")
+
+
+class Places:
+    """The methods look at the disk, and raise BadRequest for a place that is not allowed."""
+
+    def __init__(self, settings: Settings) -> None:
+        self._settings = settings
+
+    def destination(self, configuration: Configuration, kind: str) -> Destination:
+        allowed, given = self._settings.backup_destinations, configuration.destinations[kind]
+        name = kind if kind == LOCAL else "AmazonS3"
+        if name not in allowed.split(";"):
+            raise InvalidArgument(f"Backups to {name} are not allowed: Backup.AllowedDestinations is {allowed}")
+        if kind == LOCAL:
+            return Folder(self.folder(given["FolderPath"]))
+        require_extra("cloud", "A bucket")
+        return Bucket(given)
+
+    def folder(self, text: str) -> Path:
+        """The folder that a client names, without links. A relative path begins at Backup.LocalRootPath."""
+        root, given = self._settings.backup_root, Path(text.strip())
+        if "\0" in text or "://" in text:
+            raise InvalidArgument("'FolderPath' must be the path of a folder; a bucket goes into 'S3Settings'")
+        if root is None and not given.is_absolute():
+            raise InvalidArgument(f"The folder {text[:200]!r} needs an absolute path: Backup.LocalRootPath is not set")
+        path = _real(given if root is None else root / given)
+        if root is not None and not path.is_relative_to(_real(root)):
+            raise InvalidArgument(f"The folder {text[:200]!r} lies outside of Backup.LocalRootPath")
+        if not self._settings.run_in_memory and path.is_relative_to(_real(self._settings.data_dir)):
+            raise InvalidArgument(f"The folder {text[:200]!r} lies in the data directory, and would be lost with it")
+        return path
+
+    def is_own(self, configuration: Configuration, database: str) -> bool:
+        """Whether a backup goes only to the folder that a database has below Backup.LocalRootPath."""
+        root = self._settings.backup_root
+        if root is None or list(configuration.destinations) != [LOCAL]:
+            return False
+        text = configuration.destinations[LOCAL]["FolderPath"]
+        return ".." not in Path(text.strip()).parts and self.folder(text).is_relative_to(_real(root) / database)
+
+
+def _real(path: Path) -> Path:
+    return Path(os.path.realpath(path))

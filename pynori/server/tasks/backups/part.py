@@ -1,0 +1,48 @@
+"""What an open database does for its backups: it keeps tombstones for them, and ends them before its files close."""
+
+from __future__ import annotations
+
+import asyncio
+
+from pynori.cluster.commands.backups import backup_tasks
+from pynori.cluster.model.records import Record
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.documents.watching import counts_of
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.part import Part
+from pynori.server.tasks.backups.definition import destination_kinds
+from pynori.server.tasks.backups.status import Made, agreed_status
+
+OWNER = "backups"  # of tombstones
+
+
+class DatabaseBackups(Part):
+    """`follow` is also called when the status of a task has changed."""
+
+    def __init__(self, database: Database, state: ClusterState) -> None:
+        self.runs = Tasks()
+        self.turn = asyncio.Lock()  # two backups at once could continue the same file
+        self._database = database
+        self._state = state
+
+    def follow(self, record: Record) -> None:
+        etags = []
+        for task in backup_tasks(record):
+            if not task.get("Disabled"):
+                known = agreed_status(self._state, record["DatabaseName"], task["TaskId"]).destinations
+                etags += [self._etag_in(known[kind].last) if kind in known else 0 for kind in destination_kinds(task)]
+        if etags:
+            self._database.tombstones.hold(OWNER, min(etags))
+        else:
+            self._database.tombstones.release(OWNER)
+
+    def _etag_in(self, made: Made | None) -> int:
+        """Up to which a backup has the items of this instance, whichever instance has made it."""
+        if made is None:
+            return 0
+        own_id = self._database.id
+        return made.last_etag if made.instance == own_id else counts_of(made.change_vector).get(own_id, 0)
+
+    async def close(self) -> None:
+        await self.runs.cancel()

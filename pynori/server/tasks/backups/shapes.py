@@ -1,0 +1,124 @@
+"""Statuses, progress and results of backups as RavenDB's clients read them. Sizes and `CurrentAt` are our additions."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from datetime import datetime, timedelta
+from typing import Any
+
+from pynori.backup.schedule import Due
+from pynori.runtime.clock import wire_time
+from pynori.runtime.durations import timespan_text
+from pynori.server.tasks.backups.definition import LOCAL, S3
+from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Status
+
+
+def status(task_id: int, known: Status) -> dict[str, Any] | None:
+    """A PeriodicBackupStatus; None: there is nothing to tell."""
+    if not known.destinations and known.delayed_until is None:
+        return None
+    newest, failures = _newest(known), (each.failed_at for each in known.destinations.values())
+    found = {
+        "TaskId": task_id,
+        "NodeTag": known.node or None,
+        "DelayUntil": _time(known.delayed_until),
+        **_times(newest),
+        "LastFullBackupInternal": _began(newest.full),
+        "LastIncrementalBackupInternal": _time(newest.current_at),
+        "LocalBackup": _destination(known.destinations.get(LOCAL)),
+        "UploadToS3": _destination(known.destinations.get(S3)),
+        **{f"UploadTo{kind}": {"Skipped": True} for kind in ("Glacier", "Azure", "GoogleCloud", "Ftp")},
+        "Error": {"Exception": known.error, "At": _time(max(filter(None, failures)))} if known.error else None,
+        "LastOperationId": known.operation_id,
+    }
+    if (last := newest.last) is None:
+        return found
+    return found | {
+        "BackupType": "Snapshot" if last.is_snapshot else "Backup",
+        "IsFull": last.is_full,
+        "IsEncrypted": last.is_encrypted,
+        "LastEtag": last.last_etag,
+        "LastDatabaseChangeVector": last.change_vector,
+        "LastRaftIndex": {"LastEtag": last.raft_index},
+        "FolderName": last.folder,
+        "DurationInMs": last.duration_ms,
+    }
+
+
+def task(known: Status, due: Due | None, now: datetime) -> dict[str, Any]:
+    """The fields of an OngoingTaskBackup that change while it works."""
+    upcoming = None
+    if due is not None:
+        at = max(due.at, now)
+        wait = timespan_text((at - now) // timedelta(milliseconds=1))
+        upcoming = {"DateTime": wire_time(at), "TimeSpan": wait, "IsFull": due.is_full}
+    return {
+        **_times(_newest(known)),
+        "LastExecutingNodeTag": known.node or None,
+        "OnGoingBackup": progress(known.progress) if known.progress else None,
+        "NextBackup": upcoming,
+        "DestinationStatus": {kind: _destination(each) for kind, each in known.destinations.items()},
+    }
+
+
+def progress(running: Progress) -> dict[str, Any]:
+    """A RunningBackup, which serves as a BackupProgress too."""
+    return {
+        "StartTime": wire_time(running.began_at),
+        "IsFull": running.is_full,
+        "RunningBackupTaskId": running.operation_id,
+        "Documents": {"ReadCount": running.items},
+        "SizeInBytes": running.size_bytes,
+    }
+
+
+def result(made: Mapping[str, Made], notes: Sequence[str]) -> dict[str, Any]:
+    """A BackupResult. Here, as in RavenDB's, the directory is the name of the chain's folder alone."""
+    written = [f"Wrote {each.directory}/{each.name}" for each in made.values()] or ["Nothing has changed"]
+    found: dict[str, Any] = {
+        "Messages": [*written, *notes],
+        "Elapsed": timespan_text(sum(each.duration_ms for each in made.values())),
+        "Documents": {"Processed": True, "ReadCount": max((each.documents for each in made.values()), default=0)},
+    }
+    for kind in (LOCAL, S3):
+        told = _destination(None)
+        if file := made.get(kind):
+            told = _destination(DestinationStatus(full=file) if file.is_full else DestinationStatus(incremental=file))
+            told["BackupDirectory"] = file.folder
+        found[f"{kind}Backup"] = told
+    if LOCAL not in made:  # clients look there for the name of the file, wherever it has gone
+        found["LocalBackup"] |= {name: found["S3Backup"][name] for name in ("BackupDirectory", "FileName")}
+    return found
+
+
+def _destination(given: DestinationStatus | None) -> dict[str, Any]:
+    known = given or DestinationStatus()
+    full, incremental, last = known.full, known.incremental, known.last
+    return {
+        **_times(known),
+        "Skipped": given is None,
+        "Exception": known.error or None,
+        "CurrentAt": _time(known.current_at),
+        "FullBackupDurationInMs": full and full.duration_ms,
+        "IncrementalBackupDurationInMs": incremental and incremental.duration_ms,
+        "BackupDirectory": last and last.directory,
+        "FileName": last and last.name,
+        "SizeInBytes": last and last.size_bytes,
+        "ChainSizeInBytes": last and last.chain_size_bytes,
+    }
+
+
+def _newest(known: Status) -> DestinationStatus:
+    return max(known.destinations.values(), key=lambda each: _began(each.last) or "", default=DestinationStatus())
+
+
+def _times(known: DestinationStatus) -> dict[str, str | None]:
+    return {"LastFullBackup": _began(known.full), "LastIncrementalBackup": _began(known.incremental)}
+
+
+def _began(made: Made | None) -> str | None:
+    return None if made is None else wire_time(made.began_at)
+
+
+def _time(moment: datetime | None) -> str | None:
+    return None if moment is None else wire_time(moment)

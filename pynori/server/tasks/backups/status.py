@@ -1,0 +1,157 @@
+"""What backup tasks have done. The cluster's state has it, so each node can tell it, and can take a task over.
+
+No backup waits for the cluster: a change counts on its node at once, and is proposed until it is agreed on. A status
+that is lost costs at most one more full backup.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from datetime import datetime, timedelta
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.backup.schedule import LONG_AGO, Due
+from pynori.cluster.state import ClusterState
+from pynori.server.tasks.backups.definition import Plan
+from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
+
+FEATURE = "backup tasks"  # as nodes of an earlier level lack it
+
+
+class Made(msgspec.Struct, frozen=True):
+    """One file."""
+
+    began_at: datetime
+    duration_ms: int
+    node: str
+    directory: str  # the address of its folder
+    folder: str
+    name: str
+    is_full: bool
+    is_snapshot: bool
+    is_encrypted: bool
+    size_bytes: int
+    chain_size_bytes: int  # with the files before it
+    documents: int
+    instance: str  # whose etag follows
+    last_etag: int
+    change_vector: str
+    raft_index: int
+
+
+class DestinationStatus(msgspec.Struct, omit_defaults=True):
+    """Each destination has chains of its own, so one that fails leaves no gap in another."""
+
+    full: Made | None = None
+    incremental: Made | None = None  # the last of the same chain
+    current_at: datetime | None = None  # when the last run began that succeeded, even if nothing had changed
+    place: str = ""  # where that run wrote
+    is_retention_due: bool = False  # from a full backup until the chains that it replaces are deleted
+    error: str = ""  # of the last run
+    failed_at: datetime | None = None
+    failures: int = 0  # in a row
+
+    @property
+    def last(self) -> Made | None:
+        return self.incremental or self.full
+
+
+class Progress(msgspec.Struct, frozen=True):
+    """A backup under way."""
+
+    operation_id: int
+    began_at: datetime
+    advanced_at: datetime  # when it last wrote something
+    told_at: datetime
+    is_full: bool
+    items: int
+    size_bytes: int
+
+
+class Status(msgspec.Struct, omit_defaults=True):
+    """Of one task, or of a database's last one-time backup."""
+
+    node: str = ""  # that ran it last
+    operation_id: int = 0
+    destinations: dict[str, DestinationStatus] = {}
+    progress: Progress | None = None
+    delayed_until: datetime | None = None
+    skipped_at: datetime | None = None  # when a run began that somebody killed: what was due by then is left out
+
+    @property
+    def error(self) -> str:
+        return "; ".join(dict.fromkeys(each.error for each in self.destinations.values() if each.error))
+
+    def due(self, plan: Plan, now: datetime) -> dict[str, Due]:
+        """The next backup of each destination."""
+        latest = now + timedelta(milliseconds=limits.BACKUP_CLOCK_SKEW_MS_MAX)
+
+        def since(time: datetime | None) -> datetime:
+            # A time from a clock that was far ahead must not stop all backups until then.
+            times = (time or plan.created_at, self.skipped_at)
+            return max((each for each in times if each and each <= latest), default=LONG_AGO)
+
+        found = {}
+        for kind in plan.configuration.destinations:
+            known = self.destinations.get(kind, DestinationStatus())
+            last_full = since(known.full.began_at if known.full else None)
+            at, is_full = plan.schedule.due(last_full, since(known.current_at), now)
+            has_moved = known.place not in ("", plan.configuration.place(kind))
+            if has_moved and since(known.current_at) != self.skipped_at:
+                at = min(at, now)  # until then, the status would tell of backups that the new place does not have
+            if known.failures and known.failed_at and known.failed_at <= latest:
+                pause_ms = min(limits.BACKUP_RETRY_MS_MIN * known.failures**2, limits.BACKUP_RETRY_MS_MAX)
+                at = max(at, known.failed_at + timedelta(milliseconds=pause_ms))
+            found[kind] = Due(max(at, self.delayed_until or at), is_full or known.full is None)
+        return found
+
+
+def agreed_status(state: ClusterState, database: str, task_id: int) -> Status:
+    return msgspec.convert(read_status(state, database, task_id), Status)
+
+
+class Statuses:
+    """The statuses as this node knows them. Belongs to one event loop."""
+
+    def __init__(self, state: ClusterState, on_change: Callable[[str], object]) -> None:
+        """on_change gets the name of a database when this node has changed one of its statuses."""
+        self._state = state
+        self._on_change = on_change
+        self._unpublished: dict[TaskKey, dict[str, Any]] = {}
+        self._changed = asyncio.Event()
+
+    def get(self, key: TaskKey) -> Status:
+        if key in self._unpublished:
+            return msgspec.convert(self._unpublished[key], Status)
+        return agreed_status(self._state, key.database, key.task_id)
+
+    @contextmanager
+    def changing(self, key: TaskKey) -> Iterator[Status]:
+        """The status, for a block that changes it and does not wait."""
+        status = self.get(key)
+        yield status
+        self._unpublished[key] = msgspec.to_builtins(status)
+        self._on_change(key.database)
+        self._changed.set()
+
+    async def run(self) -> None:
+        """Tell the cluster of each change, until cancelled."""
+        while await self._changed.wait():
+            self._changed.clear()
+            while not await self.publish():
+                await asyncio.sleep(limits.BACKUP_LOOK_MS / 1_000)
+
+    async def publish(self) -> bool:
+        """Returns whether the cluster has taken the changes."""
+        for key in list(self._unpublished):
+            status = self._unpublished[key]
+            if not await publish_status(self._state, key, status):
+                return False
+            if self._unpublished[key] is status:
+                del self._unpublished[key]
+        return True

@@ -1,0 +1,52 @@
+"""External replication: everything of a database goes to one of another cluster, or to another one here."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from pynori.errors import InvalidArgument
+from pynori.replication.outgoing import Destination
+from pynori.runtime.durations import timespan_text
+from pynori.server.base.bodies import duration_ms
+
+LIST_NAME = "ExternalReplications"  # the field of a record that holds the tasks
+DELAY = "DelayReplicationFor"
+
+
+def delay_ms(task: Mapping[str, Any]) -> int:
+    """The age at which a task sends a change. Version 0.1 has stored any value; what is no duration delays nothing."""
+    try:
+        return duration_ms(DELAY, task.get(DELAY))
+    except InvalidArgument:
+        return 0
+
+
+def checked(task: dict[str, Any]) -> dict[str, Any]:
+    """A definition as it is stored. Raises: InvalidArgument."""
+    return {**task, DELAY: timespan_text(duration_ms(DELAY, task.get(DELAY)))}
+
+
+def destination_of(record: Mapping[str, Any], task: Mapping[str, Any]) -> Destination:
+    """Where a task sends, as its connection string says; without one there are no addresses."""
+    string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName")) or {}
+    return Destination(
+        name=task["Name"],
+        database=string.get("Database") or task.get("Database") or "",
+        urls=tuple(string.get("TopologyDiscoveryUrls") or ()),
+        is_internal=False,
+        task_id=task["TaskId"],
+        delay_ms=delay_ms(task),
+    )
+
+
+def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
+    """What clients read of a task beside the fields that all types have."""
+    destination = destination_of(record, task)
+    return {
+        "ConnectionStringName": task.get("ConnectionStringName") or "",
+        "DestinationDatabase": destination.database,
+        DELAY: timespan_text(destination.delay_ms),
+        "DestinationUrl": next(iter(destination.urls), None),
+        "TopologyDiscoveryUrls": list(destination.urls),
+    }

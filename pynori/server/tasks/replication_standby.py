@@ -1,0 +1,79 @@
+"""Keeps the deletions that an instance will have to send if it takes an external replication over.
+
+The responsible instance notes its change vector and its last etag. When the target has accepted that etag, it publishes
+the vector as the task's status. Each other instance finds there up to which of its own etags the target has everything.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from pynori import limits
+from pynori.cluster.model.records import Record, group_id, instances
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.documents.watching import counts_of
+from pynori.replication.outgoing import OutgoingLink
+from pynori.replication.replication import Replication
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.part import Part
+from pynori.server.tasks.external_replication import LIST_NAME
+from pynori.server.tasks.responsible import responsible_node
+from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
+
+OWNER = "external replication of other instances"  # of tombstones
+
+
+class ReplicationStandby(Part):
+    """It has a timer only while the database has other instances and a task."""
+
+    def __init__(self, database: Database, record: Record, state: ClusterState, replication: Replication) -> None:
+        self._database = database
+        self._group = group_id(record)
+        self._state = state
+        self._replication = replication
+        self._elsewhere: list[int] = []  # the tasks that this instance does not do
+        self._noted: dict[OutgoingLink, tuple[str, int]] = {}  # the vector and the etag that each link has to reach
+        self._tasks = Tasks()
+        self._running: asyncio.Task[None] | None = None
+
+    def follow(self, record: Record) -> None:
+        ids = [task["TaskId"] for task in record[LIST_NAME]]
+        self._elsewhere = [id for id in ids if responsible_node(record, id) != self._state.node_tag]
+        self._hold()
+        if ids and len(instances(record)) > 1:
+            self._running = self._running or self._tasks.start(f"standby of {self._database.name}", self._run())
+        elif self._running is not None:
+            self._running.cancel()
+            self._running = None
+
+    async def close(self) -> None:
+        await self._tasks.cancel()
+
+    async def _run(self) -> None:
+        while True:
+            await asyncio.sleep(limits.REPLICATION_STATUS_MS / 1_000)
+            self._hold()
+            await self._publish()
+
+    def _hold(self) -> None:
+        database = self._database
+        if etags := [counts_of(self._delivered(id)).get(database.id, 0) for id in self._elsewhere]:
+            database.tombstones.hold(OWNER, min(etags))
+        else:
+            database.tombstones.release(OWNER)
+
+    async def _publish(self) -> None:
+        present = self._database.change_vector, self._database.last_etag  # in this order: rule R7 of replication
+        links = [link for link in self._replication.outgoing if not link.destination.is_internal]
+        self._noted = {link: self._noted.get(link, present) for link in links}
+        for link in links:
+            (vector, etag), id = self._noted[link], link.destination.task_id
+            if link.accepted >= etag:
+                self._noted[link] = present
+                if vector != self._delivered(id):
+                    key = TaskKey(self._database.name, self._group, id)
+                    await publish_status(self._state, key, {"delivered": vector})
+
+    def _delivered(self, task_id: int) -> str:
+        return str(read_status(self._state, self._database.name, task_id).get("delivered", ""))

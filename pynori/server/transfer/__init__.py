@@ -1,0 +1,1 @@
+"""Whole databases on their way in and out: dumps and restores."""

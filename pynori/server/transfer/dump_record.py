@@ -1,0 +1,168 @@
+"""The record of a server's database on its way into a dump and out of one.
+
+Each part is checked as its own route checks it, and needs the same permission. Nothing that names a path travels.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import partial
+from itertools import filterfalse
+from typing import Any
+
+from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
+from pynori.documents.time_rules import TIME_RULES
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.record_parts import OWN_PREFIX, is_set, option_of
+from pynori.dumps.result import DumpResult
+from pynori.dumps.writes import REFUSALS
+from pynori.errors import InvalidArgument
+from pynori.indexes.setting_names import SETTING_NAMES
+from pynori.server.base.bodies import NAMED_OBJECTS, OBJECT, OBJECTS, FieldType, typed
+from pynori.server.databases import code_checks
+from pynori.server.databases.ongoing import CONNECTION_STRINGS, check_versions, find_task, named, put_task, task_type
+from pynori.server.databases.record_checks import (
+    MISSING_TASKS,
+    checked_client,
+    checked_connection_string,
+    checked_settings,
+)
+from pynori.server.parts.expiration import checked_configuration
+from pynori.server.parts.revisions import REVISION_FIELDS
+from pynori.server.parts.series_policies import checked_series
+from pynori.server.server import Server
+from pynori.server.tasks.external_replication import LIST_NAME as REPLICATIONS
+
+KIND = "DatabaseRecord"
+SOLVER = "ConflictSolverConfig"
+CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
+    **REVISION_FIELDS,
+    **{rule.record_field: partial(checked_configuration, rule) for rule in TIME_RULES},
+    "TimeSeries": checked_series,
+    "Client": checked_client,
+}
+CODE = ("Analyzers", "Sorters")
+STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
+FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES)
+NO_BACKUPS = "a backup task names places and keys of its server; define it anew"
+
+
+def _travels(setting: str) -> bool:
+    return setting.lower() in SETTING_NAMES and "path" not in setting.lower()
+
+
+def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, result: DumpResult) -> dict[str, Any]:
+    """The parts that the options ask for."""
+    dumped: dict[str, Any] = {"DatabaseName": record["DatabaseName"], "Encrypted": False}
+    for field in (*CONFIGURATIONS, SOLVER, *CODE, *FOR_OPERATORS, "Settings", *MISSING_TASKS, "PeriodicBackups"):
+        value, what = record.get(field), f"'{field}' of the record"
+        if not is_set(field, value) or value == DEFAULTS.get(field) or not options.has_record_part(option_of(field)):
+            continue
+        if not options.is_admin:
+            result.leave_out(KIND, what, "only a database admin may export it")
+        elif field in STRING_TYPES and not options.is_operator:
+            result.leave_out(KIND, what, "it may hold passwords, which only an operator may export")
+        elif field == "PeriodicBackups" or field in MISSING_TASKS:
+            result.leave_out(KIND, what, NO_BACKUPS if field == "PeriodicBackups" else "Pynori does not run such tasks")
+        elif field == "Settings":
+            dumped[field] = [{name: each} for name, each in record[field].items() if _travels(name)]
+            for name in filterfalse(_travels, record[field]):
+                result.leave_out(KIND, f"setting '{name}'", "only those of indexes are exported")
+        elif field in CODE:
+            for name, each in record[field].items():
+                place = field if code_checks.is_csharp(each["Code"]) else OWN_PREFIX + field
+                dumped.setdefault(place, {})[name] = each
+        else:
+            dumped[field] = value
+    if has_conflicts and options.has_record_part(SOLVER):
+        dumped.setdefault(SOLVER, DEFAULTS[SOLVER])  # by default, RavenDB resolves them
+    return dumped
+
+
+class RecordImport:
+    """Belongs to the event loop."""
+
+    def __init__(self, server: Server, database: str, options: DumpOptions, result: DumpResult) -> None:
+        self._state, self._engine = server.state, server.scripts.engine
+        self._database = database
+        self._options = options
+        self._result = result
+
+    async def put(self, field: str, value: Any) -> None:
+        """Raises: PynoriError."""
+        field = field.removeprefix(OWN_PREFIX)
+        if field in FOR_OPERATORS and not self._options.is_operator:
+            raise InvalidArgument("only an operator may import it")
+        if not self._options.is_admin:
+            raise InvalidArgument("only a database admin may import it")
+        if field in CONFIGURATIONS:
+            await self._set(field, CONFIGURATIONS[field](_typed(field, value, OBJECT)))
+        elif field == SOLVER:
+            await self._set(field, code_checks.checked_solver(_typed(field, value, OBJECT), self._engine))
+        elif field == "LockMode":
+            await self._set(field, checked_lock_mode(value))
+        elif field == "Settings":
+            await self._put_settings(_typed(field, value, OBJECTS))
+        elif field == REPLICATIONS:
+            await self._put_each(field, [(each.get("Name"), each) for each in _typed(field, value, OBJECTS)])
+        elif field in (*CODE, *STRING_TYPES):
+            await self._put_each(field, list(_typed(field, value, NAMED_OBJECTS).items()))
+        else:
+            raise InvalidArgument(NO_BACKUPS if field == "PeriodicBackups" else "Pynori does not have this feature")
+
+    async def _change(self, field: str, change: Callable[[Record], None]) -> None:
+        await self._state.records.update(self._database, change)
+        self._result.updated[field + ("ConfigurationUpdated" if field in CONFIGURATIONS else "Updated")] = True
+
+    async def _set(self, field: str, value: object) -> None:
+        await self._change(field, lambda record: record.update({field: value}))
+
+    async def _put_settings(self, given: list[dict[str, Any]]) -> None:
+        kept = {}
+        for name, value in (pair for each in given for pair in each.items()):
+            if self._options.is_restore and _travels(name):
+                kept[name] = value
+            else:
+                why = "only a restore brings settings, and only those of indexes"
+                self._result.leave_out(KIND, f"setting '{name}'", why)
+        if kept:
+            await self._change("Settings", lambda record: record["Settings"].update(checked_settings(kept)))
+
+    async def _put_each(self, field: str, given: list[tuple[Any, dict[str, Any]]]) -> None:
+        for name, each in given:
+            try:
+                if field in CODE:
+                    await self._put_code(field, code_checks.definition_of(each))
+                else:
+                    change = self._put_task if field == REPLICATIONS else partial(_put_string, field, name)
+                    await self._change(field, partial(change, each))
+            except REFUSALS as error:
+                self._result.leave_out(KIND, f"'{name}' in {field}", error)
+
+    async def _put_code(self, field: str, definition: code_checks.Definition) -> None:
+        if field == "Analyzers":
+            code_checks.check_analyzer(definition)
+        else:
+            code_checks.check_sorter(definition, self._engine)
+        await self._state.definitions.register(field, self._database, [definition])
+        self._result.updated[field + "Updated"] = True
+
+    def _put_task(self, given: Mapping[str, Any], record: Record) -> None:
+        """It replaces the task of its name. Its mentor was a node of another cluster."""
+        kind = task_type("Replication")
+        task = named(kind, {**given, "MentorNode": None, "PinToMentorNode": False})
+        task["TaskId"] = (find_task(record, kind, 0, task["Name"]) or {}).get("TaskId", 0)
+        task["Disabled"] |= self._options.disable_tasks
+        put_task(record, kind, task, record["Etag"] + 1)
+        check_versions(self._state, record)
+
+
+def _put_string(field: str, name: str, given: Mapping[str, Any], record: Record) -> None:
+    string = {**given, "Name": name, "Type": STRING_TYPES[field]}
+    if string["Type"] == "Olap":
+        raise InvalidArgument("it names folders and programs of its server")
+    record[field][name] = checked_connection_string(string) if string["Type"] == "Raven" else string
+
+
+def _typed(field: str, value: object, wanted: FieldType) -> Any:
+    return typed({field: value}, **{field: wanted})[field]

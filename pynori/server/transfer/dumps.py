@@ -1,0 +1,110 @@
+"""Imports and exports of dumps in a server: their threads, their operations, and what the cluster has of a database."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncGenerator, Callable, Iterator
+from contextlib import closing
+from functools import partial
+from typing import IO, Any
+
+from pynori import limits
+from pynori.cluster.model.compare_exchange import GUARD_PREFIX
+from pynori.cluster.state import ClusterState
+from pynori.dumps.catalog import Catalog, CatalogTarget
+from pynori.dumps.exporting import export_pieces
+from pynori.dumps.importing import run_import
+from pynori.dumps.options import DumpOptions
+from pynori.dumps.result import DumpResult
+from pynori.dumps.writes import Writes
+from pynori.errors import ConcurrencyError
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.base.bodies import value_of
+from pynori.server.base.operations import Operation
+from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.server import Server
+from pynori.server.services.imports import LoopCalls
+from pynori.server.transfer.dump_record import RecordImport, dumped_record
+
+
+async def import_dump(
+    server: Server, opened: OpenDatabase, operation: Operation, file: IO[bytes], options: DumpOptions,
+    result: DumpResult,
+) -> None:  # fmt: skip
+    """A thread reads the file. The caller ends the operation. Raises: PynoriError."""
+    target = _ClusterTarget(server, opened, options, result)
+    await run_writes(server, opened, operation, options, result, partial(run_import, file, target))
+
+
+async def run_writes(
+    server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult,
+    work: Callable[[Writes, Callable[[], None]], None],
+) -> None:  # fmt: skip
+    """Call `work` in a thread, with its target and with what reports its progress."""
+    loop, database = asyncio.get_running_loop(), opened.database
+    writes = Writes(database, LoopCalls(operation), options, result)
+
+    def report() -> None:
+        operation.check_killed()
+        loop.call_soon_threadsafe(setattr, operation, "progress", result.progress())
+
+    async with database.contents.unswept():
+        await server.imports.run(operation, lambda _: Job(database.id).step(partial(work, writes, report)))
+
+
+class _ClusterTarget(CatalogTarget):
+    def __init__(self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult) -> None:
+        super().__init__(opened.indexes)
+        self._state, self._name, self._database = server.state, opened.name, opened.database
+        self._record = RecordImport(server, opened.name, options, result)
+
+    async def put_record_part(self, name: str, value: Any) -> None:
+        await self._record.put(name, value)
+
+    async def put_identity(self, name: str, last: int) -> None:
+        await self._state.identities.seed(self._name, name, last)
+
+    async def put_value(self, key: str, json: str | None) -> None:
+        if key.lower().startswith(GUARD_PREFIX):
+            return  # it belongs to a change vector of the other cluster
+        values = self._state.compare_exchange
+        index = present.index if (present := values.get(self._name, key)) else 0
+        for _ in range(limits.RECORD_UPDATE_TRIES_MAX):
+            if json is None:
+                outcome = await values.delete(self._name, key, index)
+            else:
+                self._database.check_size()
+                outcome = await values.put(self._name, key, index, *value_of(json.encode()))
+            if outcome.successful:
+                return
+            index = outcome.index
+        raise ConcurrencyError("others keep changing it")
+
+
+async def export_dump(
+    server: Server, opened: OpenDatabase, operation: Operation, options: DumpOptions, result: DumpResult
+) -> AsyncGenerator[bytes, None]:
+    """The bytes of the file, which threads make. The caller ends the operation. Raises: PynoriError."""
+    state, job, reported_ms = server.state, Job(opened.database.id), 0.0
+    with closing(opened.database.snapshot()) as snapshot:
+        record, has_conflicts = opened.record, opened.database.conflict_count > 0
+        catalog = Catalog(
+            record["Indexes"], record["AutoIndexes"],
+            dumped_record(record, has_conflicts, options, result) if "DatabaseRecord" in options.types else None,
+            state.identities.last(opened.name), _values(state, opened.name),
+        )  # fmt: skip
+        pieces = export_pieces(opened.database, snapshot, catalog, options, result)
+        while (piece := await server.query_threads.run(lambda: next(pieces, None), job)) is not None:
+            yield piece
+            if result.elapsed_ms >= reported_ms:
+                operation.progress, reported_ms = result.progress(), result.elapsed_ms + limits.DUMP_PROGRESS_PERIOD_MS
+            while not operation.killed.is_set() and (pause_ms := result.ahead_ms(options.items_per_s_max)):
+                await asyncio.sleep(pause_ms / 1_000)
+            operation.check_killed()
+
+
+def _values(state: ClusterState, database: str) -> Iterator[tuple[str, bytes]]:
+    after = ""
+    while found := state.compare_exchange.scan(database, "", 0, limits.DUMP_VALUES_STEP, after):
+        yield from ((each.key, each.value) for each in found if not each.key.lower().startswith(GUARD_PREFIX))
+        after = found[-1].key

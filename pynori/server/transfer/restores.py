@@ -1,0 +1,166 @@
+"""Restores a backup as a new database of this node, whole or not at all.
+
+The chain is verified first. Then a record reserves the name, and says which node restores it; nobody serves such a
+database. One last change of the record ends the restore. After a failure or a crash that node deletes the database.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from functools import partial
+from typing import Any
+
+from pynori_core.base import EngineError
+from pynori_core.documents import DocumentStore
+
+from pynori import limits
+from pynori.backup.chains import files_to_restore
+from pynori.backup.files import Piece
+from pynori.backup.names import BackupFile
+from pynori.backup.order import RestoreOrder
+from pynori.backup.restoring import Restoration
+from pynori.backup.working import in_own_thread
+from pynori.cluster.model.compare_exchange import read_stored
+from pynori.cluster.model.records import Record, check_name, group_id
+from pynori.cluster.state.backed_up_records import fill_reservation, reservation
+from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
+from pynori.runtime import log
+from pynori.security.keys import Key
+from pynori.server.base.operations import Operation
+from pynori.server.databases.ongoing import check_versions
+from pynori.server.server import Server
+
+
+class Restore:
+    """One restore."""
+
+    def __init__(self, server: Server, name: str, order: RestoreOrder, operation: Operation) -> None:
+        self._server = server
+        self._state = server.state
+        self._databases = server.databases
+        self._name = name
+        self._order = order
+        self._operation = operation
+        self._group = ""  # of the record that reserves the name
+        self._loop = asyncio.get_running_loop()
+        self._told_ms = 0.0
+
+    async def run(self) -> None:
+        """The operation tells how it goes."""
+        try:
+            self._check_name()
+            result = await self._restore()
+        except Exception as error:
+            is_known = isinstance(error, PynoriError | EngineError | OSError)
+            log.error("restore", f"{self._name} was not restored: {error}", error=None if is_known else error)
+            await self._databases.abandon_restores()
+            self._operation.fail(from_engine(error) if isinstance(error, EngineError) else error)
+        else:
+            log.info("restore", f"restored {self._name} from {self._order.backups}", db=self._name)
+            self._operation.complete(result)
+
+    def _check_name(self) -> None:
+        name = check_name(self._name)
+        if self._state.records.has(name):
+            raise AlreadyExists(f"Cannot restore data to an existing database named {name}")
+        if self._databases.files.exist(name) and self._state.files.deleted_here(name) is None:
+            raise AlreadyExists(f"Cannot restore to {name}: a deletion has kept {self._databases.files.path(name)}")
+
+    def _check(self) -> None:
+        """From any thread."""
+        self._operation.check_killed()
+        records, watch = self._state.records, self._server.disk_watch
+        if self._group and not (records.has(self._name) and records.group_id(self._name) == self._group):
+            raise OperationCanceled(f"Database '{self._name}' was deleted during its restore")
+        if watch is not None and watch.last is not None and watch.last.refuses:
+            raise DiskFull("The disk is too full for a restore")
+
+    async def _restore(self) -> dict[str, Any]:
+        files = await asyncio.to_thread(files_to_restore, self._order.backups, self._order.last_file)
+        self._operation.progress = {"Message": "Verifying the files"}
+        return await (self._import(files) if files[0].is_ravendb else self._rebuild(files))
+
+    async def _rebuild(self, files: list[BackupFile]) -> dict[str, Any]:
+        restoration = await in_own_thread(partial(Restoration, self._order, files), self._check)
+        async with self._databases.restoring(self._name, self._operation):
+            await self._reserve(restoration.key)
+            await self._put_agreed(restoration)
+            database = await self._databases.files.make(self._name, partial(self._fill, restoration))
+            try:
+                await self._finish(restoration.record)
+            except BaseException:
+                await database.close()
+                raise
+            await self._databases.serve(self._name, database)
+        return restoration.result()
+
+    async def _import(self, files: list[BackupFile]) -> dict[str, Any]:
+        from pynori.dumps.backup_chain import verified_imports
+        from pynori.dumps.result import DumpResult
+        from pynori.server.transfer.dumps import import_dump
+
+        databases, result = self._databases, DumpResult(self._server.clock)
+        imports = await in_own_thread(partial(verified_imports, self._order, files), self._check)
+        async with databases.restoring(self._name, self._operation):
+            await self._reserve(self._order.key)
+            opened = await databases.assemble(self._name, await databases.files.make(self._name))
+            try:
+                for path, options in imports.items():
+                    self._check()
+                    with await asyncio.to_thread(self._order.backups.read, path) as file:
+                        await import_dump(self._server, opened, self._operation, file, options, result)
+                await self._finish({})
+            except BaseException:
+                await opened.close()
+                raise
+            await databases.admit(opened)
+        return result.to_json()
+
+    async def _reserve(self, key: Key | None) -> None:
+        self._check_name()
+        await self._state.found()  # a new server gets its tag
+        if key is not None:
+            await self._databases.keys.survey(self._name)  # refuses unless every node has a master key
+        record = reservation(self._name, self._state.node_tag, key is not None)
+        self._group = group_id((await self._state.records.create(record, 1))[1])
+        await self._databases.files.remove_indexes(self._name)
+        if key is not None:
+            await self._databases.keys.keep(self._name, key)
+
+    async def _put_agreed(self, restoration: Restoration) -> None:
+        """Identities and compare-exchange values."""
+        state, name = self._state, self._name
+        if count := restoration.cluster_commands:
+            state.require_upgraded("the restore of a database with cluster-wide transactions")
+            await state.transactions.count_from(name, count)
+        for block in restoration.entries(Piece.IDENTITIES):
+            for start in range(0, len(block), limits.RESTORE_IDENTITIES_STEP):
+                self._check()
+                step = block[start : start + limits.RESTORE_IDENTITIES_STEP]
+                await asyncio.gather(*(state.identities.seed(name, each.decode(), int(last)) for each, last in step))
+        for block in restoration.entries(Piece.VALUES):
+            self._check()
+            changes = [
+                {"key": each.key, "index": 0, "value": each.value.decode(), "expires": each.expires}
+                for each in (read_stored(stored) for _, stored in block)
+            ]
+            # The last value of a block may fill a command by itself.
+            for some in filter(None, (changes[:-1], changes[-1:])):
+                await state.transactions.propose(name, some, [], guarded=False)
+
+    async def _fill(self, restoration: Restoration, store: DocumentStore) -> None:
+        def check() -> None:
+            self._check()
+            if (now_ms := self._server.clock.monotonic_ms()) > self._told_ms + limits.RESTORE_PROGRESS_MS:
+                self._told_ms = now_ms
+                self._loop.call_soon_threadsafe(setattr, self._operation, "progress", restoration.progress())
+
+        await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)
+
+    async def _finish(self, restored: Record) -> None:
+        def change(record: Record) -> None:
+            self._check()
+            fill_reservation(record, restored, self._state.raft_index, self._order.disable_tasks)
+            check_versions(self._state, record)
+
+        await self._state.records.update(self._name, change)
