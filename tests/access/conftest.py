@@ -6,10 +6,9 @@ import asyncio
 import http.client
 import json
 import threading
-from collections.abc import Callable, Coroutine, Iterator
+from collections.abc import Coroutine, Iterator
 from contextlib import AsyncExitStack, ExitStack, closing, contextmanager
 from pathlib import Path
-from time import monotonic, sleep
 from typing import Any
 
 import pytest
@@ -111,13 +110,6 @@ def definition(credential: Credential, clearance: str = "ValidUser", **permissio
         "Name": certificate.name, "Certificate": certificate.base64, "Thumbprint": certificate.thumbprint,
         "SecurityClearance": clearance, "Permissions": permissions,
     }  # fmt: skip
-
-
-def eventually(holds: Callable[[], Any]) -> None:
-    end = monotonic() + WAIT_S
-    while not holds():
-        assert monotonic() < end, "the condition never held"
-        sleep(0.02)
 
 
 def audit_lines(folder: Path) -> list[dict[str, Any]]:

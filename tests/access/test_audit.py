@@ -14,8 +14,9 @@ from pynori.cli.main import cli
 from pynori.errors import CannotStart
 from pynori.runtime.clock import ManualClock
 from pynori.server.security.audit import AuditLog
-from tests.access.conftest import CERTIFICATES, Client, Node, audit_lines, eventually
+from tests.access.conftest import CERTIFICATES, Client, Node, audit_lines
 from tests.http.conftest import opened_api
+from tests.waiting import wait_until
 
 DAY_MS = 24 * 3_600_000
 
@@ -80,7 +81,7 @@ def test_the_outcome_of_long_work(node: Node, monkeypatch: pytest.MonkeyPatch, l
     operator = node.user("Operator")
     monkeypatch.setattr(limits, "AUDIT_FREQUENT_LINES_MAX", 0)
     operator.send(*line.split(), body).read()
-    eventually(lambda: outcomes(node, operator) != ["begun"])
+    wait_until(lambda: outcomes(node, operator) != ["begun"])
     assert outcomes(node, operator) == ["begun", outcome]
     assert "s3cret" not in json.dumps(audit_lines(node.server.settings.audit_directory))
 
@@ -89,11 +90,11 @@ def test_canceled_work(node: Node) -> None:
     """An operation that is killed and an export that is not read are not done."""
     writer, reader = node.user(own="ReadWrite"), node.user(own="Read")
     writer.connection.request("POST", "/databases/own/smuggler/import", headers={"Content-Length": "1000"})
-    eventually(lambda: outcomes(node, writer) == ["begun"])
+    wait_until(lambda: outcomes(node, writer) == ["begun"])
     id = audit_lines(node.server.settings.audit_directory)[-1]["details"]["operation"]
     node.root.call("POST", f"/databases/own/operations/kill?id={id}", status=204)
     reader.call("HEAD", "/databases/own/export")
-    eventually(lambda: outcomes(node, writer) == outcomes(node, reader) == ["begun", "canceled"])
+    wait_until(lambda: outcomes(node, writer) == outcomes(node, reader) == ["begun", "canceled"])
 
 
 def test_a_long_value_hides_no_other(node: Node) -> None:

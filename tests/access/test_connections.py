@@ -17,7 +17,8 @@ from pynori import limits
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, VERSION
 from pynori.runtime.clock import ManualClock
 from pynori.runtime.net.channel import UPGRADE
-from tests.access.conftest import CERTIFICATES, WAIT_S, Client, Node, definition, eventually, received_by, started
+from tests.access.conftest import CERTIFICATES, WAIT_S, Client, Node, definition, received_by, started
+from tests.waiting import wait_until
 
 READ = "/databases/own/docs?id=a"
 
@@ -48,10 +49,10 @@ def test_a_stranger_is_not_parsed(node: Node) -> None:
 def test_strangers_take_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     """The oldest silent stranger makes room, and the last one has its time."""
     monkeypatch.setattr(limits, "STRANGERS_MAX", 1)
-    eventually(lambda: not node.listener.door.strangers)
+    wait_until(lambda: not node.listener.door.strangers)
     first, second = Client(node, None), Client(node, None)
     first.connection.connect()
-    eventually(lambda: node.listener.door.strangers)
+    wait_until(lambda: node.listener.door.strangers)
     monkeypatch.setattr(limits, "STRANGER_TIME_MS", 1)
     second.connection.connect()
     assert is_cut(first) and is_cut(second)
@@ -81,7 +82,7 @@ def test_short_cuts_follow(node: Node, line: str, body: str, left: dict[str, str
         (own,) = [each for each in list(node.listener.connections) if each.caller.thumbprint == client.thumbprint]
         return any(any(buckets) for buckets, _ in (*own.take_durations(), own.take_query_durations()))
 
-    eventually(is_answered_natively)
+    wait_until(is_answered_natively)
     node.edit(client, **left)
     assert status() == 403
 
@@ -93,7 +94,7 @@ def test_only_what_loses_a_permission_is_cut(node: Node) -> None:
     download = Client(node, client.credential).send("GET", "/databases/own/attachments?id=a&name=large")
     upload = Client(node, client.credential)
     upload.connection.request("POST", "/databases/own/bulk_insert?id=77", headers={"Content-Length": "1000"})
-    eventually(lambda: client.send("GET", "/databases/own/operations/state?id=77").read())
+    wait_until(lambda: client.send("GET", "/databases/own/operations/state?id=77").read())
     with client.watch("own", "docs") as lost, client.watch("other", "docs") as kept:
         node.edit(client, other="ReadWrite")
         wait_for_end(lost)
@@ -101,7 +102,7 @@ def test_only_what_loses_a_permission_is_cut(node: Node) -> None:
         with download, pytest.raises((http.client.IncompleteRead, ConnectionError, ssl.SSLError)):
             download.read()
         client.call("PUT", "/databases/other/docs?id=gained", {}, 201)
-        eventually(lambda: "gained" in received_by(kept))
+        wait_until(lambda: "gained" in received_by(kept))
 
 
 def test_disabling_and_expiry(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -170,7 +171,7 @@ def test_a_node_that_is_behind(cluster: tuple[Node, Node, Node], monkeypatch: py
         await asyncio.to_thread(cluster[0].user, credential=credential)
         await catch_up()
 
-    eventually(lambda: driver.leader_id and not driver.is_cut_off)
+    wait_until(lambda: driver.leader_id and not driver.is_cut_off)
     monkeypatch.setattr(driver, "read_barrier", registered_meanwhile)
     assert Client(node, credential).call("GET", "/certificates/whoami")["Name"] == "early"
 
@@ -187,7 +188,7 @@ def test_an_operator_forces_an_election(node: Node, cluster: tuple[Node, Node, N
         answers = [each.send("POST", "/admin/cluster/reelect").read() for each in clients]
         return b"" in answers and any(b"only the leader" in each for each in answers) and driver.term > term
 
-    eventually(has_elected)
+    wait_until(has_elected)
 
 
 def test_channels(node: Node) -> None:
@@ -211,4 +212,4 @@ def test_channels(node: Node) -> None:
     replication = node.server.databases.find("own").replication
     assert replication.incoming
     node.edit(tenant, own="ReadWrite")
-    eventually(lambda: not replication.incoming)
+    wait_until(lambda: not replication.incoming)

@@ -17,7 +17,8 @@ from pynori.cli.main import cli
 from pynori.config.options import OPTIONS
 from pynori.security.credentials import read_credential
 from pynori.security.issuing import issue, make_authority
-from tests.access.conftest import CERTIFICATES, Client, Node, definition, eventually, started
+from tests.access.conftest import CERTIFICATES, Client, Node, definition, started
+from tests.waiting import wait_until
 
 READ = "/databases/own/docs?id=a"
 WHO = "/certificates/whoami"
@@ -125,7 +126,7 @@ def test_renewal(node: Node) -> None:
         (make("user", key=key, for_clients=False), "client authentication"),
     ):
         assert cause in Client(node, credential).refusal()
-    eventually(lambda: node.root.send("GET", f"{CERTIFICATES}?thumbprint={renewed.thumbprint}").read())
+    wait_until(lambda: node.root.send("GET", f"{CERTIFICATES}?thumbprint={renewed.thumbprint}").read())
     node.delete(renewed)
     for each in (first, renewed):
         assert each.thumbprint in Client(node, each.credential).refusal()

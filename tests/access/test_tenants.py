@@ -11,7 +11,8 @@ import pytest
 
 from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
-from tests.access.conftest import Client, Node, eventually, received_by, started
+from tests.access.conftest import Client, Node, received_by, started
+from tests.waiting import wait_until
 
 OWN = "/databases/own"
 
@@ -117,7 +118,7 @@ def test_operations_have_owners(node: Node, tenant: Client) -> None:
     owner = node.user(own="ReadWrite")
     with owner.watch("own", "operations") as hearing, tenant.watch("own", "operations") as deaf:
         id = owner.call("DELETE", f"{OWN}/queries", {"Query": "from Nothing"})["OperationId"]
-        eventually(lambda: "Completed" in received_by(hearing))
+        wait_until(lambda: "Completed" in received_by(hearing))
         assert "Operation" not in received_by(deaf)
     for method, action, status in (("GET", "state", 200), ("POST", "kill", 204)):
         tenant.refusal(method, f"{OWN}/operations/{action}?id={id}")

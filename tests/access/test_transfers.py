@@ -11,9 +11,10 @@ import pytest
 
 from pynori.security.files import write_private
 from pynori.security.keys import Key
-from tests.access.conftest import Client, Node, audit_lines, eventually, started
+from tests.access.conftest import Client, Node, audit_lines, started
 from tests.dumps.remote import dump_of
 from tests.secured import HOSTS
+from tests.waiting import wait_until
 
 OWN = "/databases/own"
 LEAP_DAY = "0 0 29 2 *"
@@ -57,7 +58,7 @@ def test_a_backup_on_another_node(pair: tuple[Node, Node]) -> None:
     begun = tenant.call("POST", f"{OWN}/admin/backup/database?taskId={id}")
     assert begun["OperationNodeTag"] == "B"
     there, state = Client(second, tenant.credential), f"{OWN}/operations/state?id={begun['OperationId']}"
-    eventually(lambda: there.call("GET", state)["Status"] == "Completed")
+    wait_until(lambda: there.call("GET", state)["Status"] == "Completed")
     second.user(own="ReadWrite").refusal("GET", state)
     paths = (state, f"{OWN}/admin/record", f"{OWN}/tasks", f"/periodic-backup/status?name=own&taskId={id}")
     assert key not in json.dumps([there.call("GET", path) for path in paths])
@@ -83,8 +84,8 @@ def test_replication_from_another_cluster(node: Node, certificates) -> None:
             ExternalReplications=[{"ConnectionStringName": name} for name in names],
         )
         sender.root.call("PUT", "/databases/sent/docs?id=travels", {}, 201)
-        eventually(lambda: b"travels" in node.root.send("GET", "/databases/received/docs?id=travels").read())
-        eventually(lambda: b"lacks the permission" in sender.root.send("GET", "/databases/sent/tasks").read())
+        wait_until(lambda: b"travels" in node.root.send("GET", "/databases/received/docs?id=travels").read())
+        wait_until(lambda: b"lacks the permission" in sender.root.send("GET", "/databases/sent/tasks").read())
     node.root.call("GET", "/databases/other/docs?id=travels", status=404)
 
 
@@ -93,7 +94,7 @@ def test_the_password_of_a_link(node: Node, dead_url: str) -> None:
     string = {"Database": "copy", "TopologyDiscoveryUrls": [dead_url.replace("//", "//user:s3cret@")]}
     node.create("linked", RavenConnectionStrings={"a": string}, ExternalReplications=[{"ConnectionStringName": "a"}])
     links = "/databases/linked/replication/active-connections"
-    eventually(lambda: b"was not found" in node.root.send("GET", links).read())
+    wait_until(lambda: b"was not found" in node.root.send("GET", links).read())
     assert "s3cret" not in node.root.call("GET", links)["OutgoingConnections"][0]["Error"]
     assert "s3cret" not in json.dumps(node.user(linked="Read").call("GET", links))
 

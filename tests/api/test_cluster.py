@@ -3,8 +3,7 @@
 import asyncio
 import itertools
 import os
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,8 +14,9 @@ from pynori import errors
 from pynori.client.http import HttpClient
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from tests.api.relay import Relay
-from tests.cluster.cluster_of_nodes import Cluster, roles, until
+from tests.cluster.cluster_of_nodes import Cluster, roles
 from tests.embed.test_fork import in_child
+from tests.waiting import until, wait_until
 
 NAMES = (f"db{number}" for number in itertools.count())
 
@@ -67,13 +67,6 @@ def made_on(relay: Relay, members: str) -> str:
     return f"{relay.url}/{name}"
 
 
-def soon(holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not holds():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def has(relay: Relay, db: pynori.Database, text: bytes) -> bool:
     with HttpClient(relay.url) as client:
         return text in client.request("GET", f"/databases/{db.name}/streams/docs")
@@ -87,7 +80,7 @@ def test_discovery(relays: list[Relay], dead_url: str, tmp_path: Path) -> None:
         db.put("users/1", {})
         assert [each.count(b"/bulk_docs") for each in relays] == [0, 1, 0]
         call(a, "PUT", f"/admin/databases/node?name={db.name}&node=C")
-        soon(lambda: "users/1" in db and len(db.backend.router.nodes) == 3)
+        wait_until(lambda: "users/1" in db and len(db.backend.router.nodes) == 3)
     c.is_cut = True
     with pynori.open(f"{dead_url}, {url}", topology_cache=tmp_path) as db:
         assert "users/1" in db
@@ -121,13 +114,13 @@ def test_writes_and_a_watch_go_on_at_the_next_node(relays: list[Relay]) -> None:
         rows, watch = db.collection("Rows"), db.watch(timeout=60)
         ids = [rows.put({"n": n}) for n in range(20)]
         seen = [next(watch).id for _ in ids]
-        soon(lambda: has(b, db, b'"n":19'))
+        wait_until(lambda: has(b, db, b'"n":19'))
         a.is_cut = True
         ids += [rows.put({"n": n}) for n in range(20, 40)]
         seen += [next(watch).id for _ in range(20)]
         assert seen == ids and rows.count("n >= 0") == 40
         a.is_cut = False
-        soon(lambda: rows.put({}, id="rows/last") and a.count(b"/bulk_docs") > 20)
+        wait_until(lambda: rows.put({}, id="rows/last") and a.count(b"/bulk_docs") > 20)
         assert next(watch).id == "rows/last"
 
 
@@ -187,7 +180,7 @@ def test_a_lost_batch_is_sent_again_over_older_documents(relays: list[Relay]) ->
 def test_a_write_that_a_slow_node_holds_is_not_repeated(relays: list[Relay]) -> None:
     a, b, _ = relays
     with pynori.open(made_on(b, "AB"), timeout=2) as db:
-        soon(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
+        wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
         a.delay_s = 600
         with pytest.raises(errors.OutcomeNotKnown, match="timed out"):
             db.put("users/2", {})
@@ -209,10 +202,10 @@ def test_reads_are_balanced_and_see_own_writes(relays: list[Relay]) -> None:
             db.put("users/1", {"n": n})
             assert db.get("users/1") == {"n": n}
         assert a.count(b"/bulk_docs") == 20
-        soon(lambda: reads(30) == [10, 10, 10])
+        wait_until(lambda: reads(30) == [10, 10, 10])
         call(a, "PUT", f"/databases/{db.name}/admin/configuration/client", {"ReadBalanceBehavior": "FastestNode"})
         a.delay_s = b.delay_s = 0.05
-        soon(lambda: reads(6) == [0, 0, 6])
+        wait_until(lambda: reads(6) == [0, 0, 6])
 
 
 def test_a_slow_node_is_left(relays: list[Relay]) -> None:
@@ -231,7 +224,7 @@ def test_the_cache(relays: list[Relay]) -> None:
         assert db.query("from Users") == [{"n": 1}] and a.count(b"/queries HTTP/1.1 304") == 1
         assert [eager.get("users/1") for _ in range(5)] == [{"n": 1}] * 5 and a.count(b"/docs?") == 1
         db.put("users/1", {"n": 2})
-        soon(lambda: eager.get("users/1") == {"n": 2})
+        wait_until(lambda: eager.get("users/1") == {"n": 2})
         assert a.count(b"/docs?") == 2
         eager.put("users/1", {"n": 3})
         assert eager.get("users/1") == {"n": 3}

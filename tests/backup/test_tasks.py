@@ -22,8 +22,9 @@ from pynori.http.connection import protocol
 from pynori.http.core.access import Caller, Permission
 from pynori.runtime.clock import SystemClock
 from pynori.security.keys import Key
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.http.conftest import Api
+from tests.waiting import until
 
 DEFINE, ONCE = "/databases/db/admin/periodic-backup", "/databases/db/admin/backup"
 SERVER_WIDE = "/admin/configuration/server-wide"

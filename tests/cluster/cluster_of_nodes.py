@@ -13,6 +13,7 @@ from pynori.config import Settings
 from pynori.http.connection.listener import Listener, listen
 from pynori.runtime.net.address import Address
 from pynori.server.server import Server
+from tests.waiting import until
 
 
 class Node:
@@ -80,12 +81,6 @@ class Cluster:
 def roles(node: Node, kind: str) -> dict[str, str]:
     found: dict[str, str] = node.state.shapes.cluster_topology(node.server.url)["Topology"][kind]
     return found
-
-
-async def until(holds: Callable[[], bool], seconds: float = 10) -> None:
-    async with asyncio.timeout(seconds):
-        while not holds():
-            await asyncio.sleep(0.01)
 
 
 def run(directory: Path, steps: Callable[[Cluster], Awaitable[None]], **settings: Any) -> None:

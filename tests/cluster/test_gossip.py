@@ -15,8 +15,9 @@ from pynori.cluster.consensus import transport
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.server.parts import replication
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.faults.tools import missing
+from tests.waiting import until
 from tests.walk.network import Network, why_not
 from tests.walk.stage import Stage
 

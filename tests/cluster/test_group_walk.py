@@ -9,7 +9,8 @@ from pathlib import Path
 import pytest
 
 from pynori.errors import AlreadyExists, DatabaseDoesNotExist, InvalidArgument, PynoriError
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.waiting import until
 
 NAMES = ["one", "two", "three", "four"]
 TAGS = "ABC"

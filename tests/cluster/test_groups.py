@@ -10,7 +10,8 @@ import pytest
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import DatabaseNotRelevant, InvalidArgument
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.waiting import until
 
 DOCUMENT = b'{"Name":"Ada","@metadata":{"@collection":"Users"}}'
 

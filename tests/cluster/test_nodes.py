@@ -22,7 +22,8 @@ from pynori.errors import (
     StorageFailed,
 )
 from pynori.server import health
-from tests.cluster.cluster_of_nodes import Cluster, Node, roles, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, roles, run
+from tests.waiting import until
 
 VALUE = b'{"Object":1}'
 

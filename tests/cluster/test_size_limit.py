@@ -3,8 +3,9 @@
 from pathlib import Path
 
 from pynori.errors import DiskFull
-from tests.cluster.cluster_of_nodes import Cluster, run, until
+from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.http.conftest import Api
+from tests.waiting import until
 
 
 def test_a_full_instance_takes_what_another_has_accepted(tmp_path: Path) -> None:

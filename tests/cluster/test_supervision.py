@@ -16,7 +16,8 @@ from pynori.documents.database import Database
 from pynori.errors import InvalidArgument, RaftConcurrency
 from pynori.server.parts import replication
 from pynori.server.services.disk_watch import DiskSpace
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.waiting import until
 
 PERIODS = {
     "rotate_after_seconds": 1, "rehab_after_seconds": 2, "replace_after_seconds": 3, "probe_period_ms": 100,

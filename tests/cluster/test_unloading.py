@@ -4,7 +4,8 @@ from pathlib import Path
 
 from pynori.cluster.supervision.reports import IDLE, OPEN, InstanceReport, NodeHealth, NodeReport
 from pynori.server.databases.loading import UnloadRules
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.waiting import until
 
 
 async def unloaded_with_a_document(node: Node, name: str) -> None:

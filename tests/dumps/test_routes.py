@@ -16,9 +16,9 @@ from pynori.documents.uploads import Upload
 from pynori.dumps.reader import check_dump
 from pynori.errors import InvalidArgument
 from pynori.runtime.zstd import zstd
-from tests.access.conftest import eventually
 from tests.dumps.every_kind import conflict, counters, everything, moment, put
 from tests.dumps.remote import document, dump_of
+from tests.waiting import wait_until
 
 KEY = base64.b64encode(bytes(range(32))).decode()
 WITH_DELETIONS = "Documents,Attachments,RevisionDocuments,CounterGroups,Tombstones,CompareExchangeTombstones"
@@ -272,7 +272,7 @@ def test_an_export_ends_when_its_client_has_gone(filled) -> None:
     slow = {"MaxReadOpsPerSecond": 1, "OperateOnTypes": "TimeSeries"}
     with pytest.raises(requests.ReadTimeout):
         filled.call("POST", "smuggler/export?operationId=999", json=slow, timeout=(None, 0.1))
-    eventually(
+    wait_until(
         lambda: "Canceled" in filled.http.get(f"{filled.url}/databases/{filled.name}/operations/state?id=999").text
     )
 
@@ -289,7 +289,7 @@ def test_what_is_imported_is_replicated(filled, new) -> None:
     )
     db.load(filled.export())
     db.batch(put("last"))
-    eventually(lambda: "last" in replica.documents())
+    wait_until(lambda: "last" in replica.documents())
     found, wanted = replica.content(), db.content()
     assert {kind for kind in wanted if found[kind] != wanted[kind]} == {"identities", "compareExchange"}
     assert replica.revisions("people/1") == db.revisions("people/1")

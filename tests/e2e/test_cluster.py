@@ -18,6 +18,8 @@ from ravendb import DocumentStore
 from ravendb.serverwide.database_record import DatabaseRecord
 from ravendb.serverwide.operations.common import CreateDatabaseOperation
 
+from tests.waiting import wait_until
+
 ROOT = Path(__file__).resolve().parent.parent.parent
 
 
@@ -61,7 +63,9 @@ def nodes(tmp_path: Path) -> Iterator[list[Process]]:
     try:
         for each in started[1:]:
             started[0].ask("PUT", f"/admin/cluster/node?url={each.url}")
-        wait_for(lambda: len(started[2].ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+        wait_until(
+            lambda: len(started[2].ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,)
+        )
         yield started
     finally:
         for each in started:
@@ -72,18 +76,6 @@ def nodes(tmp_path: Path) -> Iterator[list[Process]]:
         command = [sys.executable, "-m", "pynori", "check", str(each.directory)]
         checked = subprocess.run(command, cwd=ROOT, capture_output=True, text=True)
         assert checked.returncode == 0, checked.stdout + checked.stderr
-
-
-def wait_for(holds: Any, seconds: float = 15) -> None:
-    deadline = time.monotonic() + seconds
-    while True:
-        try:
-            if holds():
-                return
-        except (OSError, urllib.error.URLError):
-            pass
-        assert time.monotonic() < deadline, "it did not come about"
-        time.sleep(0.05)
 
 
 def test_leaders_are_killed_under_load(nodes: list[Process]) -> None:
@@ -116,12 +108,15 @@ def test_leaders_are_killed_under_load(nodes: list[Process]) -> None:
         victim.kill()
         time.sleep(0.5)
         victim.start()
-        wait_for(lambda: nodes[0].ask("GET", "/cluster/topology")["Leader"])
+        wait_until(lambda: nodes[0].ask("GET", "/cluster/topology")["Leader"], ignore=(OSError,))
     stop.set()
     for writer in writers:
         writer.join()
     assert len(confirmed) > 20
-    wait_for(lambda: len({each.ask("GET", "/health")["shards"][0]["applied_index"] for each in nodes}) == 1)
+    wait_until(
+        lambda: len({each.ask("GET", "/health")["shards"][0]["applied_index"] for each in nodes}) == 1,
+        ignore=(OSError,),
+    )
     listed = nodes[0].ask("GET", "/databases/db/cmpxchg?startsWith=&pageSize=100000")["Results"]
     assert confirmed <= {each["Key"] for each in listed}
 

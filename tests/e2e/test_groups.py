@@ -12,7 +12,8 @@ from typing import Any
 import pytest
 from ravendb import DocumentStore
 
-from tests.e2e.test_cluster import ROOT, Process, wait_for
+from tests.e2e.test_cluster import ROOT, Process
+from tests.waiting import wait_until
 
 PERIODS = ("--rotate-after", "2", "--rehab-after", "3", "--replace-after", "100")
 
@@ -56,21 +57,21 @@ def test_from_one_node_to_a_group(nodes: list[Process]) -> None:
     assert first.ask("GET", "/cluster/topology")["NodeTag"] == "A" and group(first, "Spade") == "A//"
     for each in (second, third):
         assert command(first.url, "cluster", "add", each.url).returncode == 0
-    wait_for(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+    wait_until(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,))
     assert "offline (not on this node)" in command(second.url, "database", "list").stdout
     assert "quorum 2 of 3 members: 1 of them may fail" in command(second.url, "cluster", "status").stdout
     for tag in ("B", "C"):
         assert command(second.url, "database", "add-node", "Spade", tag).returncode == 0
-    wait_for(lambda: group(third, "Spade") in ("ABC//", "ACB//"))
+    wait_until(lambda: group(third, "Spade") in ("ABC//", "ACB//"), ignore=(OSError,))
     assert command(third.url, "database", "reorder", "Spade", "B", "A", "C").returncode == 0
-    wait_for(lambda: group(first, "Spade") == "BAC//")
+    wait_until(lambda: group(first, "Spade") == "BAC//", ignore=(OSError,))
     with DocumentStore(third.url, "Spade") as store:
         store.initialize()
         with store.open_session() as session:
             session.store({"name": "ada"}, "users/1")
             session.save_changes()
         second.process.send_signal(signal.SIGSTOP)
-        wait_for(lambda: group(first, "Spade") == "AC//B", 20)
+        wait_until(lambda: group(first, "Spade") == "AC//B", 20, ignore=(OSError,))
         with store.open_session() as session:
             session.store({"name": "bob"}, "users/2")
             session.save_changes()
@@ -82,7 +83,9 @@ def test_from_one_node_to_a_group(nodes: list[Process]) -> None:
         ("A", "Member"), ("C", "Member"), ("B", "Rehab"),
     ]  # fmt: skip
     second.process.send_signal(signal.SIGCONT)
-    wait_for(lambda: second.ask("GET", "/admin/databases?name=Spade")["Topology"]["Rehabs"] == ["B"])
+    wait_until(
+        lambda: second.ask("GET", "/admin/databases?name=Spade")["Topology"]["Rehabs"] == ["B"], ignore=(OSError,)
+    )
 
 
 def test_a_database_outlives_its_nodes(nodes: list[Process]) -> None:
@@ -90,19 +93,21 @@ def test_a_database_outlives_its_nodes(nodes: list[Process]) -> None:
     first, second, third = nodes
     for each in nodes[1:]:
         first.ask("PUT", f"/admin/cluster/node?url={each.url}")
-    wait_for(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+    wait_until(lambda: len(third.ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,))
     first.ask("PUT", "/admin/databases?name=db", {"DatabaseName": "db", "Topology": {"Members": ["A", "B", "C"]}})
     first.kill()
-    wait_for(lambda: group(second, "db") == "BC//A", 20)
+    wait_until(lambda: group(second, "db") == "BC//A", 20, ignore=(OSError,))
     shown = command(second.url, "cluster", "status").stdout
     assert "not reached for" in shown
     old = first.url
     first.url = "http://127.0.0.1:0"
     first.start()
     assert first.url != old
-    wait_for(lambda: second.ask("GET", "/cluster/topology")["Topology"]["AllNodes"]["A"] == first.url)
-    wait_for(lambda: group(first, "db") in ("BCA//", "BC//A"))
+    wait_until(
+        lambda: second.ask("GET", "/cluster/topology")["Topology"]["AllNodes"]["A"] == first.url, ignore=(OSError,)
+    )
+    wait_until(lambda: group(first, "db") in ("BCA//", "BC//A"), ignore=(OSError,))
     assert command(third.url, "cluster", "remove", "A").returncode == 0
-    wait_for(lambda: first.ask("GET", "/cluster/topology")["CurrentState"] == "Passive")
+    wait_until(lambda: first.ask("GET", "/cluster/topology")["CurrentState"] == "Passive", ignore=(OSError,))
     assert first.ask("GET", "/databases?namesOnly=true")["Databases"] == [] and group(third, "db") == "BC//"
     assert (first.directory / "Databases" / "db").exists()

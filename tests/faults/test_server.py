@@ -6,6 +6,7 @@ import urllib.request
 from pathlib import Path
 
 from tests.faults.tools import ServerProcess, served, volume
+from tests.waiting import wait_until
 
 NO_WATERMARK = ("--disk-free-refuse-mb", "0", "--disk-free-refuse-percent", "0")
 WATERMARK = ("--disk-free-refuse-mb", "8", "--disk-free-refuse-percent", "5")
@@ -28,7 +29,7 @@ def test_a_failed_sync_is_an_unknown_outcome_and_one_reopening(tmp_path: Path, s
         status, body, _ = put(server, "lost/2")
         assert status == 503, body  # nothing was written: stopped, or being opened
         server.heal()
-        server.until(lambda: put(server, "after/1")[0] == 201)
+        wait_until(lambda: put(server, "after/1")[0] == 201)
         for number in range(20):
             assert server.call("GET", f"/databases/db/docs?id=safe/{number}")[0] == 200
         assert server.call("GET", "/databases/db/docs?id=lost/2")[0] == 404
@@ -36,7 +37,7 @@ def test_a_failed_sync_is_an_unknown_outcome_and_one_reopening(tmp_path: Path, s
         server.disk(errno.EIO, name="Databases/db/journal.")
         assert put(server, "lost/3")[0] == 500
         server.heal()
-        server.until(lambda: "database db" in str(server.call("GET", "/health")[1]["problems"]))
+        wait_until(lambda: "database db" in str(server.call("GET", "/health")[1]["problems"]))
         status, body, _ = server.call("GET", "/databases/db/docs?id=safe/1")
         assert status == 503 and body["Type"].endswith("DatabaseLoadFailureException") and "failure" in body["Message"]
         # Somebody who looked at the disk brings it back.
@@ -59,7 +60,7 @@ def test_a_stalling_disk_refuses_with_busy(tmp_path: Path, shim: Path) -> None:
         threads = [threading.Thread(target=write, args=(number,)) for number in range(8)]
         for thread in threads:
             thread.start()
-        server.until(lambda: any(answer[0] == 503 for answer in list(answers.values())), 20)
+        wait_until(lambda: any(answer[0] == 503 for answer in list(answers.values())), 20)
         server.heal()
         for thread in threads:
             thread.join()
@@ -85,9 +86,9 @@ def test_a_full_volume_refuses_and_resumes(tmp_path: Path) -> None:
                     break
                 written += 1
             assert status == 507 and answer["Type"].endswith("DiskFullException"), (status, answer)
-            server.until(lambda: "documents are refused" in str(server.call("GET", "/health")[1]["problems"]))
+            wait_until(lambda: "documents are refused" in str(server.call("GET", "/health")[1]["problems"]))
             # Health measures when asked; the databases hear of it at the next look at the disk.
-            server.until(lambda: "Storage.FreeSpaceRefuseInMb" in str(put(server, "docs/more", body)[1]))
+            wait_until(lambda: "Storage.FreeSpaceRefuseInMb" in str(put(server, "docs/more", body)[1]))
             assert put(server, "docs/more", body)[0] == 507
             assert "pynori_disk_refuses 1.0" in urlopen_text(server, "/metrics")
             for number in range(0, written, 50):
@@ -115,11 +116,11 @@ def test_documents_are_taken_again_without_a_restart(tmp_path: Path) -> None:
                     file.flush()
             except OSError:
                 pass
-        server.until(lambda: put(server, "docs/2")[0] == 507)
+        wait_until(lambda: put(server, "docs/2")[0] == 507)
         assert server.call("GET", "/databases/db/docs?id=docs/1")[0] == 200
         assert server.call("DELETE", "/databases/db/docs?id=docs/1")[0] == 204
         other.unlink()
-        server.until(lambda: put(server, "docs/3")[0] == 201)
+        wait_until(lambda: put(server, "docs/3")[0] == 201)
         assert server.call("GET", "/health")[1]["disk"]["refuses_documents"] is False
 
 

@@ -9,11 +9,10 @@ import os
 import shutil
 import subprocess
 import sys
-import time
 import urllib.error
 import urllib.request
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any, NoReturn
 
@@ -127,13 +126,6 @@ class ServerProcess:
             text = answer.read()
             fields = {name.lower(): value for name, value in answer.headers.items()}
             return answer.status, json.loads(text) if text.startswith(b"{") else {}, fields
-
-    def until(self, condition: Callable[[], bool], seconds: float = 10.0) -> None:
-        """Wait until it holds."""
-        end = time.monotonic() + seconds
-        while not condition():
-            assert time.monotonic() < end, "it never became true"
-            time.sleep(0.05)
 
     def kill(self) -> str:
         """End it at once; what it wrote to standard error."""

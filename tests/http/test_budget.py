@@ -6,7 +6,6 @@ import asyncio
 import gzip
 import json
 import random
-from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -15,6 +14,7 @@ from pynori.errors import Overloaded
 from pynori.http.connection.listener import ListenerLimits
 from pynori.limits import KIB, MIB
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
+from tests.waiting import until
 
 DOCS = "/databases/db/docs"
 
@@ -38,11 +38,6 @@ def upload(kind: str, id: str, size: int) -> bytes:
 
 def is_empty(budget: Budget) -> bool:
     return (budget.held_bytes, budget.overdraft, budget.waiting) == (0, None, {})
-
-
-async def until(holds: Callable[[], object]) -> None:
-    while not holds():
-        await asyncio.sleep(0.005)
 
 
 @pytest.mark.parametrize("seed", range(5))

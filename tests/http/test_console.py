@@ -6,8 +6,9 @@ import asyncio
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.cluster_of_nodes import Cluster, Node, roles, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, roles, run
 from tests.http.test_groups import call
+from tests.waiting import until
 
 STORE = "server.ServerStore"
 

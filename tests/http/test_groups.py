@@ -10,7 +10,8 @@ import urllib.request
 from pathlib import Path
 from typing import Any
 
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.waiting import until
 
 
 async def call(node: Node, method: str, target: str, body: Any = None, headers: Any = None) -> tuple[int, Any, Any]:

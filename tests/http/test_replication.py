@@ -7,6 +7,7 @@ import json
 from typing import Any
 
 from pynori import limits
+from tests.waiting import until
 
 CONFLICTS = "/databases/db/replication/conflicts"
 SOLVER = "/admin/replication/conflicts/solver?name=db"
@@ -19,12 +20,6 @@ async def done(api: Any, method: str, target: str, body: Any = None) -> Any:
     answer = await api.call(method, target, body)
     assert answer.status in (200, 201, 204), answer
     return json.loads(answer.body or b"null")
-
-
-async def until(holds: Any, seconds: float = 10) -> None:
-    async with asyncio.timeout(seconds):
-        while not await holds():
-            await asyncio.sleep(0.02)
 
 
 async def copy_of_db(api: Any, **watcher: Any) -> dict[str, Any]:

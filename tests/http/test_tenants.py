@@ -11,7 +11,8 @@ import pytest
 
 from pynori.http.core.access import Caller, Permission
 from tests.http.conftest import Answer, Api, parse_answers
-from tests.http.test_replication import copy_of_db, done, until
+from tests.http.test_replication import copy_of_db, done
+from tests.waiting import until
 
 DB = "/databases/db"
 SETTINGS = "/admin/configuration/settings"

@@ -9,8 +9,8 @@ from typing import Any
 from pynori import limits
 from pynori.documents.kinds import Kind
 from pynori.documents.time_rules import ARCHIVAL, EXPIRATION, REFRESH, Sweeper
-from tests.cluster.cluster_of_nodes import until
 from tests.http.test_attachments import DB, metadata
+from tests.waiting import until
 
 NOON = datetime(2030, 1, 1, 12, tzinfo=UTC)
 DUE = ["2030-01-01", "2030-01-01T12:00:00.Z", "2030-01-01 12:00", "2030-01-01T13:00:00+0100", "0001-01-01T00:00+14:00"]

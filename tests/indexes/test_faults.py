@@ -17,6 +17,7 @@ from pynori.indexes.auto import AutoField, AutoIndexDefinition
 from pynori.server.databases.compaction import compact
 from tests.faults.tools import served
 from tests.indexes.shop import NAME, Shop
+from tests.waiting import wait_until
 
 Run = Callable[..., None]
 PEOPLE = {f"users/{i}": {"Name": f"name {i}", "Age": i % 7} for i in range(500)}
@@ -51,7 +52,7 @@ def test_killed_while_indexing(tmp_path: Path) -> None:
             _, stats, _ = server.call("GET", f"/databases/{NAME}/stats")
             return all(not each["IsStale"] for each in stats["Indexes"])
 
-        server.until(is_done, 60.0)
+        wait_until(is_done, 60.0)
         _, found, _ = server.call("GET", f"/databases/{NAME}/indexes/stats")
         people, ages = sorted(found["Results"], key=lambda each: -each["EntriesCount"])
         assert people["EntriesCount"] == batches * size and ages["EntriesCount"] == 7

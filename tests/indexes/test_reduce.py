@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import json
 from collections.abc import Callable
 
@@ -12,6 +11,7 @@ from pynori.errors import CompilationError, OperationFailed
 from pynori.indexes.auto import AutoField, AutoGroup, AutoIndexDefinition
 from pynori.indexes.reference_pattern import ReferencePattern
 from tests.indexes.shop import Shop
+from tests.waiting import until
 
 Run = Callable[..., None]
 SALES = {
@@ -102,14 +102,6 @@ def sales(shop: Shop, collection: str) -> list[dict[str, object]]:
     for each in found:
         each.pop("@metadata")
     return sorted(found, key=json.dumps)
-
-
-async def until(condition: Callable[[], bool]) -> None:
-    for _ in range(1_000):
-        if condition():
-            return
-        await asyncio.sleep(0.01)
-    raise AssertionError("it did not come to be")
 
 
 def test_results_as_documents_and_results_of_these(run: Run) -> None:

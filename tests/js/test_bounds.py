@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
-import time
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from functools import partial
@@ -21,6 +20,7 @@ from pynori.js.engine import Program, ScriptLimits
 from pynori.js.scripts import Scripts
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.script_shares import Shares
+from tests.waiting import wait_until
 
 CHAIN = "this.n = 0; for (let d = load('0'); d; d = load(d.next)) { this.n++; this.last = d; }"
 
@@ -43,11 +43,6 @@ def patched(scripts: Scripts, source: str, load: Load = load_nothing, document: 
 
 def chain(length: int) -> Load:
     return lambda id: b'{"next":"%d","big":9007199254740993}' % (int(id) + 1) if int(id) < length else None
-
-
-def until(holds: Callable[[], object]) -> None:
-    while not holds():
-        time.sleep(0.005)
 
 
 @pytest.mark.parametrize("count", [11, limits.SCRIPT_LOADS_MAX])
@@ -83,7 +78,7 @@ def test_slow_scripts_hold_up_only_their_owner(scripts: Scripts, monkeypatch: py
     with ThreadPoolExecutor(len(jobs)) as threads:
         steps = [threads.submit(job.step, partial(patched, scripts, "while (true) {}")) for job in jobs]
         try:
-            until(lambda: len(scripts.workers._shares._running) == limits.SCRIPT_WORKERS_MAX)
+            wait_until(lambda: len(scripts.workers._shares._running) == limits.SCRIPT_WORKERS_MAX)
             assert Job("quiet").step(partial(patched, scripts, "do { this.n = 1 } while (false)")) == {"n": 1}
         finally:
             for job in jobs:
@@ -102,7 +97,7 @@ def test_half_of_the_turns_are_kept_for_newcomers() -> None:
     with ThreadPoolExecutor(12) as threads:
         for count, owner in enumerate("aaabbccdefg", 1):
             threads.submit(hold, owner)
-            until(lambda: len(shares._running) + len(shares._waiting) == count)  # noqa: B023
+            wait_until(lambda: len(shares._running) + len(shares._waiting) == count)  # noqa: B023
         with shares._changed:
             running = "".join(shares._running)
         done.set()
@@ -113,7 +108,7 @@ def test_a_child_with_a_large_document_is_retired(scripts: Scripts, monkeypatch:
     """Its memory goes back to the machine."""
     monkeypatch.setattr(worker_module, "SCRIPT_IDLE_MS", 1)
     assert patched(scripts, "this.a = this.a.length", document={"a": "x" * limits.MIB}) == {"a": limits.MIB}
-    until(lambda: not scripts.workers._idle)
+    wait_until(lambda: not scripts.workers._idle)
 
 
 def test_limits_grow_with_the_document() -> None:

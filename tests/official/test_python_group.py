@@ -14,7 +14,8 @@ from ravendb.http.misc import ReadBalanceBehavior
 from ravendb.serverwide.database_record import DatabaseRecord
 from ravendb.serverwide.operations.common import CreateDatabaseOperation
 
-from tests.e2e.test_cluster import Process, wait_for
+from tests.e2e.test_cluster import Process
+from tests.waiting import wait_until
 
 ROUNDS = int(os.environ.get("PYNORI_GROUP_ROUNDS", "10"))
 
@@ -26,7 +27,9 @@ def store(tmp_path: Path) -> Iterator[DocumentStore]:
     try:
         for each in started[1:]:
             started[0].ask("PUT", f"/admin/cluster/node?url={each.url}")
-        wait_for(lambda: len(started[2].ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3)
+        wait_until(
+            lambda: len(started[2].ask("GET", "/cluster/topology")["Topology"]["Members"]) == 3, ignore=(OSError,)
+        )
         with DocumentStore([each.url for each in started], "db") as store:
             store.conventions.read_balance_behavior = ReadBalanceBehavior.ROUND_ROBIN
             store.initialize()

@@ -25,8 +25,9 @@ from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver, send_contents
 from pynori.runtime.rand import SeededRand
 from pynori.server.databases.compaction import compact
-from tests.cluster.cluster_of_nodes import Cluster, run, until
+from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.replication.test_links import database, pair, put
+from tests.waiting import until
 
 LARGE = random.Random(2).randbytes(5_000_000)
 

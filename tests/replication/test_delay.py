@@ -13,7 +13,8 @@ from pynori.errors import OperationFailed
 from pynori.replication.outgoing import Destination, OutgoingLink
 from pynori.runtime.clock import ManualClock
 from pynori.server.tasks.responsible import responsible_node
-from tests.cluster.cluster_of_nodes import Cluster, run, until
+from tests.cluster.cluster_of_nodes import Cluster, run
+from tests.waiting import until
 
 DELAY_MS = 50
 DELAYED = {"DatabaseName": "db", "ExternalReplications": [{"DelayReplicationFor": "01:00:00"}]}

@@ -8,9 +8,10 @@ from typing import Any
 
 from pynori_core.documents import Batch
 
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.core.instance import Instance
 from tests.replication.test_links import content, database, has, pair, put
+from tests.waiting import until
 
 TOWNS = {
     "Name": "Users/Towns",

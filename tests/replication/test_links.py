@@ -19,7 +19,8 @@ from pynori.replication.replication import Replication
 from pynori.runtime.clock import SystemClock
 from pynori.server.databases.compaction import compact
 from pynori.server.server import Server
-from tests.cluster.cluster_of_nodes import Cluster, Node, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, run
+from tests.waiting import until
 
 
 async def pair(cluster: Cluster, count: int = 2) -> list[Node]:

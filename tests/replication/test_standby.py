@@ -9,7 +9,8 @@ import pytest
 
 from pynori import limits
 from pynori.server.tasks.statuses import TaskKey, publish_status
-from tests.cluster.cluster_of_nodes import Cluster, run, until
+from tests.cluster.cluster_of_nodes import Cluster, run
+from tests.waiting import until
 
 WAIT_S = 60
 

@@ -4,7 +4,6 @@ import asyncio
 import json
 import logging
 import shutil
-from collections.abc import Callable
 from contextlib import AsyncExitStack
 from pathlib import Path
 from typing import Any
@@ -21,6 +20,7 @@ from pynori.security.key_ring import KEYS, KeyRing
 from pynori.security.keys import Key
 from tests.encrypted import KEY, MARKER, files_with, nameless_files
 from tests.secured import Certificates, SecuredServer, secured_server
+from tests.waiting import until
 
 MASTER, OTHER = Key(b"m" * 32), Key(b"o" * 32)
 SECRETS = (KEY.secret, KEY.text().encode(), MASTER.secret, MASTER.text().encode())
@@ -43,12 +43,6 @@ async def ok(node: SecuredServer, method: str, target: str, body: Any = None) ->
 async def refused(node: SecuredServer, words: str, method: str, target: str, body: Any = None) -> None:
     status, answer = await node.call(method, target, body)
     assert status >= 400 and words in answer.decode() and not any(each in answer for each in SECRETS), answer
-
-
-async def until(holds: Callable[[], object]) -> None:
-    async with asyncio.timeout(120):
-        while not holds():
-            await asyncio.sleep(0.02)
 
 
 async def operate(node: SecuredServer, target: str, body: Any) -> None:

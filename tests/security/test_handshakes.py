@@ -21,9 +21,9 @@ from pynori.runtime.net.sockets import listen
 from pynori.runtime.net.tls import NODE_PROTOCOL, Handshakes, Session
 from pynori.security import sessions
 from pynori.security.issuing import issue, rsa_key
-from tests.cluster.cluster_of_nodes import until
 from tests.secured import Certificates, secured_server
 from tests.security.damage import damaged
+from tests.waiting import until
 
 
 @pytest.fixture(params=["ssl", "pyOpenSSL"], autouse=True)

@@ -19,8 +19,9 @@ from pynori.security.certificates import read_certificates
 from pynori.security.credentials import Credential
 from pynori.security.issuing import issue, make_authority
 from pynori.server import health
-from tests.cluster.cluster_of_nodes import Cluster, Node, roles, run, until
+from tests.cluster.cluster_of_nodes import Cluster, Node, roles, run
 from tests.secured import HOSTS, Certificates, call
+from tests.waiting import until
 
 REPLACE = "/admin/certificates/replace-cluster-cert"
 WAIT_S = 45

@@ -9,7 +9,8 @@ import pytest
 
 from pynori.server.base.part import Part
 from pynori.server.server import Server
-from tests.cluster.cluster_of_nodes import Cluster, run, until
+from tests.cluster.cluster_of_nodes import Cluster, run
+from tests.waiting import until
 
 WithServer = Callable[..., None]
 

@@ -1,6 +1,7 @@
 """Vectors in a group of three real nodes."""
 
-from tests.e2e.test_cluster import Process, nodes, wait_for  # noqa: F401  (a fixture)
+from tests.e2e.test_cluster import Process, nodes  # noqa: F401  (a fixture)
+from tests.waiting import wait_until
 
 
 def test_each_member_of_a_group_finds_the_nearest(nodes: list[Process]) -> None:  # noqa: F811
@@ -14,4 +15,4 @@ def test_each_member_of_a_group_finds_the_nearest(nodes: list[Process]) -> None:
     steps = [("a", [1, 1], "a"), ("b", [1, 0], "b"), ("b", [0, 1], "a")]
     for node, (id, vector, best) in zip(nodes, steps, strict=True):
         node.ask("PUT", f"/databases/db/docs?id={id}", {"V": vector, "@metadata": {"@collection": "Spots"}})
-        wait_for(lambda best=best: all(nearest(each) == [best] for each in nodes), 60)
+        wait_until(lambda best=best: all(nearest(each) == [best] for each in nodes), 60, ignore=(OSError,))
