@@ -39,7 +39,7 @@ from pynori.runtime.rand import Rand, guid
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 
-LEVEL = 2  # of the commands and tasks that this version knows; a hello without one has level 1
+LEVEL = 3  # of the commands, tasks and frames that this version knows; a hello without one has level 1
 
 
 class ClusterState(Replica):
@@ -150,11 +150,17 @@ class ClusterState(Replica):
         node_id = self.driver.node_id
         return {"topology": topology_id, "node": self.node_tag, "id": node_id, "url": self.url, "level": LEVEL}
 
-    def require_upgraded(self, feature: str) -> None:
-        """Raises: OperationFailed when a node is known to be of an earlier level: a new command would stop it."""
-        older = [tag for tag in topology.nodes(self.topology) if self._levels.get(tag, LEVEL) in range(LEVEL)]
-        if older:
-            raise OperationFailed(f"Upgrade node {', '.join(older)} first: its version does not know {feature}")
+    def require_upgraded(self, feature: str, level: int = 2) -> None:
+        """Raises: OperationFailed when a node is known to be below the level: a new command would stop it."""
+        if older := self.nodes_below(level):
+            raise OperationFailed(
+                f"every node must support {feature}, but node {', '.join(older)} runs an older version. "
+                f"Upgrade node {', '.join(older)} first."
+            )
+
+    def nodes_below(self, level: int) -> list[str]:
+        """The tags of the nodes that have told a lower level. One that has told none since this start is not listed."""
+        return [tag for tag in topology.nodes(self.topology) if self._levels.get(tag, LEVEL) in range(level)]
 
     def knows_all_levels(self) -> bool:
         """Whether each other node has told its level since this one started."""
