@@ -25,7 +25,7 @@ if TYPE_CHECKING:
     from pynori.api.watch import Change
     from pynori.embed import EmbeddedDatabase
 
-__version__ = "0.1.0"
+__version__ = "0.2.0"
 __all__ = [
     "AsyncBatch", "AsyncCollection", "AsyncDatabase", "AsyncSession", "Batch", "Change", "Collection", "Database",
     "Document", "Results", "Session", "__version__", "aopen", "errors", "open",

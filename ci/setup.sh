@@ -1,0 +1,81 @@
+# shellcheck shell=bash
+# The set-up of a checkout, shared by ./run and ci/all: system packages, the virtual environment and the engine's build.
+# PYTHON names the interpreter, and PYNORI_VENV the environment.
+root="$(cd "$(dirname "${BASH_SOURCE[0]}")/.." && pwd)"
+venv="$(realpath -ms "${PYNORI_VENV:-$root/.venv}")"
+python="${PYTHON:-python3}"
+export PIP_DISABLE_PIP_VERSION_CHECK=1
+
+has() { command -v "$1" >/dev/null; }
+
+# Prints the Debian packages that a build needs and this machine lacks.
+missing_for_build() {
+    "$python" -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || {
+        echo "Pynori needs Python 3.11 or later, got: $("$python" --version 2>&1). Set PYTHON to a newer interpreter." >&2
+        return 1
+    }
+    local name compiler="${CC:-gcc}"
+    name="$("$python" -c 'import sys; print("python%d.%d" % sys.version_info[:2])')"
+    echo '#include <stdio.h>' | $compiler -E - >/dev/null 2>&1 || echo gcc libc6-dev
+    [ -f "$("$python" -c 'import sysconfig; print(sysconfig.get_path("include"))')/Python.h" ] || echo "$name-dev"
+    "$python" -c 'import ensurepip' 2>/dev/null || echo "$name-venv"
+}
+
+# Installs Debian packages as root. Anyone else gets the command that does it.
+install_packages() {
+    [ $# -gt 0 ] || return 0
+    if [ "$(id -u)" != 0 ] || ! has apt-get; then
+        echo "Some system packages are missing. On Debian or Ubuntu, install them with this command, then try again:"
+        echo "    sudo sh -c 'apt-get update && apt-get install -y --no-install-recommends $*'"
+        return 1
+    fi
+    echo "Installing system packages: $*"
+    apt-get update -qq || true # one unreachable source need not be the one that has them
+    DEBIAN_FRONTEND=noninteractive apt-get install -qq --no-install-recommends "$@" >/dev/null
+}
+
+# Prints what an installation depends on, apart from the engine's sources.
+installation_key() { echo "$root" "$venv" "$(cat "$root/pyproject.toml" "$root/setup.py" | cksum)"; }
+is_installed() { [ -x "$venv/bin/python" ] && [ "$(cat "$venv/pynori.installed" 2>/dev/null)" = "$(installation_key)" ]; }
+is_built() {
+    compgen -G "$root/ext/pynori_core/base.*.so" >/dev/null && [ -f "$venv/pynori.built" ] &&
+        [ -z "$(find "$root/ext" \( -name '*.pyx' -o -name '*.pxd' -o -name '*.h' \) -newer "$venv/pynori.built" -print -quit)" ]
+}
+
+# Installs the requirements of the build and of these extras. `pip install '.[extra]'` would compile the engine again.
+install_requirements() {
+    "$venv/bin/python" - "$root/pyproject.toml" "$@" >"$venv/requirements.txt" <<'EOF'
+import sys, tomllib
+with open(sys.argv[1], "rb") as file:
+    settings = tomllib.load(file)
+extras = settings["project"]["optional-dependencies"]
+print(*settings["build-system"]["requires"], *(each for name in sys.argv[2:] for each in extras[name]), sep="\n")
+EOF
+    "$venv/bin/python" -m pip install --quiet --requirement "$venv/requirements.txt"
+}
+
+# Makes $venv/bin/pynori run this checkout. Returns at once when nothing has changed.
+set_up() {
+    is_installed && is_built && return
+    local missing
+    missing="$(missing_for_build)"
+    # shellcheck disable=SC2086
+    install_packages $missing
+    mkdir -p "$venv"
+    (
+        flock 9 # a second caller waits for the first
+        is_installed && is_built && exit
+        touch "$venv/pynori.building" # a source that changes during the build is newer than this
+        if is_installed; then
+            echo "Rebuilding the engine"
+            PATH="$venv/bin:$PATH" "$root/ci/build"
+        else
+            echo "Building Pynori in $venv. This takes about two minutes on two cores."
+            "$python" -m venv "$venv"
+            install_requirements
+            "$venv/bin/python" -m pip install --quiet --no-build-isolation --editable "$root"
+            installation_key >"$venv/pynori.installed"
+        fi
+        mv "$venv/pynori.building" "$venv/pynori.built"
+    ) 9>"$venv/pynori.lock"
+}
