@@ -107,7 +107,7 @@ async def _serve(loaded: Loaded) -> None:
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
     server.tasks.start("garbage collection", FullCollections(server.clock).run())
-    server.tasks.start("watch over pressure", server.pressure.run())
+    server.tasks.start("watch over pressure", server.pressure.watch())
     server.metrics.add_source(memory.families)
     server.turns.on_shared = share_disk
     server.want_stop = stopping.set

@@ -10,14 +10,10 @@ from __future__ import annotations
 from typing import Any
 
 from pynori import limits
-from pynori.server.process import open_files
+from pynori.runtime.clock import wire_time
+from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
 from pynori.server.server import Server
 from pynori.server.services.disk_watch import DiskSpace
-
-NO_MAJORITY = (
-    "cluster: this node hears of no majority; documents are served, but databases, indexes, identities and "
-    "compare-exchange values cannot be changed"
-)
 
 
 def quick(server: Server) -> tuple[int, bytes]:
@@ -29,30 +25,17 @@ def quick(server: Server) -> tuple[int, bytes]:
 
 def full(server: Server) -> dict[str, Any]:
     """The body of `/health`; `status` is healthy, passive, degraded (see `problems`) or unhealthy."""
-    problems = server.databases.problems()
-    problems += server.scrubber.problems() + server.backups.problems() + open_files.problems()
-    problems += [] if server.audit is None else server.audit.problems()
+    problems = server.problems()
+    if not server.is_running:
+        text = "the server is starting or stopping"
+        problems.append(Problem("server", text, severity=Severity.CRITICAL, since=server.clock.now()))
     space = None if server.disk_watch is None else server.disk_watch.measure()
-    if space is not None and space.warns:
-        doing = "documents are refused" if space.refuses else "documents are still taken"
-        problems.append(f"disk of {server.settings.data_dir}: {space.free_percent:.1f} % free; {doing}")
     certificate = server.certificate_health
-    if certificate is not None:
-        problems += certificate.problems()
     has_majority = not server.state.driver.is_cut_off
-    if not has_majority:
-        problems.append(NO_MAJORITY)
-    status = "degraded" if problems else "passive" if server.state.is_passive else "healthy"
-    failure = server.state.driver.failure
-    if not server.is_running or failure is not None:
-        status = "unhealthy"
-        problems.append("the server is starting or stopping" if failure is None else str(failure))
     index = server.state.raft_index
     return {
-        "status": status,
-        "node_id": server.settings.node_id or server.node_tag,
-        "node_tag": server.node_tag,
-        "uptime_seconds": round(server.metrics.uptime_ms() / 1_000.0, 3),
+        "status": _status(server, problems),
+        **_node(server),
         "total_shards": limits.SHARDS_TOTAL,
         "active_shards": int(has_majority),
         "shards": [
@@ -68,25 +51,49 @@ def full(server: Server) -> dict[str, Any]:
         "databases": len(server.databases.names()),
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
-        "problems": problems,
-        "hints": _hints(server),
+        **_lists(problems),
     }
 
 
-def _hints(server: Server) -> list[str]:
-    """What is worth a look, and leaves the status as it is."""
-    of_limits = [hint for each in server.databases.open_databases() for hint in each.limits.hints()]
-    return server.pressure.hints() + of_limits
-
-
-def of_databases(whole: dict[str, Any], names: list[str]) -> dict[str, Any]:
+def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
     """The body of `/health` without what concerns the machine, or other databases than these."""
-    own = tuple(f"database {name.lower()}: " for name in names)
-    problems = [each for each in whole["problems"] if each == NO_MAJORITY or each.lower().startswith(own)]
-    status = "healthy" if whole["status"] == "degraded" and not problems else whole["status"]
-    hints = [each for each in whole["hints"] if each.lower().startswith(own)]
-    public = {key: whole[key] for key in ("node_id", "node_tag", "uptime_seconds")}
-    return {"status": status, **public, "databases": len(names), "problems": problems, "hints": hints}
+    own = {ALL_DATABASES, *(name.lower() for name in names)}
+    problems = [each for each in server.problems() if (each.database or "").lower() in own]
+    return {"status": _status(server, problems), **_node(server), "databases": len(names), **_lists(problems)}
+
+
+def _status(server: Server, problems: list[Problem]) -> str:
+    severities = {each.severity for each in problems}
+    if Severity.CRITICAL in severities or not server.is_running or server.state.driver.failure is not None:
+        return "unhealthy"
+    return "degraded" if Severity.ERROR in severities else "passive" if server.state.is_passive else "healthy"
+
+
+def _node(server: Server) -> dict[str, Any]:
+    return {
+        "node_id": server.settings.node_id or server.node_tag,
+        "node_tag": server.node_tag,
+        "uptime_seconds": round(server.metrics.uptime_ms() / 1_000.0, 3),
+    }
+
+
+def _lists(problems: list[Problem]) -> dict[str, Any]:
+    return {
+        "problems": [str(each) for each in problems if each.severity is not Severity.HINT],
+        "hints": [str(each) for each in problems if each.severity is Severity.HINT],
+        "details": [_shape(each) for each in problems],
+    }
+
+
+def _shape(problem: Problem) -> dict[str, Any]:
+    return {
+        "key": problem.key,
+        "severity": problem.severity.value,
+        "database": None if problem.database == ALL_DATABASES else problem.database,
+        "since": problem.since and wire_time(problem.since),
+        "text": problem.text,
+        "advice": problem.advice or None,
+    }
 
 
 def _disk(space: DiskSpace | None) -> dict[str, Any] | None:

@@ -1,13 +1,15 @@
-"""One server: makes its parts, starts them from the bottom up and stops them from the top down.
+"""One server: makes its services, starts them from the bottom up and stops them from the top down.
 
 It starts with the data directory, the cluster's state and the databases; the caller then adds listeners. It stops in
-the reverse order: the caller closes the listeners first. No part knows the server; handlers of requests get it.
+the reverse order: the caller closes the listeners first. No service knows the server; handlers of requests get it.
 """
 
 from __future__ import annotations
 
 import os
 from collections.abc import Callable
+from dataclasses import replace
+from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.base import EngineError
@@ -26,10 +28,12 @@ from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.net.channel import Channel
+from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.operations import Operations
+from pynori.server.base.service import Service
 from pynori.server.databases import keys
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.loading import UnloadRules
@@ -43,9 +47,9 @@ from pynori.server.services.backups.metrics import backup_families
 from pynori.server.services.backups.scheduler import Backups
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.imports import Imports
-from pynori.server.services.metrics import server_families
+from pynori.server.services.node import ClusterService, DatabaseService
 from pynori.server.services.scrubber import Scrubber
-from pynori.server.services.supervision import Supervision, run_expiry
+from pynori.server.services.supervision import Supervision
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
 
@@ -125,11 +129,8 @@ class Server:
             keys.OPERATION: self.databases.keys.accept,
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases)
-        self.metrics.add_source(lambda: server_families(self.databases, self.state, self.disk_watch))
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
-        self.metrics.add_source(self.pressure.families)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
-        self.metrics.add_source(self.scrubber.families)
         self.backups = Backups(self.databases, state, settings, clock)
         self.metrics.add_source(lambda: backup_families(self.backups, clock.now()))
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)
@@ -139,6 +140,32 @@ class Server:
         self.want_stop = lambda: None
         if tls is not None:
             self._secure(tls)
+        self._first_seen: dict[tuple[str | None, str], datetime] = {}  # of the problems, by database and key
+        self.services = self._services()
+        for service in self.services:
+            self.metrics.add_source(service.families)
+
+    def _services(self) -> list[Service]:
+        """In the order in which they open. A new service is one line here."""
+        services = (
+            DatabaseService(self.databases, self.state),
+            self.scrubber,
+            self.backups,
+            self.supervision,
+            self.audit,
+            self.disk_watch,
+            self.pressure,
+            self.certificate_health,
+            ClusterService(self.state, self.settings.compare_exchange_expiry_seconds),
+        )
+        return [each for each in services if each is not None]
+
+    def problems(self) -> list[Problem]:
+        """What all services report now, each with the time since which it is known."""
+        found = [each for service in self.services for each in service.problems()]
+        now, before = self.clock.now(), self._first_seen
+        self._first_seen = seen = {key: before.get(key, now) for key in ((each.database, each.key) for each in found)}
+        return [replace(each, since=each.since or seen[each.database, each.key]) for each in found]
 
     def _secure(self, tls: NodeTls) -> None:
         from pynori.server.security.certificate_health import CertificateHealth
@@ -148,7 +175,6 @@ class Server:
         self.renewal = self.nodes.introductions = Renewal(tls, self.state, self.settings, self.clock, self.tasks)
         self.channels[OPERATION] = self.renewal.accept
         self.certificate_health = CertificateHealth(tls, self.renewal, self.settings, self.clock)
-        self.metrics.add_source(self.certificate_health.families)
 
     @classmethod
     async def start(
@@ -194,20 +220,11 @@ class Server:
             raise
         server.is_running = True
         server.nodes.start()
-        server.backups.open()
         if server.renewal is not None:
             server.renewal.start()
-        server.tasks.start("watch over databases", server.databases.watch())
-        server.tasks.start("unloading", server.databases.loading.run())
-        server.tasks.start("supervision", server.supervision.run())
-        server.tasks.start("expiry", run_expiry(server.state, settings.compare_exchange_expiry_seconds))
-        if server.disk_watch is not None:
-            await server.disk_watch.look()
-            server.tasks.start("watch over the disk", server.disk_watch.run())
-        if server.audit is not None:
-            server.tasks.start("audit log", server.audit.run())
-        if settings.scrub_megabytes_per_second:
-            server.tasks.start("scrubber", server.scrubber.run())
+        for service in server.services:
+            await service.open()
+            server.tasks.start(type(service).__name__, service.run())
         return server
 
     def _free_and_total_bytes(self) -> tuple[int, int]:
@@ -243,7 +260,8 @@ class Server:
         self.scripts.workers.stop()
         await self.operations.close()
         await self.imports.close()
-        await self.backups.close()
+        for service in reversed(self.services):
+            await service.stop()
         await self.tasks.cancel()
         await self.nodes.stop()
         try:

@@ -173,7 +173,7 @@ def test_a_log_that_cannot_be_written(tmp_path: Path) -> None:
     with pytest.raises(CannotStart, match="cannot be written"):
         AuditLog(folder, 1, ManualClock())
     audit.write("request")
-    assert "lost lines: 1" in audit.problems()[0]
+    assert "lost lines: 1" in audit.problems()[0].text
     folder.unlink()
     away.rename(folder)
     audit.write("request")

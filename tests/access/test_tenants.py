@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from contextlib import suppress
+from dataclasses import replace
 from http.client import IncompleteRead
 from pathlib import Path
 
@@ -11,6 +12,7 @@ import pytest
 
 from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
+from pynori.runtime.problems import Problem, Severity
 from tests.access.conftest import Client, Node, received_by, started
 from tests.waiting import wait_until
 
@@ -25,13 +27,15 @@ def tenant(node: Node) -> Client:
 def test_no_answer_names_another_database(node: Node, tenant: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """Lists and health show the tenant's database alone, and so does every other page that it may read."""
     node.create("own-neighbour")
-    problems = ["database own-neighbour: broken", "database Own: broken", "disk of /own-neighbour: full"]
-    monkeypatch.setattr(node.server.scrubber, "problems", lambda: list(problems))
-    monkeypatch.setattr(node.server.pressure, "hints", lambda: list(problems))
+    problems = [Problem("a", "broken", database=name) for name in ("own-neighbour", "Own")]
+    problems.append(Problem("disk", "database own: the disk of /own-neighbour is full"))
+    monkeypatch.setattr(node.server.scrubber, "problems", lambda: problems)
+    hints = [replace(each, key="hint", severity=Severity.HINT) for each in problems]
+    monkeypatch.setattr(node.server.pressure, "problems", lambda: hints)
     assert tenant.call("GET", "/databases?namesOnly=true&pageSize=1") == {"Databases": ["own"]}
     health = tenant.call("GET", "/health")
     assert (health["databases"], health["problems"]) == (1, ["database Own: broken"])
-    assert node.root.call("GET", "/health")["problems"] == problems
+    assert node.root.call("GET", "/health")["problems"] == list(map(str, problems))
     for route in ROUTES:
         if route.method == "GET" and route.permission < Permission.OPERATOR:
             assert b"neighbour" not in tenant.send("GET", route.path.replace("{db}", "own")).read(), route

@@ -14,7 +14,7 @@ def test_hints_come_and_go(tmp_path: Path) -> None:
     clock = SimpleNamespace(monotonic_ms=lambda: 0)
     watch, number = PressureWatch(tmp_path, clock, tmp_path), tmp_path.stat().st_dev
     watch.look()
-    assert not watch.hints() and not list(watch.families())
+    assert not watch.problems() and not list(watch.families())
     for folder in ("proc/pressure", "sys/dev/block", "sdb"):
         (tmp_path / folder).mkdir(parents=True)
     (tmp_path / f"sys/dev/block/{os.major(number)}:{os.minor(number)}").symlink_to(tmp_path / "sdb")
@@ -26,7 +26,7 @@ def test_hints_come_and_go(tmp_path: Path) -> None:
         (tmp_path / "proc/pressure/io").write_text(f"some {means} total=9\nfull {means} total={stalled_us}\n")
         clock.monotonic_ms = lambda: seconds * 1_000
         watch.look()
-        return watch.hints()
+        return [each.text for each in watch.problems()]
 
     assert hints_at(10, 0, 0, 0) == []
     steal, write, stall = hints_at(20, 300, 2_500, 9_000_000)

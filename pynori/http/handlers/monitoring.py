@@ -18,11 +18,10 @@ def quick(request: Request) -> Response:
 
 def full(request: Request) -> Response:
     """Return the health of the node, its databases and its disk. Below an operator, only of the caller's databases."""
-    found = health.full(request.server)
     if request.may(Permission.OPERATOR):
-        return json_response(found)
+        return json_response(health.full(request.server))
     own = [name for name in request.server.databases.names() if request.may(Permission.READ, name)]
-    return json_response(health.of_databases(found, own))
+    return json_response(health.of_databases(request.server, own))
 
 
 def metrics(request: Request) -> Response:

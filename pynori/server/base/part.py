@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Any
 
 from pynori.cluster.model.records import Record
+from pynori.runtime.problems import Problem
 
 
 class Part:
@@ -22,8 +23,8 @@ class Part:
         once: what takes longer goes on in a task. The record is shared by all parts, which must not change it.
         """
 
-    def problems(self) -> list[str]:
-        """A sentence for each thing of this part that does not work, for `/health`."""
+    def problems(self) -> list[Problem]:
+        """What does not work now, for `/health`. Must be quick. The owner adds the name of the database."""
         return []
 
     def is_busy(self) -> bool:

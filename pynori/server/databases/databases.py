@@ -25,6 +25,7 @@ from pynori.errors import AlreadyExists, InvalidArgument, OperationFailed, Pynor
 from pynori.indexes.index import Index
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
+from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
@@ -69,7 +70,7 @@ class Databases(OpenDatabases):
         """Names of all databases, open or not, in order."""
         return self._state.records.names()
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         return super().problems() + self.keys.problems()
 
     def accept(self, hello: dict[str, Any]) -> Channel:

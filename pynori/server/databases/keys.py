@@ -20,6 +20,7 @@ from pynori.cluster.state.nodes import answer_with, ask_node
 from pynori.errors import AlreadyExists, InvalidArgument, PynoriError, Unavailable, WrongKey, with_our_errors
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import only_nodes
+from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
 from pynori.security.keys import Key, check_value
@@ -54,9 +55,10 @@ class DatabaseKeys:
             raise InvalidArgument(f"An encrypted database needs a master key on every node; set {SETTINGS}")
         return self._databases.files.ring
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         if self._databases.files.ring is None and self._any_is_encrypted():
-            return [f"this node keeps the cluster's state of encrypted databases in the clear; set {SETTINGS}"]
+            text = f"this node keeps the cluster's state of encrypted databases in the clear; set {SETTINGS}"
+            return [Problem("master-key", text)]
         return []
 
     def _any_is_encrypted(self) -> bool:

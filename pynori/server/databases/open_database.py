@@ -19,6 +19,7 @@ from pynori.queries.ready import ReadyQueries
 from pynori.queries.running import RunningQueries
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem, Severity
 from pynori.server.base.operations import Operations
 from pynori.server.base.part import Part
 from pynori.server.databases.record_checks import why_failed
@@ -43,7 +44,7 @@ class UnloadedDatabase:
 
     group_id: str
     statistics: DatabaseStatistics | None = None
-    problems: list[str] = field(default_factory=list)
+    problems: list[Problem] = field(default_factory=list)
     remembered: dict[type[Part], Any] = field(default_factory=dict)
     lacks_files: bool = False  # it should be open, and is loaded as soon as the process has the open files
 
@@ -61,7 +62,7 @@ class OpenDatabase:
         self.used_ms = clock.monotonic_ms()  # when somebody used it last
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
-        self._unfollowed: list[str] = []  # why parts could not follow the record as it is now
+        self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
         self._parts: list[Part] = []  # in the order in which they open
         self.revisions = self._part(DatabaseRevisions(database, clock))
         self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
@@ -109,16 +110,17 @@ class OpenDatabase:
                 part.follow(record)
             except Exception as error:
                 why = f"{type(part).__name__} cannot follow the record: {why_failed(record, error)}"
-                self._unfollowed.append(why)
+                self._unfollowed.append(Problem(f"record/{type(part).__name__}", why))
                 log.error("databases", f"database {self.name}: {why}", error=error, db=self.name)
         if self._unfollowed:
             self.database.tombstones.hold(UNFOLLOWED, 0)  # nobody knows who has yet to hear of deletions
         else:
             self.database.tombstones.release(UNFOLLOWED)
 
-    def problems(self) -> list[str]:
-        """A sentence for each thing of this database that does not work."""
-        return [*self._unfollowed, *(each for part in self._parts for each in part.problems())]
+    def problems(self) -> list[Problem]:
+        """What does not work in this database."""
+        found = [*self._unfollowed, *(each for part in self._parts for each in part.problems())]
+        return [each.of(self.name) for each in found]
 
     def is_busy(self) -> bool:
         """Whether it has to stay loaded at the moment. One that has failed waits for its recovery."""
@@ -130,7 +132,8 @@ class OpenDatabase:
     def remember(self) -> UnloadedDatabase:
         """What stands for it while it is unloaded."""
         remembered = {type(part): part.remember() for part in self._parts}
-        unloaded = UnloadedDatabase(self.group_id, None, self.problems(), remembered)
+        problems = [each for each in self.problems() if each.severity is not Severity.HINT]
+        unloaded = UnloadedDatabase(self.group_id, None, problems, remembered)
         with contextlib.suppress(PynoriError, OSError):
             unloaded.statistics = self.database.statistics()
         return unloaded

@@ -29,6 +29,7 @@ from pynori.errors import (
 from pynori.indexes.worker import IndexThreads
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem
 from pynori.server.databases.files import DatabaseFiles
 from pynori.server.databases.open_database import OpenDatabase, UnloadedDatabase
 from pynori.server.databases.record_checks import why_failed
@@ -92,14 +93,13 @@ class OpenDatabases:
         """Databases that should be open and are not, with the reason."""
         return {name: str(error) for name, error in self._failures.items()}
 
-    def problems(self) -> list[str]:
-        """A line for each database that cannot be opened, and for each thing of the others that does not work."""
-        found = list(self.failures().items())
-        found += [(each.name, problem) for each in self._open.values() for problem in each.problems()]
-        found += [(key, problem) for key, each in self.unloaded.items() for problem in each.problems]
-        waits = f"it waits for open files: {open_files.shortage()}"
-        found += [(key, waits) for key, each in self.unloaded.items() if each.lacks_files]
-        return [f"database {name}: {problem}" for name, problem in found]
+    def problems(self) -> list[Problem]:
+        """The databases that cannot be opened, and what does not work in the others."""
+        found = [Problem("database", why, database=name) for name, why in self.failures().items()]
+        found += [problem for each in self._open.values() for problem in each.problems()]
+        found += [problem for each in self.unloaded.values() for problem in each.problems]
+        waits = Problem("open-files", f"it waits for open files: {open_files.shortage()}")
+        return found + [waits.of(key) for key, each in self.unloaded.items() if each.lacks_files]
 
     # ------------------------------------------------------------ opening and closing, one at a time for each name
 

@@ -16,6 +16,7 @@ from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRul
 from pynori.errors import InvalidArgument
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem
 from pynori.server.base.bodies import NUMBER, SWITCH, typed
 from pynori.server.base.part import Part
 
@@ -62,8 +63,8 @@ class TimeRules(Part):
                 task = asyncio.create_task(self._run(rule, configuration), name=f"{rule.name} of {self._database.name}")
                 self._running[rule] = configuration, task
 
-    def problems(self) -> list[str]:
-        return list(self._failures.values())
+    def problems(self) -> list[Problem]:
+        return [Problem(rule.name, why) for rule, why in self._failures.items()]
 
     async def close(self) -> None:
         for _, task in self._running.values():

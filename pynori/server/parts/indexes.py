@@ -16,6 +16,7 @@ from pynori.indexes.settings import skipped_settings
 from pynori.indexes.worker import IndexThreads
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem
 from pynori.server.base.part import Part
 from pynori.server.process import open_files
 
@@ -47,9 +48,10 @@ class DatabaseIndexes(Indexes, Part):
             self._followed = defined
             self._tasks.start(f"indexes of {record['DatabaseName']}", self._reconcile_followed())
 
-    def problems(self) -> list[str]:
+    def problems(self) -> list[Problem]:
         reasons = {each.name: each.broken or each.progress.failure for each in self.all()}
-        return [*self._skipped_settings, *(f"index {name}: {why}" for name, why in reasons.items() if why)]
+        found = [Problem(f"index-setting/{number}", each) for number, each in enumerate(self._skipped_settings)]
+        return found + [Problem(f"index/{name}", f"index {name}: {why}") for name, why in reasons.items() if why]
 
     def is_busy(self) -> bool:
         """A pause counts too: it holds until the server restarts."""

@@ -18,6 +18,7 @@ from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_ticks
 from pynori.runtime.durations import timespan_ms
+from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.bodies import NAMED_OBJECTS, NUMBER, OBJECT, SWITCH, TEXT, typed
 from pynori.server.base.part import Part
@@ -126,8 +127,8 @@ class DatabaseRevisions(Part):
             self._bin = cleaner
             self._tasks.start(f"revisions bin of {self._database.name}", self._clean(cleaner))
 
-    def problems(self) -> list[str]:
-        return [self._failure] if self._failure else []
+    def problems(self) -> list[Problem]:
+        return [Problem("revisions", self._failure)] if self._failure else []
 
     async def close(self) -> None:
         await self._tasks.cancel()

@@ -18,6 +18,7 @@ from pynori.limits import SERIES_POLICY_INTERVAL_MS, SERIES_POLICY_INTERVAL_MS_M
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.durations import timespan_ms
+from pynori.runtime.problems import Problem
 from pynori.server.base.part import Part
 
 
@@ -83,8 +84,8 @@ class SeriesPolicies(Part):
                 log.error("series", self._problem, error=error, db=database.name)
             await asyncio.sleep(max(interval_ms(configuration), SERIES_POLICY_INTERVAL_MS_MIN) / 1_000)
 
-    def problems(self) -> list[str]:
-        return [] if self._problem is None else [self._problem]
+    def problems(self) -> list[Problem]:
+        return [] if self._problem is None else [Problem("series-policies", self._problem)]
 
     async def close(self) -> None:
         self._switch(None)

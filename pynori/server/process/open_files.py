@@ -5,6 +5,7 @@ from __future__ import annotations
 from pynori import limits
 from pynori.errors import Overloaded
 from pynori.runtime import resources
+from pynori.runtime.problems import Problem
 
 
 def needed_by(environments: int, is_encrypted: bool) -> int:
@@ -24,9 +25,10 @@ def check_room(what: str, file_count: int) -> None:
         raise Overloaded(f"{what} needs {file_count} open files: {shortage()}")
 
 
-def problems() -> list[str]:
-    """A line for `/health` when open files run short."""
-    return [] if leave_free(limits.FILES_WARN_PERCENT) else [f"open files run short: {shortage()}"]
+def problems() -> list[Problem]:
+    return (
+        [] if leave_free(limits.FILES_WARN_PERCENT) else [Problem("open-files", f"open files run short: {shortage()}")]
+    )
 
 
 def shortage() -> str:

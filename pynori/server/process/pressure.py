@@ -18,6 +18,8 @@ from prometheus_client.metrics_core import Metric
 from pynori import limits
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem, Severity
+from pynori.server.base.service import Service
 
 UNTOLD = (OSError, ValueError, IndexError)
 
@@ -46,7 +48,7 @@ STALL = Sign(
 )  # fmt: skip
 
 
-class PressureWatch:
+class PressureWatch(Service):
     """directory: of the data; None: it is in memory. root: of /proc and /sys."""
 
     def __init__(self, directory: Path | None, clock: Clock, root: Path = Path("/")) -> None:
@@ -57,8 +59,8 @@ class PressureWatch:
         self._counters: dict[Sign, tuple[float, float]] = {}
         self._values: dict[Sign, float] = {}
 
-    async def run(self) -> None:
-        """Look every PRESSURE_WATCH_MS, until cancelled."""
+    async def watch(self) -> None:
+        """Look every PRESSURE_WATCH_MS, until cancelled. Whoever owns the process starts it."""
         while True:
             self.look()
             await asyncio.sleep(limits.PRESSURE_WATCH_MS / 1_000)
@@ -74,9 +76,11 @@ class PressureWatch:
             if sign not in known:
                 log.warn("pressure", hint)
 
-    def hints(self) -> list[str]:
-        """A sentence for each kind of pressure between the last two looks."""
-        return list(self._hints().values())
+    def problems(self) -> list[Problem]:
+        """A hint for each kind of pressure between the last two looks."""
+        return [
+            Problem(f"pressure/{sign.metric}", text, severity=Severity.HINT) for sign, text in self._hints().items()
+        ]
 
     def families(self) -> Iterator[Metric]:
         for sign, value in self._values.items():

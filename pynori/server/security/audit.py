@@ -24,13 +24,15 @@ from pynori import limits
 from pynori.errors import CannotStart
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.problems import Problem
+from pynori.server.base.service import Service
 
 FILE_NAME = "audit-%Y-%m-%d.log"
 FILES = "audit-????-??-??.log"
 PERIOD_S = 60
 
 
-class AuditLog:
+class AuditLog(Service):
     """The log of one node. It belongs to the event loop."""
 
     def __init__(self, folder: Path, kept_hours: int, clock: Clock) -> None:
@@ -89,8 +91,8 @@ class AuditLog:
         self.end_period()
         self.write("stop")
 
-    def problems(self) -> list[str]:
-        return [f"{self._failure}; lost lines: {self._lost_count}"] if self._failure else []
+    def problems(self) -> list[Problem]:
+        return [Problem("audit-log", f"{self._failure}; lost lines: {self._lost_count}")] if self._failure else []
 
     def _resume(self) -> None:
         """Find the last line. One that a crash or a full disk has cut gets its line end, and stays in the chain."""

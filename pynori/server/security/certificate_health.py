@@ -12,7 +12,9 @@ from pynori.config import Settings
 from pynori.errors import CannotStart
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import Address
+from pynori.runtime.problems import Problem
 from pynori.security.node import NodeTls
+from pynori.server.base.service import Service
 from pynori.server.security.renewal import Renewal
 
 _LAST_PART = 4  # a short-lived certificate is reported only in the last quarter of its life, when renewals are overdue
@@ -35,7 +37,7 @@ def check_at_start(tls: NodeTls, settings: Settings, clock: Clock) -> list[str]:
     return warnings
 
 
-class CertificateHealth:
+class CertificateHealth(Service):
     def __init__(self, tls: NodeTls, renewal: Renewal, settings: Settings, clock: Clock) -> None:
         self._tls = tls
         self._renewal = renewal
@@ -52,17 +54,21 @@ class CertificateHealth:
             "renewal_waits_for": self._renewal.waits_for(),
         }
 
-    def problems(self) -> list[str]:
-        found = [f"{what}: {cause}" for what, cause in self._renewal.failures.items()]
+    def problems(self) -> list[Problem]:
+        found = [
+            Problem(f"certificate-renewal/{what}", f"{what}: {cause}") for what, cause in self._renewal.failures.items()
+        ]
         certificate, now = self._tls.credential.certificate, self._clock.now()
         warning = min(self._warning, (certificate.not_after - certificate.not_before) / _LAST_PART)
         if lapse := certificate.lapse(now):
-            found.append(f"the server's certificate {lapse}")
+            found.append(Problem("certificate", f"the server's certificate {lapse}"))
         elif certificate.not_after - now < warning:
-            found.append(f"the server's certificate expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC")
+            text = f"the server's certificate expires on {certificate.not_after:%Y-%m-%d %H:%M} UTC"
+            found.append(Problem("certificate", text))
         if waiting := self._renewal.waits_for():
             until = "are back" if self._tls.held.waiting else "know the new one"
-            found.append(f"the earlier certificate counts until these nodes {until}: {', '.join(waiting)}")
+            text = f"the earlier certificate counts until these nodes {until}: {', '.join(waiting)}"
+            found.append(Problem("certificate-renewal", text))
         return found
 
     def families(self) -> Iterator[Metric]:

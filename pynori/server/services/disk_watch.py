@@ -18,14 +18,19 @@ import errno
 import functools
 import os
 import shutil
+from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path
+
+from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori import limits
 from pynori.config import Settings
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.runtime import log
+from pynori.runtime.problems import Problem
+from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 
 RESERVE_NAME = "reserve"
@@ -53,7 +58,7 @@ class DiskSpace:
         return self.free_bytes < self.refuse_bytes
 
 
-class DiskWatch:
+class DiskWatch(Service):
     """Looks at the disk of a data directory and tells the databases. Belongs to one event loop."""
 
     def __init__(self, directory: Path, settings: Settings, databases: Databases) -> None:
@@ -105,6 +110,26 @@ class DiskWatch:
                 log.warn("disk", f"the free space of {directory} cannot be read: {error}")
         self._devices = {directory: self._devices[directory] for directory in directories if directory in self._devices}
         return found
+
+    async def open(self) -> None:
+        await self.look()
+
+    def problems(self) -> list[Problem]:
+        space = self.measure()
+        if not space.warns:
+            return []
+        doing = "documents are refused" if space.refuses else "documents are still accepted"
+        return [Problem("disk", f"disk of {self._settings.data_dir}: {space.free_percent:.1f} % free; {doing}")]
+
+    def families(self) -> Iterator[Metric]:
+        space = self.measure()
+        for name, sentence, value in (
+            ("free_bytes", "Free space of the data directory's disk.", space.free_bytes),
+            ("size_bytes", "Size of the data directory's disk.", space.total_bytes),
+            ("refuse_bytes", "Free space below which documents are refused.", space.refuse_bytes),
+            ("refuses", "1 while documents are refused for lack of space, else 0.", int(space.refuses)),
+        ):
+            yield GaugeMetricFamily(f"pynori_disk_{name}", sentence, value=value)
 
     async def run(self) -> None:
         """Look again and again, until cancelled."""

@@ -1,4 +1,4 @@
-"""Metrics of databases, replication, gossip and disk, computed for each scrape."""
+"""Metrics of databases, replication and gossip, computed for each scrape."""
 
 from __future__ import annotations
 
@@ -15,7 +15,6 @@ from pynori.runtime import resources
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.tenants.part import limit_families
-from pynori.server.services.disk_watch import DiskWatch
 
 # name, sentence, field of the database's statistics
 _DATABASE_GAUGES = (
@@ -47,7 +46,7 @@ _DATABASE_COUNTERS = (
 )
 
 
-def server_families(databases: Databases, state: ClusterState, disk: DiskWatch | None) -> Iterator[Metric]:
+def server_families(databases: Databases, state: ClusterState) -> Iterator[Metric]:
     """The metrics of everything that is open."""
     opened = databases.open_databases()
     yield GaugeMetricFamily("pynori_databases", "Databases of this node.", value=len(databases.names()))
@@ -66,15 +65,6 @@ def server_families(databases: Databases, state: ClusterState, disk: DiskWatch |
     changes.add_metric(["cluster"], state.driver.leaders.changes)
     yield changes
     yield from _gossip_families(state.gossip)
-    if disk is not None:
-        space = disk.measure()
-        for name, sentence, value in (
-            ("free_bytes", "Free space of the data directory's disk.", space.free_bytes),
-            ("size_bytes", "Size of the data directory's disk.", space.total_bytes),
-            ("refuse_bytes", "Free space below which documents are refused.", space.refuse_bytes),
-            ("refuses", "1 while documents are refused for want of room, else 0.", int(space.refuses)),
-        ):
-            yield GaugeMetricFamily(f"pynori_disk_{name}", sentence, value=value)
     yield from _database_families(opened)
     yield from _replication_families(opened)
     yield from limit_families(each.limits for each in opened)

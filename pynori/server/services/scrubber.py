@@ -17,6 +17,8 @@ from pynori import limits
 from pynori.errors import PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem
+from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -36,17 +38,20 @@ class ScrubState:
         return sum(count for _, count, _ in self.damaged)
 
 
-class Scrubber:
+class Scrubber(Service):
     """Scrubs the databases of one server."""
 
     def __init__(self, databases: Databases, clock: Clock, rate_bytes_per_second: int) -> None:
         self._databases = databases
         self._clock = clock
         self._step_ms = limits.SCRUB_STEP_PAGES * PAGE_SIZE_BYTES * 1_000 / max(rate_bytes_per_second, 1)
+        self._is_on = rate_bytes_per_second > 0
         self._states: dict[str, ScrubState] = {}
 
     async def run(self) -> None:
         """Make pass after pass, until cancelled."""
+        if not self._is_on:
+            return
         await asyncio.sleep(limits.SCRUB_START_MS / 1_000)
         while True:
             start_ms = self._clock.monotonic_ms()
@@ -96,10 +101,10 @@ class Scrubber:
 
     # ------------------------------------------------------------ for health and metrics
 
-    def problems(self) -> list[str]:
-        """A line for each database that has damaged pages."""
+    def problems(self) -> list[Problem]:
+        """One for each database that has damaged pages."""
         return [
-            f"database {name}: {state.damaged_pages} damaged pages, the first: {state.damaged[0][2]}"
+            Problem("damaged-pages", f"{state.damaged_pages} damaged pages, the first: {state.damaged[0][2]}").of(name)
             for name, state in self._known()
             if state.damaged
         ]

@@ -20,6 +20,7 @@ from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
+from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -37,7 +38,7 @@ async def run_expiry(state: ClusterState, every_seconds: int) -> None:
                 log.warn("cluster", f"expired compare-exchange values stay until the next look: {error}")
 
 
-class Supervision:
+class Supervision(Service):
     """Sends the reports of this node and, while it leads, makes the decisions. Belongs to one event loop."""
 
     def __init__(self, state: ClusterState, databases: Databases, disk: Disk, settings: Settings, clock: Clock) -> None:

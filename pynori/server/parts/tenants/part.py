@@ -20,6 +20,7 @@ from pynori.indexes.indexes import Indexes
 from pynori.limits import LIMIT_HINT_MS, LIMIT_SIZE_WARN_PERCENT, LIMIT_WATCH_MS, MIB
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem, Severity
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.base.part import Part
 from pynori.server.parts.tenants.gates import Gate, Gates
@@ -83,17 +84,17 @@ class DatabaseLimits(Part):
                     log.warn("limits", f"database {self.name}: {self._refusing(limit)}", db=self.name)
                 self._refused_ms[limit] = self._clock.monotonic_ms()
 
-    def problems(self) -> list[str]:
-        return [reason] if (reason := self._database.size_refused) else []
-
-    def hints(self) -> list[str]:
-        """A sentence for each limit that has refused something lately, or is about to."""
-        found = [self._refusing(limit) for limit in self._refused_ms if self.limits[limit] and self._has_refused(limit)]
+    def problems(self) -> list[Problem]:
+        """A database that is full, and a hint for each limit that has refused something lately, or is about to."""
+        hints = {
+            each: self._refusing(each) for each in self._refused_ms if self.limits[each] and self._has_refused(each)
+        }
         if (megabytes := self.limits[Limit.SIZE]) and not self._database.size_refused:
             percent = 100 * self._size_bytes // (megabytes * MIB)
             if percent >= LIMIT_SIZE_WARN_PERCENT:
-                found.append(f"it takes {percent} % of {Limit.SIZE} ({megabytes})")
-        return [f"database {self.name}: {each}" for each in found]
+                hints[Limit.SIZE] = f"it takes {percent} % of {Limit.SIZE} ({megabytes})"
+        found = [Problem(f"limit/{limit}", text, severity=Severity.HINT) for limit, text in hints.items()]
+        return [Problem("quota", reason), *found] if (reason := self._database.size_refused) else found
 
     def use(self) -> dict[Limit, float]:
         """In the unit of each limit."""

@@ -22,7 +22,9 @@ from pynori.config import Settings
 from pynori.errors import OperationFailed
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.services.backups.run import Node, Run, note_failure
@@ -33,7 +35,7 @@ from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey
 
 
-class Backups:
+class Backups(Service):
     """The backups of one node. Belongs to one event loop."""
 
     def __init__(self, databases: Databases, state: ClusterState, settings: Settings, clock: Clock) -> None:
@@ -57,14 +59,14 @@ class Backups:
         self._changed = asyncio.Event()
         self._tasks = Tasks()
 
-    def open(self) -> None:
+    async def open(self) -> None:
         self._started_ms = self._clock.monotonic_ms()
         self._state.listen(self._state_changed)
         self._state_changed({("records", key) for key in self._state.tables["records"]})
         self._tasks.start("backup schedules", self._watch())
         self._tasks.start("backup statuses", self._statuses.run())
 
-    async def close(self) -> None:
+    async def stop(self) -> None:
         """Start nothing more. The backups that run end with their databases."""
         await self._tasks.cancel()
         with contextlib.suppress(TimeoutError):
@@ -138,13 +140,13 @@ class Backups:
                 if isinstance(why := plans.get(task["TaskId"]), str):
                     yield record["DatabaseName"], task, why
 
-    def problems(self) -> list[str]:
-        """A line for each task that has failed or is late, on whichever node."""
-        found = [(name, why) for name, _, why in self.unusable()]
+    def problems(self) -> list[Problem]:
+        """One for each task that has failed or is late, on whichever node."""
+        found = [Problem(f"backup/{task['TaskId']}", why, database=name) for name, task, why in self.unusable()]
         for name, plan in self.plans():
             if error := self._error(plan, self.status(name, plan.id)):
-                found.append((name, f"the backup '{plan.name}' has failed: {error}"))
-        return [f"database {name}: {problem}" for name, problem in found]
+                found.append(Problem(f"backup/{plan.id}", f"the backup '{plan.name}' has failed: {error}").of(name))
+        return found
 
     def _error(self, plan: Plan, status: Status) -> str:
         long_ago = self._clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)

@@ -1,0 +1,42 @@
+"""What an operator has to know, as a value: `/health`, its view for a tenant and the metrics are made of these.
+
+Nothing is raised or cleared. A part of a database, or a service of the server, says in `problems()` what is wrong now.
+"""
+
+from __future__ import annotations
+
+from dataclasses import KW_ONLY, dataclass, replace
+from datetime import datetime
+from enum import StrEnum
+
+ALL_DATABASES = "*"  # as `Problem.database`: every tenant is told
+
+
+class Severity(StrEnum):
+    HINT = "hint"  # leaves the node's status as it is
+    ERROR = "error"  # the node is degraded
+    CRITICAL = "critical"  # the node is unhealthy
+
+
+@dataclass(frozen=True, slots=True)
+class Problem:
+    """One thing that does not work, or is worth a look."""
+
+    key: str  # "kind" or "kind/subject", such as "index/Orders"; the same for as long as the problem lasts
+    text: str  # the cause, without the name of the database
+    advice: str = ""  # what to do, as sentences
+    _: KW_ONLY
+    severity: Severity = Severity.ERROR
+    database: str | None = None  # None: it concerns the machine, and only operators are told
+    since: datetime | None = None  # None: the server fills in when it first saw the problem
+
+    @property
+    def kind(self) -> str:
+        return self.key.partition("/")[0]
+
+    def of(self, database: str) -> Problem:
+        return replace(self, database=database)
+
+    def __str__(self) -> str:
+        where = "" if self.database in (None, ALL_DATABASES) else f"database {self.database}: "
+        return f"{where}{self.text.removesuffix('.')}. {self.advice}" if self.advice else where + self.text
