@@ -68,17 +68,17 @@ def files_to_restore(destination: Destination, last: str = "") -> list[BackupFil
     ends = [(chain, file) for chain in found for file in chain.files if file.name == (name or chain.files[-1].name)]
     ends = [end for end in ends if not end[0].folder] or ends
     if not ends:
-        raise BackupDoesNotExist(f"{destination} holds no backup file '{name}'")
+        raise BackupDoesNotExist(f"{destination} contains no backup file '{name}'")
     if len(ends) > 1:
         newest = destination.address_of(ends[-1][0].folder)
-        raise InvalidArgument(f"{destination} holds {len(ends)} chains of backups. Name one, such as {newest}")
+        raise InvalidArgument(f"{destination} contains {len(ends)} backup chains. Name one, such as {newest}")
     return list(_Links(destination, ends[0][0]).back_from(ends[0][1]))[::-1]
 
 
 def _chains_at(destination: Destination) -> list[Chain]:
     found = names.chains(destination.files(depth=limits.BACKUP_SEARCH_DEPTH), foreign=True)
     if not found:
-        raise BackupDoesNotExist(f"There are no backup files in {destination}")
+        raise BackupDoesNotExist(f"there are no backup files in {destination}")
     return found
 
 
@@ -111,17 +111,19 @@ class _Links:
                 return None
             before = max((each for each in self._chain.files if each.is_ravendb and each < file), default=None)
             if before is None:
-                raise Corrupt(f"The chain is incomplete: no full backup comes before {address}")
+                raise Corrupt(f"the backup chain is incomplete: no full backup comes before {address}")
             return before
         summary = self.summary(file)
         if summary.is_full:
             return None
         before = self._by_name.get(summary.previous_name)
         if before is None:
-            raise Corrupt(f"The chain is incomplete: {summary.previous_name} is missing, which {address} continues")
+            raise Corrupt(
+                f"the backup chain is incomplete: {summary.previous_name} is missing, which {address} continues"
+            )
         found = self.summary(before)
         if before >= file or (found.id, found.key_mark) != (summary.previous_id, summary.key_mark):
-            raise Corrupt(f"The chain is broken: {before.name} is not the backup that {address} continues")
+            raise Corrupt(f"the backup chain is broken: {before.name} is not the backup that {address} continues")
         return before
 
     def point(self, file: BackupFile) -> RestorePoint:

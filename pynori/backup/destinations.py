@@ -29,7 +29,7 @@ def destination_at(address: str | Path) -> Destination:
         return Bucket(settings_at(text, os.environ))
     if "://" in text:
         scheme = text.partition("://")[0][:20]
-        raise InvalidArgument(f"Backups lie in a folder or at {BUCKET_PREFIX}BUCKET/FOLDER, not at {scheme}://")
+        raise InvalidArgument(f"a backup destination must be a folder or {BUCKET_PREFIX}BUCKET/FOLDER, got {scheme}://")
     return Folder(Path(text).expanduser())
 
 
@@ -106,7 +106,7 @@ def _failures(verb: str, path: Path) -> Iterator[None]:
     try:
         yield
     except FileExistsError as error:
-        raise StorageFailed(f"Cannot {verb} {path}: the file {error.filename} is in the way") from error
+        raise StorageFailed(f"cannot {verb} {path}: the file {error.filename} is in the way") from error
     except OSError as error:
         kind = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageFailed
-        raise kind(f"Cannot {verb} {path}: {error.strerror}") from error
+        raise kind(f"cannot {verb} {path}: {error.strerror}") from error

@@ -64,7 +64,7 @@ class Destination(ABC):
 def checked_name(name: str) -> str:
     """Raises: InvalidArgument when a name could lead out of its destination."""
     if name and ("\0" in name or any(part in ("", ".", "..") for part in name.split("/"))):
-        raise InvalidArgument(f"{name[:200]!r} is no path below a backup's destination")
+        raise InvalidArgument(f"a path must stay inside the backup destination, got {name[:200]!r}")
     return name
 
 

@@ -51,7 +51,7 @@ def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
     bucket, _, folder = address[len(BUCKET_PREFIX) :].partition("/")
     key, secret = environment.get("AWS_ACCESS_KEY_ID"), environment.get("AWS_SECRET_ACCESS_KEY")
     if not key or not secret or ":" in bucket:
-        raise InvalidArgument("A bucket takes its keys from the variables AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
+        raise InvalidArgument("credentials for a bucket must be set in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
     endpoint = next(filter(None, map(environment.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), "")
     return {
         "BucketName": bucket,
@@ -146,7 +146,7 @@ class Bucket(Destination):
                 future.set_result(request(key))
             except BaseException as error:  # a panic of the library is no Exception
                 # No cause is chained: a server's answer may repeat the keys.
-                message = f"Cannot {verb} {self.address_of(name)} at {self.endpoint}: {_why(error)}"
+                message = f"cannot {verb} {self.address_of(name)} at {self.endpoint}: {_why(error)}"
                 future.set_exception(StorageFailed(message))
 
         threads.start("bucket", run)
@@ -166,16 +166,18 @@ def _checked(given: Mapping[str, Any]) -> _Settings:
     except msgspec.ValidationError as error:
         raise InvalidArgument(f"S3Settings: {error}") from None
     if not settings.aws_access_key or not settings.aws_secret_key:
-        raise InvalidArgument("S3Settings need AwsAccessKey and AwsSecretKey: a backup never uses the machine's own")
+        raise InvalidArgument(
+            "S3Settings must have AwsAccessKey and AwsSecretKey; the machine's credentials are not used"
+        )
     if not re.fullmatch(r"[!-~]+", settings.aws_access_key + settings.aws_session_token):
         raise InvalidArgument("S3Settings: AwsAccessKey and AwsSessionToken must be ASCII without spaces")
     for field, value in (("BucketName", settings.bucket_name), ("AwsRegionName", settings.aws_region_name)):
         if not re.fullmatch(r"\w[\w.-]{0,254}", value, re.ASCII):
             raise InvalidArgument(f"S3Settings: {field} must be a name of letters, digits, '.', '-' and '_'")
     if not settings.remote_folder_name.isprintable():
-        raise InvalidArgument("S3Settings: RemoteFolderName holds a control character")
+        raise InvalidArgument("S3Settings: RemoteFolderName must not contain a control character")
     if settings.storage_class != "Standard":
-        raise InvalidArgument("S3Settings: the only StorageClass is Standard; a rule of the bucket can move files on")
+        raise InvalidArgument("S3Settings: StorageClass must be Standard. Use a lifecycle rule to move files later.")
     return settings
 
 
@@ -201,16 +203,16 @@ def _why(error: BaseException) -> str:
     text = str(error)
     if status := re.search(r"status code: (\d{3}[A-Za-z ]*)", text):
         code = re.search(r"<Code>(\w{1,60})</Code>", text)
-        return f"the server answers {status[1].strip()}" + (f" ({code[1]})" if code else "")
+        return f"the server responded with {status[1].strip()}" + (f" ({code[1]})" if code else "")
     causes = {
-        "ConnectionRefused": "the connection is refused",
-        "dns error": "the host's name is not known",
+        "ConnectionRefused": "the connection was refused",
+        "dns error": "the host name cannot be resolved",
         "InvalidCertificate": "the server's certificate is not trusted",
-        "TimedOut": "the server does not answer in time",
-        "redirect": "the bucket lies in another region",
-        "error sending request": "the connection fails",
+        "TimedOut": "the request timed out",
+        "redirect": "the bucket is in another region",
+        "error sending request": "the connection failed",
     }
-    return next((cause for word, cause in causes.items() if word in text), "the answer is not that of an S3 server")
+    return next((cause for word, cause in causes.items() if word in text), "the response is not a valid S3 response")
 
 
 class _Ranges(io.RawIOBase):
@@ -255,7 +257,7 @@ class _Upload:
     def add(self, data: memoryview) -> None:
         self._size_bytes += data.nbytes
         if self._size_bytes > limits.BUCKET_FILE_SIZE_BYTES_MAX:
-            raise StorageFailed(f"A file in a bucket holds at most {limits.BUCKET_FILE_SIZE_BYTES_MAX:,} bytes")
+            raise StorageFailed(f"a file in a bucket must have at most {limits.BUCKET_FILE_SIZE_BYTES_MAX:,} bytes")
         while not self._room.acquire(timeout=limits.BUCKET_CHECK_MS / 1_000):
             jobs.check()
             if self._request.done():

@@ -121,14 +121,14 @@ class FileReader:
         self._file, self._name = file, name
         end = file.seek(0, io.SEEK_END) - _TAIL.size
         if end < len(_START):
-            raise Corrupt(f"{name} is cut off")
+            raise Corrupt(f"{name} is truncated")
         file.seek(end)
         size_bytes, checksum = _TAIL.unpack(self._take(file, _TAIL.size))
         file.seek(max(0, end - size_bytes))
         self._text = self._take(file, size_bytes) if size_bytes < min(end, limits.BACKUP_PIECE_SIZE_BYTES_MAX) else b""
         if xxh3_64_of(self._text, VERSION) != checksum:
             self._check_start()
-            raise Corrupt(f"{name} is cut off, or damaged at its end")
+            raise Corrupt(f"{name} is truncated or damaged at its end")
         self._body_size_bytes = end - size_bytes - len(_START)
         try:
             self.summary = msgspec.json.decode(self._text, type=Summary)
@@ -139,7 +139,7 @@ class FileReader:
         self._file.seek(0)
         start = self._take(self._file, len(_START))
         if not start.startswith(MAGIC):
-            raise Corrupt(f"{self._name} does not begin as a backup of Pynori")
+            raise Corrupt(f"{self._name} is not a Pynori backup")
         if start != _START:
             raise StorageFailed(f"{self._name} has format {start[-1]}; this version of Pynori reads format {VERSION}")
 
@@ -156,13 +156,13 @@ class FileReader:
             piece, size_bytes, checksum = _HEAD.unpack(self._take(body, _HEAD.size))
             packed = self._take(body, size_bytes) if size_bytes <= limits.BACKUP_PIECE_SIZE_BYTES_MAX else b""
             if xxh3_64_of(packed, before ^ piece) != checksum or not 0 < piece <= Piece.END:
-                raise Corrupt(f"{self._name} is damaged behind byte {offset}")
+                raise Corrupt(f"{self._name} is damaged after byte {offset}")
             if piece == Piece.END:
                 break
             yield Piece(piece), packed
             before, offset = checksum, offset + _HEAD.size + size_bytes
         if unpack(packed, self._name) != self._text or body.read(1):
-            raise Corrupt(f"{self._name} is damaged: its summary does not belong to its content")
+            raise Corrupt(f"{self._name} is damaged: its summary does not match its content")
 
     def _take(self, file: IO[bytes], size_bytes: int) -> bytes:
         try:
@@ -170,7 +170,7 @@ class FileReader:
         except OSError as error:
             raise StorageFailed(f"{self._name} cannot be read: {error.strerror or error}") from error
         if len(taken) < size_bytes:
-            raise Corrupt(f"{self._name} is damaged or cut off")
+            raise Corrupt(f"{self._name} is damaged or truncated")
         return taken
 
 
@@ -182,7 +182,7 @@ def unpack(packed: bytes, name: str) -> bytes:
     except zstd.ZstdError as error:
         raise Corrupt(f"{name} is damaged: {error}") from None
     if not decompressor.eof:
-        raise Corrupt(f"{name} is damaged: a piece does not end")
+        raise Corrupt(f"{name} is damaged: a compressed block is incomplete")
     return plain
 
 

@@ -68,7 +68,7 @@ def write_piece(directory: Path, piece: bytes) -> None:
     """Append a piece to its file. Raises: Corrupt, OSError."""
     found = _PATH.match(piece)
     if found is None:
-        raise Corrupt("the snapshot names a file that no index has")
+        raise Corrupt("the snapshot contains an invalid index file name")
     path = directory / found[1].decode()
     path.parent.mkdir(0o700, parents=True, exist_ok=True)
     with path.open("ab") as file:

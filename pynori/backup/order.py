@@ -36,4 +36,4 @@ class RestoreOrder:
 
     def __post_init__(self) -> None:
         if self.in_the_clear and self.key is not None:
-            raise InvalidArgument("A database that is restored in the clear has no key; give only that of the backup")
+            raise InvalidArgument("a database that is restored unencrypted takes no key. Give only the backup key.")

@@ -64,7 +64,7 @@ class Restoration:
                 missing.remove(digest)
                 yield piece, packed
         if missing:
-            raise Corrupt(f"The chain is incomplete: no file has {len(missing)} of the blocks that {self._name} needs")
+            raise Corrupt(f"the backup chain is incomplete: {len(missing)} blocks that {self._name} needs are missing")
 
     def _pieces(self, check: Check) -> Iterator[tuple[Piece, bytes, str]]:
         for number, each in enumerate(self._files, 1):

@@ -36,14 +36,14 @@ class Schedule:
 
     def __post_init__(self) -> None:
         if not self.full and not self.incremental:
-            raise InvalidArgument("A backup task needs a 'FullBackupFrequency' or an 'IncrementalBackupFrequency'")
+            raise InvalidArgument("a backup task must have a 'FullBackupFrequency' or an 'IncrementalBackupFrequency'")
         for expression in filter(None, (self.full, self.incremental)):
             try:
                 _next_time(expression, self.zone, LONG_AGO)
             except (CronSimError, ValueError, StopIteration) as error:
                 raise InvalidArgument(
-                    f"{expression[:100]!r} is no cron expression: {str(error).lower() or 'its time never comes'}. "
-                    "The fields are minute, hour, day, month and weekday, as in '0 2 * * *'"
+                    f"{expression[:100]!r} is not a valid cron expression: {str(error).lower() or 'it never matches'}. "
+                    "The fields are minute, hour, day, month and weekday, as in '0 2 * * *'."
                 ) from None
 
     def due(self, last_full: datetime, last: datetime, now: datetime) -> Due:

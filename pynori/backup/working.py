@@ -25,7 +25,7 @@ async def in_own_thread(work: Callable[[Check], T], check: Check = go_on, nice: 
 
     def checked() -> None:
         if is_cancelled.is_set():
-            raise OperationCanceled("Nobody waits for the work any more")
+            raise OperationCanceled("the operation was cancelled")
         check()
 
     executor = ThreadPoolExecutor(1, "pynori-backup", stand_back, (nice,))

@@ -3,6 +3,10 @@
 Rows never change and are appended in etag order, so each piece of them is read from a snapshot of its own, and no
 checkpoint waits for the backup. Once it has caught up with the writers, one last snapshot gives the remaining rows and
 the bitmaps of all that are alive. That is the moment which the backup holds.
+
+Samples of rows tell whether a database still has the history that a backup holds. Files that somebody has put back from
+an older copy bring dead rows back, and give used etags to other rows. Two histories differ at their ends, so the
+samples are densest there.
 """
 
 from __future__ import annotations
@@ -17,9 +21,8 @@ from pynori_core.tools import backup_rows, backup_standing
 from pynori import limits
 from pynori.backup import names
 from pynori.backup.blocks import blocks_of, digest_of, digests_in
-from pynori.backup.files import FileWriter, Piece, Summary, mark_of
+from pynori.backup.files import FileWriter, Piece, Sample, Summary, mark_of
 from pynori.backup.index_images import image_pieces
-from pynori.backup.samples import fits_samples, take_samples
 from pynori.backup.source import Moment, Source
 from pynori.backup.working import Check, go_on
 from pynori.errors import with_our_errors
@@ -149,3 +152,25 @@ class Backup:
             raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
             database_key_mark=mark_of(source.key), blocks=b"".join(digests), samples=samples,
         )  # fmt: skip
+
+
+def take_samples(snapshot: DocumentSnapshot, last_etag: int, key: Key | None) -> tuple[Sample, ...]:
+    starts = {max(0, last_etag - 2**power) for power in range(last_etag.bit_length() + 1)}
+    return tuple(_sample(snapshot, after, last_etag, key) for after in sorted(starts))
+
+
+def fits_samples(snapshot: DocumentSnapshot, summary: Summary, key: Key | None) -> bool:
+    """Each sampled row is unchanged or has died, and no row before it has come back."""
+    for earlier in summary.samples:
+        found = _sample(snapshot, earlier.after, summary.last_etag, key)
+        if found.etag <= earlier.etag and found != earlier:
+            return False
+    return True
+
+
+def _sample(snapshot: DocumentSnapshot, after: int, last_etag: int, key: Key | None) -> Sample:
+    row = bytearray(backup_rows(snapshot, after, bytearray())[0])
+    _, count, etag, _ = backup_rows(snapshot, after, row)
+    if not count or etag > last_etag:
+        return Sample(after, last_etag + 1, b"")
+    return Sample(after, etag, digest_of(Piece.ROWS, bytes(row), key))

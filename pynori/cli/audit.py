@@ -13,9 +13,9 @@ from pynori.cli.terminal import end, show
 @click.command
 @click.argument("folder", type=click.Path(path_type=Path))
 def command(folder: Path) -> None:
-    """Verify that no line within an audit log was changed or removed.
+    """Verify that no line of an audit log was changed or removed.
 
-    FOLDER is the folder of the log, or the data directory that holds it.
+    FOLDER is the folder of the log, or the data directory that contains it.
     """
     from pynori.server.process.data_directory import AUDIT
     from pynori.server.security.audit import FILES, verify
@@ -26,8 +26,8 @@ def command(folder: Path) -> None:
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename} cannot be read: {error.strerror}")
     if not files:
-        end(exit_codes.NOT_FOUND, f"{folder} holds no audit log that this user can read")
+        end(exit_codes.NOT_FOUND, f"{folder} contains no audit log that this user can read")
     show(*problems)
     if problems:
-        end(exit_codes.PROBLEMS_FOUND, "the audit log is not whole")
-    show(f"The audit log is whole from {files[0].name} to {files[-1].name}.")
+        end(exit_codes.PROBLEMS_FOUND, "the audit log was changed or is incomplete")
+    show(f"The audit log is intact from {files[0].name} to {files[-1].name}.")

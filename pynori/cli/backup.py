@@ -12,7 +12,7 @@ import msgspec
 from pynori.backup.destinations import destination_at
 from pynori.backup.order import BackupOrder
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
-from pynori.cli.backup_tasks import WithTaskVerbs
+from pynori.cli.backup_tasks import WithSubcommands
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.place import database_at, ending_on_errors
 from pynori.cli.server import server_at, with_tls
@@ -21,11 +21,13 @@ from pynori.client.http import database_path, with_query
 from pynori.security.keys import key_in
 
 
-@click.command(cls=WithTaskVerbs)
+@click.command(cls=WithSubcommands)
 @click.argument("database")
 @click.argument("backups")
-@click.option("--incremental", is_flag=True, help="Continue the newest chain of this database there, if there is one.")
-@click.option("--snapshot", is_flag=True, help="Include the files of the indexes.")
+@click.option(
+    "--incremental", is_flag=True, help="Continue the database's newest backup chain in BACKUPS, if there is one."
+)
+@click.option("--snapshot", is_flag=True, help="Include the index files.")
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backup with this key.")
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the backup of an encrypted database.")
 @with_tls
@@ -33,15 +35,15 @@ from pynori.security.keys import key_in
 def command(
     database: str, backups: str, incremental: bool, snapshot: bool, backup_key_file: Path | None, in_the_clear: bool
 ) -> None:
-    """Back up DATABASE, an address or a folder, to the folder or bucket BACKUPS. Prints the name of the file.
+    """Back up DATABASE, a URL or a folder, to the folder or S3 bucket BACKUPS, and print the file name.
 
     \b
     pynori backup http://127.0.0.1:8080/Shop /var/backups/shop       the server writes to its own disk
-    pynori backup shop s3://backups/shop --incremental               a folder, also while a program uses it
+    pynori backup shop s3://backups/shop --incremental               a folder, even while it is in use
     pynori backup pynori-data/Databases/Shop backups --snapshot      a stopped server
     """
     if in_the_clear and backup_key_file:
-        raise click.UsageError("--in-the-clear and --backup-key-file contradict each other")
+        raise click.UsageError("--in-the-clear and --backup-key-file cannot be used together")
     with ending_on_errors():
         key = key_in(backup_key_file)
         order = BackupOrder(place_of(backups), incremental, snapshot, key.text() if key else "", in_the_clear)

@@ -24,7 +24,7 @@ KEY_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 def served_at(place: str) -> tuple[str, str] | None:
     """The server and the name in the address of a database; None: the place is a folder."""
     if re.match(r"[^/]+:[0-9]+/", place):
-        raise click.UsageError(f"Write an address with its scheme, {with_scheme(place)}, or a folder as ./{place}")
+        raise click.UsageError(f"a URL must have a scheme. Use {with_scheme(place)}, or ./{place} for a folder.")
     if "://" not in place:
         return None
     try:
@@ -32,7 +32,7 @@ def served_at(place: str) -> tuple[str, str] | None:
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     if not name:
-        raise click.UsageError(f"The address lacks the name of the database, as in {address}/Shop")
+        raise click.UsageError(f"the URL must include the name of the database, as in {address}/Shop")
     return str(address), name
 
 
@@ -51,7 +51,7 @@ def result_of(client: HttpClient, started: dict[str, Any], state_path: str, kill
     except KeyboardInterrupt:
         client.close()
         client.request("POST", with_query(kill_path, id=id))
-        end(exit_codes.INTERRUPTED, "The server was told to stop the operation")
+        end(exit_codes.INTERRUPTED, "interrupted; the server was asked to stop the operation")
     result: dict[str, Any] = state["Result"]
     if state["Status"] != "Completed":
         is_conflict = result.get("StatusCode") == errors.AlreadyExists.status

@@ -1,4 +1,4 @@
-"""The verbs of `pynori backup` about tasks: schedule, status, now, delay, disable, enable, unschedule."""
+"""The subcommands of `pynori backup` about tasks: schedule, status, now, delay, disable, enable, unschedule."""
 
 from __future__ import annotations
 
@@ -21,64 +21,64 @@ from pynori.security.keys import key_in
 SERVER_WIDE = "/admin/configuration/server-wide"
 ALL = "*"  # in the place of a database
 UNITS_MS = {"s": 1_000, "min": 60_000, "h": 3_600_000, "d": 86_400_000, "w": 604_800_000}
-TASK = click.option("--name", help="The name or the id of the task, if there are several.")
+TASK = click.option("--name", help="The name or id of the task, if there are several.")
 DATABASE = click.argument("database")
 
-verbs = click.Group()
+subcommands = click.Group()
 
 
-class WithTaskVerbs(click.Command):
-    """A command whose first argument may be one of the verbs here."""
+class WithSubcommands(click.Command):
+    """A command whose first argument may be one of the subcommands here."""
 
     def make_context(
         self, info_name: str | None, args: list[str], parent: click.Context | None = None, **extra: Any
     ) -> click.Context:
-        if args and args[0] in verbs.commands:
-            return verbs.commands[args[0]].make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
+        if args and args[0] in subcommands.commands:
+            return subcommands.commands[args[0]].make_context(f"{info_name} {args[0]}", args[1:], parent, **extra)
         return super().make_context(info_name, args, parent, **extra)
 
     def format_epilog(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Scheduled backups, as `pynori backup VERB`"):
-            formatter.write_dl([(name, verb.get_short_help_str(100)) for name, verb in verbs.commands.items()])
+        with formatter.section("Subcommands for scheduled backups"):
+            formatter.write_dl([(name, each.get_short_help_str(100)) for name, each in subcommands.commands.items()])
 
 
 def duration(text: str) -> str:
     """The wire's form of `90min` or `14d`."""
     found = re.fullmatch(r"([0-9]{1,8}) ?([a-z]+)", text.strip().lower())
     if found is None or found[2] not in UNITS_MS:
-        raise click.BadParameter(f"{text!r} is no duration: give a whole number with one of {', '.join(UNITS_MS)}")
+        raise click.BadParameter(f"a duration must be an integer with a unit ({', '.join(UNITS_MS)}), got {text!r}")
     return timespan_text(int(found[1]) * UNITS_MS[found[2]])
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @DATABASE
 @click.argument("backups")
-@click.option("--full", default="0 2 * * *", show_default=True, metavar="CRON", help="When to make full backups.")
-@click.option("--incremental", metavar="CRON", help="When to make incremental backups.")
-@click.option("--time-zone", default="UTC", show_default=True, help="The zone of both, such as Europe/Berlin.")
-@click.option("--keep-for", type=duration, help="How long each backup can be restored, such as 14d.")
+@click.option("--full", default="0 2 * * *", show_default=True, metavar="CRON", help="The schedule of full backups.")
+@click.option("--incremental", metavar="CRON", help="The schedule of incremental backups.")
+@click.option("--time-zone", default="UTC", show_default=True, help="The time zone, such as Europe/Berlin.")
+@click.option("--keep-for", type=duration, help="Keep backups for this duration, such as 14d.")
 @click.option("--keep-last", type=click.IntRange(1), help="Keep this many full backups with their incremental ones.")
-@click.option("--snapshot", is_flag=True, help="Full backups include the files of the indexes.")
+@click.option("--snapshot", is_flag=True, help="Include the index files in full backups.")
 @click.option("--backup-key-file", type=KEY_FILE, help="Encrypt the backups with this key.")
-@click.option("--node", help="The node that makes the backups while it can.")
-@click.option("--pin", is_flag=True, help="No other node takes over from --node.")
-@click.option("--name", default="Backup", show_default=True, help="The task's name. A task of this name is replaced.")
+@click.option("--node", help="The preferred node for the backups.")
+@click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
+@click.option("--name", default="Backup", show_default=True, help="The task to create or replace.")
 def schedule(
     url: str, database: str, backups: str, full: str, incremental: str | None, time_zone: str, keep_for: str | None,
     keep_last: int | None, snapshot: bool, backup_key_file: Path | None, node: str | None, pin: bool, name: str,
 ) -> None:  # fmt: skip
-    """Back up DATABASE regularly to BACKUPS, a folder of the server or a bucket.
+    """Back up DATABASE on a schedule to BACKUPS, a folder on the server or an S3 bucket.
 
     \b
     pynori backup schedule Shop /var/backups/shop --incremental '*/5 * * * *' --keep-for 14d
-    pynori backup schedule '*' s3://backups/all --full @daily --keep-last 7        every database, also later ones
+    pynori backup schedule '*' s3://backups/all --full @daily --keep-last 7        all databases, also future ones
     """
     url, database = _located(url, database)
     with ending_on_errors():
         key, place = key_in(backup_key_file), place_of(backups)
     if isinstance(place, dict) and place["AwsSessionToken"]:
-        say("AWS_SESSION_TOKEN is set: the task fails once these temporary keys expire")
+        say("AWS_SESSION_TOKEN is set: the task will fail when these temporary credentials expire")
     task = {
         "Name": name, "BackupType": "Snapshot" if snapshot else "Backup", "MentorNode": node, "PinToMentorNode": pin,
         "FullBackupFrequency": full, "IncrementalBackupFrequency": incremental, "TimeZone": time_zone,
@@ -102,11 +102,11 @@ def schedule(
         say("Its backups were encrypted, and the next ones will not be: --backup-key-file is missing")
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @click.argument("database", default=ALL)
 @AS_JSON
-@click.option("--check", is_flag=True, help="Exit with 7 unless each database has tasks that have all succeeded.")
+@click.option("--check", is_flag=True, help="Exit with 7 if a database has no task, or a task has not succeeded.")
 def status(url: str, database: str, as_json: bool, check: bool) -> None:
     """Show the last and the next backups of DATABASE, or of all databases."""
     url, database = _located(url, database)
@@ -122,13 +122,13 @@ def status(url: str, database: str, as_json: bool, check: bool) -> None:
         end(exit_codes.PROBLEMS_FOUND, "; ".join(missing))
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @DATABASE
 @TASK
 @click.option("--incremental", is_flag=True, help="Continue the task's chain, if it has one.")
 def now(url: str, database: str, name: str | None, incremental: bool) -> None:
-    """Run the task of DATABASE now, and wait for it."""
+    """Run the backup task of DATABASE now and wait for it."""
     url, database = _located(url, database, one=True)
     with server_at(url) as client:
         path, task_id = database_path(database, "/admin/backup/database"), _task(client, database, name)["TaskId"]
@@ -140,53 +140,53 @@ def now(url: str, database: str, name: str | None, incremental: bool) -> None:
         show(*result_of(client, started, *paths)["Messages"])
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @DATABASE
 @click.argument("time", type=duration)
 @TASK
 def delay(url: str, database: str, time: str, name: str | None) -> None:
-    """Stop the running backup of DATABASE, and start none for a TIME such as 2h."""
+    """Stop the running backup of DATABASE and postpone the task by TIME, such as 2h."""
     url, database = _located(url, database, one=True)
     with server_at(url) as client:
         task = _task(client, database, name)
         query = {"database": database, "taskId": task["TaskId"], "duration": time}
         client.call("POST", with_query("/admin/backup-task/delay", **query))
-    say(f"The task '{task['TaskName']}' waits for {time}")
+    say(f"The task '{task['TaskName']}' is postponed by {time}")
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @DATABASE
 @TASK
 def disable(url: str, database: str, name: str | None) -> None:
-    """Switch the task of DATABASE off."""
-    say(f"The task '{_change(url, database, name, 'POST', disable='true')}' is switched off")
+    """Disable the backup task of DATABASE."""
+    say(f"The task '{_change(url, database, name, 'POST', disable='true')}' is disabled")
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @DATABASE
 @TASK
 def enable(url: str, database: str, name: str | None) -> None:
-    """Switch the task of DATABASE on."""
-    say(f"The task '{_change(url, database, name, 'POST', disable='false')}' is switched on")
+    """Enable the backup task of DATABASE."""
+    say(f"The task '{_change(url, database, name, 'POST', disable='false')}' is enabled")
 
 
-@verbs.command()
+@subcommands.command()
 @URL
 @DATABASE
 @TASK
 def unschedule(url: str, database: str, name: str | None) -> None:
-    """Delete the task of DATABASE. Its backups stay."""
-    say(f"The task '{_change(url, database, name, 'DELETE')}' was deleted; its backups stay")
+    """Delete the backup task of DATABASE. Its backups are kept."""
+    say(f"The task '{_change(url, database, name, 'DELETE')}' was deleted; its backups are kept")
 
 
 def _located(url: str, database: str, one: bool = False) -> tuple[str, str]:
     """The server and the name, also when the database is given by its address."""
     url, database = served_at(database) or (url, database)
     if not database or (one and database == ALL):
-        raise click.UsageError("Name one database")
+        raise click.UsageError(f"DATABASE must be the name of one database, got {database!r}")
     return url, database
 
 
@@ -201,7 +201,7 @@ def _task(client: HttpClient, database: str, name: str | None) -> dict[str, Any]
     tasks = _tasks(client, database)
     found = [each for each in tasks if name in (None, each["TaskName"], str(each["TaskId"]))]
     if not tasks:
-        end(exit_codes.NOT_FOUND, f"{database} has no backup task. Define one: pynori backup schedule")
+        end(exit_codes.NOT_FOUND, f"{database} has no backup task. Create one with: pynori backup schedule")
     if len(found) != 1:
         known = ", ".join(f"'{each['TaskName']}' ({each['TaskId']})" for each in tasks)
         end(exit_codes.WRONG_USAGE if found else exit_codes.NOT_FOUND, f"--name must be one of {known}")
@@ -224,7 +224,7 @@ def _change(url: str, database: str, name: str | None, method: str, **query: str
 
 
 def _lines(database: str, task: dict[str, Any]) -> Iterator[str]:
-    where = f"on node {task['ResponsibleNode']['NodeTag']}" if task["TaskState"] == "Enabled" else "switched off"
+    where = f"on node {task['ResponsibleNode']['NodeTag']}" if task["TaskState"] == "Enabled" else "disabled"
     yield f"{database}: {task['TaskName']} ({task['TaskId']}), {where}{', encrypted' if task['IsEncrypted'] else ''}"
     for kind in ("Full", "Incremental"):
         expression, last = task[f"{kind}BackupFrequency"], task[f"Last{kind}Backup"]

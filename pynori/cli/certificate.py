@@ -29,18 +29,18 @@ CLEARANCES = {"user": "ValidUser", "operator": "Operator", "cluster-admin": "Clu
 PAGE_SIZE = 1_024
 PATH = click.Path(path_type=Path)
 FOLDER = click.argument("folder", type=PATH, default="certificates")
-HOSTS = click.option("--host", "hosts", multiple=True, help="A name or IP address of a node. Repeat it for each.")
+HOSTS = click.option("--host", "hosts", multiple=True, help="A host name or IP address of a node (repeatable).")
 PASSWORD = click.option("--password", help="The password of the file.")
 
 
 @click.group
 def command() -> None:
-    """Make certificates for a cluster, and manage those of its clients.
+    """Create TLS certificates for a cluster, and manage client certificates.
 
     \b
     pynori certificate create --host a.example.org --host b.example.org     all files for a cluster
     pynori certificate add shop --write Shop --read Prices                  a certificate for a program
-    pynori certificate replace new.pfx                                      a new one for all running nodes
+    pynori certificate replace new.pfx                                      a new certificate for all running nodes
     """
 
 
@@ -48,13 +48,13 @@ def command() -> None:
 @FOLDER
 @HOSTS
 def create(folder: Path, hosts: tuple[str, ...]) -> None:
-    """Make an authority, certificates and settings for a cluster. FOLDER is ./certificates by default."""
+    """Create a certificate authority, certificates and settings in FOLDER (default: ./certificates)."""
     with _working_on_files():
         from pynori.security.starter_set import StarterSet
 
         files = StarterSet(folder.absolute())
         files.create(_each(hosts))
-    say(f"Start a node:\n  pynori serve --settings {shlex.quote(str(files.settings))}\nReach it as its administrator:")
+    say(f"Start a node:\n  pynori serve --settings {shlex.quote(str(files.settings))}\nConnect as its administrator:")
     variables = {
         "PYNORI_URL": SERVER.secure(), variable_of("certificate"): files.admin,
         variable_of("authority"): files.authority,
@@ -66,13 +66,13 @@ def create(folder: Path, hosts: tuple[str, ...]) -> None:
 @FOLDER
 @HOSTS
 def renew(folder: Path, hosts: tuple[str, ...]) -> None:
-    """Renew the servers' certificate in a FOLDER that `create` has made. It keeps its hosts."""
+    """Renew the server certificate in a FOLDER made by `create`. Its hosts are kept."""
     with _working_on_files():
         from pynori.security.starter_set import StarterSet
 
         files = StarterSet(folder)
         new = files.renew(_each(hosts))
-    say(f"{files.server} is valid until {new.not_after:%Y-%m-%d}. A node that reads it hands it on to the others.")
+    say(f"{files.server} is valid until {new.not_after:%Y-%m-%d}. A node that loads it passes it to the others.")
 
 
 @command.command("show")
@@ -80,7 +80,7 @@ def renew(folder: Path, hosts: tuple[str, ...]) -> None:
 @PASSWORD
 @AS_JSON
 def show_file(file: Path, password: str | None, as_json: bool) -> None:
-    """Print the thumbprint, the hosts and the dates of the certificate in FILE."""
+    """Print the thumbprint, hosts and validity period of the certificate in FILE."""
     with _working_on_files():
         from pynori.security.certificates import load_certificates
 
@@ -101,28 +101,28 @@ def show_file(file: Path, password: str | None, as_json: bool) -> None:
 
 @command.command()
 @click.argument("file", type=PATH)
-@click.option("--key", type=PATH, help="The PEM file with the private key, when FILE does not hold it.")
+@click.option("--key", type=PATH, help="The PEM file with the private key, if FILE does not contain it.")
 @PASSWORD
 @URL
 def replace(url: str, file: Path, key: Path | None, password: str | None) -> None:
-    """Give all nodes the certificate in FILE, while they run."""
+    """Replace the certificate of all running nodes with the one in FILE."""
     with _working_on_files():
         from pynori.security.credentials import load_credential
 
         credential = load_credential(file, password, key)
     with server_at(url) as client:
         if not client.is_secure:
-            end(exit_codes.WRONG_USAGE, f"{client.url} has no TLS, so the private key is not sent there")
+            end(exit_codes.WRONG_USAGE, f"{client.url} does not use TLS, so the private key was not sent")
         path = with_query(f"{ROUTE}/replace-cluster-cert", replaceImmediately="true")
         client.call("POST", path, {"Certificate": base64.b64encode(credential.pfx()).decode("ascii")})
-    say(f"The nodes change to {credential.certificate.thumbprint}. One that is down follows when it is back.")
+    say(f"The nodes switch to {credential.certificate.thumbprint}. A node that is down switches when it is back.")
 
 
 @command.command("list")
 @AS_JSON
 @URL
 def list_clients(url: str, as_json: bool) -> None:
-    """List the certificates that a cluster knows."""
+    """List the certificates registered in a cluster."""
     with server_at(url) as client:
         found = _registered(client)
     if as_json:
@@ -137,11 +137,17 @@ def list_clients(url: str, as_json: bool) -> None:
 
 @command.command()
 @click.argument("name")
-@click.option("--read", multiple=True, metavar="DATABASE", help="It may read this database.")
-@click.option("--write", multiple=True, metavar="DATABASE", help="It may read and write this database.")
-@click.option("--admin", multiple=True, metavar="DATABASE", help="It administers this database.")
-@click.option("--clearance", type=click.Choice(list(CLEARANCES)), default="user", show_default=True)
-@click.option("--file", type=PATH, help="Register the certificate of this file, and make none. Its key is not sent.")
+@click.option("--read", multiple=True, metavar="DATABASE", help="Grant read access to this database.")
+@click.option("--write", multiple=True, metavar="DATABASE", help="Grant read and write access to this database.")
+@click.option("--admin", multiple=True, metavar="DATABASE", help="Grant admin access to this database.")
+@click.option(
+    "--clearance",
+    type=click.Choice(list(CLEARANCES)),
+    default="user",
+    show_default=True,
+    help="The security clearance.",
+)
+@click.option("--file", type=PATH, help="Register this existing certificate. Its key is not sent.")
 @PASSWORD
 @URL
 def add(
@@ -152,9 +158,9 @@ def add(
     accesses = (("Read", read), ("ReadWrite", write), ("Admin", admin))
     permissions = {database: access for access, databases in accesses for database in _each(databases)}
     if clearance == "user" and not permissions:
-        raise click.UsageError("Say what it may do: --read, --write or --admin with a database, or --clearance.")
+        raise click.UsageError("no permission given. Use --read, --write or --admin with a database, or --clearance.")
     if clearance != "user" and permissions:
-        raise click.UsageError(f"The clearance {clearance} reaches all databases; name none, or leave it out.")
+        raise click.UsageError(f"the clearance {clearance} covers all databases. Omit either it or the databases.")
     definition = {"Name": name, "SecurityClearance": CLEARANCES[clearance], "Permissions": permissions}
     with _working_on_files(), server_at(url) as client:
         if file is None:
@@ -186,7 +192,7 @@ def _generate(client: HttpClient, definition: dict[str, Any], password: str | No
 @click.argument("name")
 @URL
 def remove(url: str, name: str) -> None:
-    """Remove the client certificate with this NAME or thumbprint. Its connections end."""
+    """Remove the client certificate with this NAME or thumbprint, and close its connections."""
     thumbprint = "".join(filter(str.isalnum, name)).upper()  # programs show it with colons or spaces
     with server_at(url) as client:
         registered = _registered(client)
@@ -195,9 +201,9 @@ def remove(url: str, name: str) -> None:
         thumbprint = renewals.get(thumbprint, thumbprint)  # the audit log names the one that has connected
         found = [thumbprint] if thumbprint in known else [each for each in known if known[each] == name]
         if not found:
-            end(exit_codes.NOT_FOUND, f"no certificate is called '{name}'; see: pynori certificate list")
+            end(exit_codes.NOT_FOUND, f"no certificate is named '{name}'. See: pynori certificate list")
         if len(found) > 1:
-            end(exit_codes.CONFLICT, f"several certificates are called '{name}'; name one of {', '.join(found)}")
+            end(exit_codes.CONFLICT, f"several certificates are named '{name}'. Give one of {', '.join(found)}")
         client.request("DELETE", with_query(ROUTE, thumbprint=found[0]))
     say(f"{known[found[0]]} ({found[0]}) was removed")
 

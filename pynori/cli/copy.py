@@ -27,28 +27,28 @@ from pynori.security.keys import Key
 @key_option("--target-key-file", "Encrypt TARGET with this key.  [default: the key that opens SOURCE]")
 @click.option("--in-the-clear", is_flag=True, help="Do not encrypt the copy of an encrypted database.")
 def command(source: str, target: str, in_the_clear: bool) -> None:
-    """Copy the database SOURCE to TARGET, which is new or empty. Each is a folder or an address.
+    """Copy the database SOURCE to TARGET, which must be new or empty. Each is a folder or a URL.
 
     \b
     pynori copy shop http://127.0.0.1:8080/Shop          a folder to a server
     pynori copy http://127.0.0.1:8080/Shop shop-again    and back
 
-    Programs may go on using SOURCE. The copy is SOURCE as it is at the end of the copying.
+    SOURCE can stay in use. TARGET gets the state that SOURCE has when the copy ends.
     """
     if in_the_clear and given_key("--target-key-file"):
-        raise click.UsageError("--in-the-clear and --target-key-file contradict each other")
+        raise click.UsageError("--in-the-clear and --target-key-file cannot be used together")
 
     def target_key(_: Path) -> Key | None:
         if in_the_clear:
             return None
         key = given_key("--target-key-file") or key_of(Path(source))
         if key is None and isinstance(origin.backend, ServerBackend) and origin.backend.is_encrypted():
-            raise click.UsageError(f"{source} is encrypted; give --target-key-file or --in-the-clear")
+            raise click.UsageError(f"{source} is encrypted. Use --target-key-file or --in-the-clear.")
         return key
 
     with database_at(source) as origin, database_at(target, create=True, find_key=target_key) as copy:
         if read_parcel(copy.backend.parcel_after(0)).last_etag:
-            raise AlreadyExists(f"{target} has been written to already; copy to a new database")
+            raise AlreadyExists(f"{target} has already been written to. Copy to a new database.")
         try:
             _copy_items(origin.backend, copy.backend)
             index_count, refusals = _copy_indexes(origin.backend, copy.backend)

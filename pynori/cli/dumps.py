@@ -37,14 +37,14 @@ _OPTIONS = (
     click.option(
         "--folder",
         type=click.Path(file_okay=False, path_type=Path),
-        help="An embedded database, in the place of --database.",
+        help="The folder of an embedded database, instead of --database.",
     ),
     with_keys,
-    click.option("--only", help="Dumps: take only these types, such as Documents,Attachments,Indexes."),
+    click.option("--only", help="Dumps: include only these types, such as Documents,Attachments,Indexes."),
     click.option(
         "--script",
         type=click.Path(exists=True, dir_okay=False, path_type=Path),
-        help="Dumps: JavaScript that changes each document.",
+        help="Dumps: a JavaScript file that transforms each document.",
     ),
     click.option("--dump-key-file", type=KEY_FILE, help="Dumps: the key that encrypts the file."),
 )
@@ -76,7 +76,7 @@ def has_folder_key() -> bool:
 def refuse_options(given: Mapping[str, Any], names: Sequence[str], what: str) -> None:
     for name in names:
         if given.get(name):
-            raise click.UsageError(f"--{name.replace('_', '-')} does not apply to {what}.")
+            raise click.UsageError(f"--{name.replace('_', '-')} does not apply to {what}")
 
 
 @contextmanager
@@ -104,7 +104,7 @@ def options_json(given: Mapping[str, Any], collection: str | None) -> bytes:
     except InvalidArgument as error:
         raise click.UsageError(str(error)) from None
     except UnicodeDecodeError:
-        raise click.UsageError(f"{given['script']} is not UTF-8.") from None
+        raise click.UsageError(f"{given['script']} is not valid UTF-8") from None
     return msgspec.json.encode(options)
 
 
@@ -130,7 +130,7 @@ def show_sections(file: IO[bytes], options: bytes) -> None:
 
     with ending_on_errors():
         counts = check_dump(file, DumpOptions.from_json(options).key)
-    show("The dump is whole. Nothing was stored.", *(f"  {name}: {count:,}" for name, count in counts.items()))
+    show("The dump is intact. Nothing was stored.", *(f"  {name}: {count:,}" for name, count in counts.items()))
 
 
 class RemoteDump:

@@ -24,15 +24,15 @@ LABEL_SIZE = 11
 
 @click.command
 @click.argument("query")
-@click.option("--database", help="The database to ask. Without it, only the parsed query is shown.")
-@click.option("--parameter", "-p", multiple=True, metavar="NAME=JSON", help="The value of a parameter; repeatable.")
+@click.option("--database", help="The database to query. Without it, only the parsed query is shown.")
+@click.option("--parameter", "-p", multiple=True, metavar="NAME=JSON", help="A query parameter (repeatable).")
 @click.option("--page-size", default=25, show_default=True, help="The number of results to read.")
 @AS_JSON
 @URL
 def command(
     query: str, database: str | None, parameter: tuple[str, ...], page_size: int, as_json: bool, url: str
 ) -> None:
-    """Show the plan and the timings of a query.
+    """Show the query plan and timings of a query.
 
     \b
     pynori explain "from Orders where Freight > 100"                     only the parsed query
@@ -59,7 +59,7 @@ def parameters_of(words: tuple[str, ...]) -> dict[str, Any]:
     for word in words:
         name, equals, text = word.partition("=")
         if not equals or not name:
-            raise click.UsageError(f"A parameter is NAME=JSON, not '{word}'.")
+            raise click.UsageError(f"a parameter must be NAME=JSON, got '{word}'")
         try:
             found[name.removeprefix("$")] = msgspec.json.decode(text)
         except msgspec.DecodeError:
@@ -97,13 +97,13 @@ def lines(facts: Mapping[str, Any]) -> Iterator[str]:
     yield from _labelled("query", facts["query"].split("\n"))
     if "index" not in facts:
         return
-    yield from _labelled("way", [facts["index"]])
+    yield from _labelled("index", [facts["index"]])
     yield from _labelled("because", [each["Reason"] for each in facts["reasons"]])
     yield from _labelled("results", [f"{facts['results']:,} of {facts['total']:,}"])
-    yield from _labelled("up to date", ["no: the index is behind" if facts["stale"] else "yes"])
+    yield from _labelled("up to date", ["no: the index is stale" if facts["stale"] else "yes"])
     timings = facts["timings"] or {"DurationInMs": 0.0, "Timings": None}
     spans = list(_spans(timings.get("Timings") or {}, 0))
-    times = [f"{timings['DurationInMs']:.2f} ms in the server, {facts['round_trip_ms']:.2f} ms until it was here"]
+    times = [f"{timings['DurationInMs']:.2f} ms in the server, {facts['round_trip_ms']:.2f} ms round trip"]
     yield from _labelled("time", times + spans)
 
 

@@ -46,7 +46,7 @@ class _Document(msgspec.Struct):
     "--format",
     "form",
     type=click.Choice(["jsonl", "dump"], case_sensitive=False),
-    help="A dump is RavenDB's format, with indexes and configurations.  [default: dump for *.ravendbdump, else jsonl]",
+    help="A dump is in RavenDB's format and includes indexes.  [default: dump for *.ravendbdump, else jsonl]",
 )
 @click.option("--gzip", is_flag=True, help="Dumps: compress with gzip instead of zstd, for older versions of RavenDB.")
 @dumps.dump_options
@@ -55,7 +55,7 @@ def command(
     database: str | None, collection: str | None, output: Path | None, url: str, documents_only: bool = False,
     form: str | None = None, **given: Any,
 ) -> None:  # fmt: skip
-    """Write the documents of a database and what they carry, as JSON lines or as a dump of RavenDB.
+    """Export a database as JSON lines or as a RavenDB dump, with attachments, counters, time series and revisions.
 
     \b
     pynori export --database shop --output shop.jsonl
@@ -65,9 +65,9 @@ def command(
     dumps.check_target(database, given)
     is_dump = dumps.has_dump_name(output) if form is None else form == "dump"
     if not is_dump:
-        dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip"), "JSON lines; add --format dump")
+        dumps.refuse_options(given, (*dumps.DUMP_ONLY, "gzip"), "JSON lines. Add --format dump.")
     elif output is None and sys.stdout.isatty():
-        raise click.UsageError("A dump is binary; name a file with --output.")
+        raise click.UsageError("a dump is binary and cannot go to a terminal. Name a file with --output.")
     elif documents_only:
         dumps.refuse_options(given, ["only"], "--documents-only")
         given["only"] = "Documents"
@@ -78,7 +78,7 @@ def command(
             else:
                 summary = _write_lines(file, database, url, collection, documents_only, given)
     except BrokenFile as error:
-        end(exit_codes.FAILED, f"the server's answer has broken off: {error}")
+        end(exit_codes.FAILED, f"the server's response is incomplete: {error}")
     except BrokenPipeError:
         # The reader of the output has ended. Python would still flush to it, and fail again.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
@@ -86,7 +86,7 @@ def command(
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename or output or 'standard output'}: {error.strerror}")
     if is_dump:
-        dumps.report("The dump is written.", result)
+        dumps.report("The dump was written.", result)
     say(summary)
 
 
@@ -132,7 +132,7 @@ def _write_lines(
         count = write_lines(file, map(counted, lines))
     if conflicts and documents_only:
         say(f"Warning: --documents-only leaves out documents in conflict, and this database has {conflicts}.")
-    return f"{count - carried} documents exported" + (f", and {carried} lines of what they carry" if carried else "")
+    return f"{count - carried} documents exported" + (f", and {carried} lines of extensions" if carried else "")
 
 
 def _carries(statistics: dict[str, object]) -> bool:
@@ -153,10 +153,10 @@ def _everything(client: HttpClient, database: str, collection: str | None) -> It
     except RequestFailed as error:
         if not error.wire_name.endswith("RouteNotFoundException"):
             raise
-        say("This server gives only its documents, without conflicts and what documents carry; --format dump has all.")
+        say("This server exports only documents as JSON lines. For conflicts and extensions, use --format dump.")
         yield from _documents(client, database, collection)
     if begun:
-        raise BrokenFile("it ends within a line")
+        raise BrokenFile("it ends in the middle of a line")
 
 
 def _documents(client: HttpClient, database: str, collection: str | None) -> Iterator[bytes]:

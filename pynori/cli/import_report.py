@@ -62,7 +62,7 @@ class Report:
         except BrokenFile:
             if self.counts.rows:
                 self.summarize()
-                say("Mend the file and run the same command again: it does not double the stored rows.")
+                say("Fix the file and run the same command again; stored rows are not duplicated.")
             raise
 
     def begun(self) -> None:
@@ -96,7 +96,7 @@ class Report:
             self.note(line)
         if counts.rejected:
             self.note(f"All rejected rows are in {self._rejected_path}")
-            say("Mend them there and import that file, or mend them in the original and run the same command again.")
+            say("Fix them there and import that file, or fix them in the original and run the same command again.")
 
 
 class ProgressLines:
@@ -145,7 +145,7 @@ def _bar() -> Iterator[ShowProgress]:
 
 
 def _in_words(found: Description) -> str:
-    heading = {None: "", 0: "no heading"}.get(found.heading_line, f"heading in line {found.heading_line}")
+    heading = {None: "", 0: "no header"}.get(found.heading_line, f"header in line {found.heading_line}")
     named = {"separator": found.separator, "sheet": found.sheet, "rows at": found.rows_at}
     parts = [found.kind, found.compression, found.encoding, *(f"{what} {it}" for what, it in named.items() if it)]
     return "Reading " + ", ".join(filter(None, [*parts, heading]))

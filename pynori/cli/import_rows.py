@@ -53,14 +53,14 @@ def _import_options(function: Callable[..., None]) -> Callable[..., None]:
 
 @click.command
 @click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
-@click.option("--database", help="The database that gets the documents. Only --dry-run needs none.")
+@click.option("--database", help="The target database. Not needed with --dry-run.")
 @URL
-@click.option("--create", is_flag=True, help="Create the database, unless it exists.")
+@click.option("--create", is_flag=True, help="Create the database if it does not exist.")
 @click.option("--dry-run", is_flag=True, help="Show how the beginning of the file is read, and store nothing.")
 @_import_options
 @dumps.dump_options
 def command(file: Path, database: str | None, url: str, create: bool, dry_run: bool = False, **given: Any) -> None:
-    """Store the rows of a CSV, JSON or Excel file, or a dump of RavenDB. It may be compressed; - is standard input.
+    """Import a CSV, JSON or Excel file, or a RavenDB dump. FILE may be compressed; - is standard input.
 
     \b
     pynori import people.csv --collection People --dry-run
@@ -70,7 +70,7 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
     pynori import shop.ravendbdump --folder shop --create          into an embedded database
 
     \b
-    The import guesses what no option says. After an interruption, the same command goes on where it was.
+    The format is detected unless options set it. After an interruption, the same command resumes the import.
     Exit codes: 0 all rows are stored, 8 some were rejected, 3 no server, 5 no such database, 1 failed.
     """
     if not dry_run:
@@ -87,7 +87,7 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
             if options.rows_at is None and _is_dump(file, source):
                 for option in OPTIONS:
                     if given.get(option.field) and option.name != "collection":
-                        raise click.UsageError(f"--{option.name} does not apply to a dump.")
+                        raise click.UsageError(f"--{option.name} does not apply to a dump")
                 if dry_run:
                     dumps.show_sections(source.packed(), dumps.options_json(given, None))
                 else:
@@ -105,7 +105,7 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
     except OSError as error:
         end(exit_codes.FAILED, f"{error.filename or file}: {error.strerror}")
     except KeyboardInterrupt:
-        end(exit_codes.INTERRUPTED, "interrupted; the same command goes on from here")
+        end(exit_codes.INTERRUPTED, "interrupted. Run the same command to resume.")
 
 
 def _is_dump(file: Path, source: Source) -> bool:
@@ -127,7 +127,7 @@ def _import_dump(source: Source, database: str | None, url: str, create: bool, g
                 remote = dumps.RemoteDump(client, database)
                 remote.send(file, options)
                 result = remote.result()
-    dumps.report("The dump is imported.", result)
+    dumps.report("The dump was imported.", result)
 
 
 def _import_rows(
@@ -218,7 +218,7 @@ def _state_folder() -> Path:
     folder.mkdir(0o700, exist_ok=True)
     about = folder.lstat()
     if about.st_uid != os.getuid() or not stat.S_ISDIR(about.st_mode):
-        raise BrokenFile(f"{folder} belongs to somebody else; name a folder of your own in XDG_STATE_HOME")
+        raise BrokenFile(f"{folder} belongs to another user. Set XDG_STATE_HOME to a folder of your own.")
     return folder
 
 

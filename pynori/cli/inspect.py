@@ -30,7 +30,7 @@ VIEWS_WITH_ARGUMENT = {
 @click.argument("argument", required=False)
 @with_keys
 def command(directory: Path, view: str, argument: str | None) -> None:
-    """Print what the files of a closed database hold.
+    """Print the contents of a closed database's files.
 
     \b
     pynori inspect ./pynori-data/Databases/shop header

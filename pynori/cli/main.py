@@ -1,7 +1,7 @@
-"""The console script `pynori`: find the verb, import its module, run it.
+"""The console script `pynori`: find the subcommand, import its module, run it.
 
-The table of verbs has a line of help for each, so `pynori --help` imports only click. Under the name `norikv-server` or
-`Raven.Server`, the program is `pynori serve`.
+The table of subcommands has a line of help for each, so `pynori --help` imports only click. Under the name
+`norikv-server` or `Raven.Server`, the program is `pynori serve`.
 """
 
 from __future__ import annotations
@@ -13,34 +13,34 @@ from pathlib import Path
 
 import click
 
-# verb -> (module of pynori.cli, line of help), in the order of the help text
+# subcommand -> (module of pynori.cli, line of help), in the order of the help text
 VERBS: dict[str, tuple[str, str]] = {
     "serve": ("serve", "Run the server."),
-    "import": ("import_rows", "Store a CSV, JSON or Excel file, or a dump of RavenDB."),
-    "export": ("export", "Write a database as JSON lines, or as a dump of RavenDB."),
-    "query": ("query", "Answer a query as a table, JSON, CSV or Parquet."),
+    "import": ("import_rows", "Import a CSV, JSON or Excel file, or a RavenDB dump."),
+    "export": ("export", "Export a database as JSON lines or as a RavenDB dump."),
+    "query": ("query", "Run a query and output a table, JSON, CSV or Parquet."),
     "copy": ("copy", "Copy a database from a folder to a server, or back."),
-    "backup": ("backup", "Back up a database to a folder or a bucket, now or by a schedule."),
-    "restore": ("restore", "List backups, or make a new database of one."),
-    "explain": ("explain", "Show the plan and the timings of a query."),
+    "backup": ("backup", "Back up a database to a folder or an S3 bucket, now or on a schedule."),
+    "restore": ("restore", "List backups, or restore one as a new database."),
+    "explain": ("explain", "Show the query plan and timings of a query."),
     "cluster": ("cluster", "Show and change the nodes of a cluster."),
     "database": ("database", "Show and change databases, and the nodes that hold them."),
-    "certificate": ("certificate", "Make certificates for a cluster, and manage those of its clients."),
-    "key": ("key", "Make keys for encryption, and change a master key."),
+    "certificate": ("certificate", "Create TLS certificates for a cluster, and manage client certificates."),
+    "key": ("key", "Create encryption keys, and change a master key."),
     "check": ("check", "Verify the files of a closed database."),
-    "compact": ("compact", "Rewrite the files of a closed database without free space."),
-    "salvage": ("salvage", "Save the documents of a database that does not open."),
-    "inspect": ("inspect", "Print what the files of a closed database hold."),
+    "compact": ("compact", "Reclaim the free space in the files of a closed database."),
+    "salvage": ("salvage", "Recover the documents of a database that does not open."),
+    "inspect": ("inspect", "Print the contents of a closed database's files."),
     "audit": ("audit", "Verify the audit log of a server."),
     "routes": ("routes", "List the HTTP routes."),
     "options": ("options", "List the settings of the server."),
-    "version": ("version", "Print the versions of program, file format and protocol."),
+    "version": ("version", "Print the versions of Pynori, the protocol and Python."),
 }
 SERVER_LINKS = ("norikv-server", "raven.server")
 
 
-class Verbs(click.Group):
-    """The verbs of the table. A verb's module is imported when the verb runs, or shows its help."""
+class Subcommands(click.Group):
+    """The subcommands of the table. The module of one is imported when it runs, or shows its help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
         return list(VERBS)
@@ -57,15 +57,15 @@ class Verbs(click.Group):
         if args and args[0] not in VERBS:
             near = difflib.get_close_matches(args[0], VERBS, 1)
             hint = f" Did you mean '{near[0]}'?" if near else " See: pynori --help"
-            raise click.UsageError(f"There is no verb '{args[0]}'.{hint}")
+            raise click.UsageError(f"unknown subcommand '{args[0]}'.{hint}")
         return super().resolve_command(ctx, args)
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
-        with formatter.section("Verbs"):
+        with formatter.section("Subcommands"):
             formatter.write_dl([(verb, sentence) for verb, (_, sentence) in VERBS.items()])
 
 
-@click.command(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})
+@click.command(cls=Subcommands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})
 def cli() -> None:
     """Pynori, a distributed document database.
 

@@ -27,19 +27,21 @@ FORMULA_STARTS = ("=", "+", "-", "@", "\t", "\r")
 
 
 @click.command
-@click.argument("words", nargs=-1, metavar="[FOLDER_OR_ADDRESS] QUERY")
-@click.option("--database", help="The database on the server at --url, in the place of a folder or an address.")
+@click.argument("words", nargs=-1, metavar="[FOLDER_OR_URL] QUERY")
+@click.option("--database", help="The database on the server at --url, instead of a folder or a URL.")
 @URL
-@click.option("--parameter", "-p", "given", multiple=True, metavar="NAME=JSON", help="A parameter's value; repeatable.")
+@click.option("--parameter", "-p", "given", multiple=True, metavar="NAME=JSON", help="A query parameter (repeatable).")
 @AS_JSON
-@click.option("--csv", "as_csv", is_flag=True, help="Print CSV. Text that a spreadsheet would compute gets a ' first.")
-@click.option("--parquet", type=click.Path(dir_okay=False, path_type=Path), help="Write this file; needs pyarrow.")
+@click.option("--csv", "as_csv", is_flag=True, help="Print CSV. Strings that look like formulas are prefixed with '.")
+@click.option(
+    "--parquet", type=click.Path(dir_okay=False, path_type=Path), help="Write a Parquet file (needs pyarrow)."
+)
 @with_keys
 def command(
     words: tuple[str, ...], database: str | None, url: str, given: tuple[str, ...], as_json: bool, as_csv: bool,
     parquet: Path | None,
 ) -> None:  # fmt: skip
-    """Answer a query. Other programs may have the folder open.
+    """Run an RQL query. A folder may be open in other programs.
 
     \b
     pynori query shop 'from Products where price > $least' -p least=10
@@ -47,9 +49,9 @@ def command(
     pynori query --database Shop 'from Orders' --parquet orders.parquet
     """
     if len(words) != (2 if database is None else 1):
-        raise click.UsageError("Give a folder, an address or --database, and the query in quotes.")
+        raise click.UsageError("expected a folder, a URL or --database, and the query in quotes")
     if as_json + as_csv + (parquet is not None) > 1:
-        raise click.UsageError("Give one of --json, --csv and --parquet.")
+        raise click.UsageError("only one of --json, --csv and --parquet can be used")
     parameters = parameters_of(given)
     with database_at(words[0] if database is None else f"{with_scheme(url).rstrip('/')}/{database}") as opened:
         results = opened.query(words[-1], **parameters)

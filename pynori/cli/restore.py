@@ -30,21 +30,21 @@ TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)
 @click.command
 @click.argument("backups")
 @click.argument("target", required=False)
-@click.option("--before", help="Take the last backup before this local time: 10:42, '2026-03-09 10:42', or 09:42Z.")
-@click.option("--database", help="Take only backups of this database.")
-@click.option("--disable-tasks", is_flag=True, help="Switch off the ongoing tasks of the new database.")
+@click.option("--before", help="Use the last backup before this local time: 10:42, '2026-03-09 10:42', or 09:42Z.")
+@click.option("--database", help="Use only backups of this database.")
+@click.option("--disable-tasks", is_flag=True, help="Disable all ongoing tasks of the new database.")
 @click.option("--skip-indexes", is_flag=True, help="Leave out the indexes.")
-@click.option("--key-file", type=KEY_FILE, help="The key of the new database, and of the backup unless it has another.")
+@click.option("--key-file", type=KEY_FILE, help="The key of the new database, and by default of the backup.")
 @click.option("--backup-key-file", type=KEY_FILE, help="The key of the backup.")
-@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the new database, although its source was.")
-@click.option("--url", help="Without TARGET: list what this server finds at BACKUPS.")
+@click.option("--in-the-clear", is_flag=True, help="Do not encrypt the new database, even if its source was encrypted.")
+@click.option("--url", help="Without TARGET: list the backups that this server finds at BACKUPS.")
 @AS_JSON
 @with_tls
 def command(
     backups: str, target: str | None, before: str | None, database: str | None, key_file: Path | None,
     backup_key_file: Path | None, url: str | None, as_json: bool, **switches: bool,
 ) -> None:  # fmt: skip
-    """Make the new database TARGET, an address or a folder, of the newest backup in BACKUPS.
+    """Restore the newest backup in BACKUPS as the new database TARGET, a URL or a folder.
 
     BACKUPS is a folder, a bucket, or one file in either. Without TARGET the backups are listed.
 
@@ -54,7 +54,7 @@ def command(
     pynori restore s3://backups/shop shop-again
     """
     if target and url:
-        raise click.UsageError("To restore to a server, give TARGET as its address with the name: URL/NAME")
+        raise click.UsageError("--url only lists backups. To restore to a server, give TARGET as URL/NAME.")
     served = served_at(target) if target else None
     moment = None if before is None else moment_of(before, SystemClock().now())
     with ending_on_errors():
@@ -63,7 +63,7 @@ def command(
             _list(points, as_json)
             return
         if len(names := sorted({each.database_name for each in points})) > 1:
-            raise InvalidArgument(f"{backups} holds backups of {', '.join(names)}; choose one with --database")
+            raise InvalidArgument(f"{backups} contains backups of {', '.join(names)}. Choose one with --database.")
         point, key, backup_key = points[0], key_in(key_file), key_in(backup_key_file)
         order = RestoreOrder(destination_at(point.location), point.file_name, key, backup_key, **switches)
         say(f"Restoring {point.file_name}, made at {_shown(point.date_time)}")
@@ -72,7 +72,7 @@ def command(
         print_json(backup=point, result=result)
     say(f"Restored to {target}.")
     if result.get("LeftOut"):
-        end(exit_codes.PARTLY_DONE, "\n  ".join(["This was left out:", *result["LeftOut"]]))
+        end(exit_codes.PARTLY_DONE, "\n  ".join(["not restored:", *result["LeftOut"]]))
 
 
 def moment_of(text: str, now: datetime) -> datetime:
@@ -88,9 +88,11 @@ def moment_of(text: str, now: datetime) -> datetime:
             moment = datetime.combine(now.astimezone(moment.tzinfo).date(), moment.timetz())
         moment = moment.astimezone()
     except (ValueError, OverflowError) as error:
-        raise click.BadParameter(f"'{text}' is no time: {error}", param_hint="--before") from None
+        raise click.BadParameter(f"'{text}' is not a valid time: {error}", param_hint="--before") from None
     if moment > now:
-        raise click.BadParameter(f"{_shown(moment)} lies in the future; add the day or the zone", param_hint="--before")
+        raise click.BadParameter(
+            f"{_shown(moment)} is in the future. Add the date or time zone.", param_hint="--before"
+        )
     return moment
 
 
@@ -99,7 +101,7 @@ def _points(backups: str, url: str | None) -> list[RestorePoint]:
     if file := backup_file(backups):
         beside = _points(backups.removesuffix(file.name) or ".", url)
         if not (named := [each for each in beside if each.file_name.endswith(f"/{file.name}")]):
-            raise BackupDoesNotExist(f"There is no file {backups}")
+            raise BackupDoesNotExist(f"there is no file {backups}")
         return [min(named, key=lambda each: len(each.location))]
     if url is None:
         return restore_points(destination_at(backups))
@@ -114,12 +116,12 @@ def _chosen(points: list[RestorePoint], database: str | None, before: datetime |
     named = [each for each in points if database is None or each.database_name.lower() == database.lower()]
     if not named:
         there = ", ".join(sorted({each.database_name for each in points}))
-        raise BackupDoesNotExist(f"There are backups of {there}, and none of {database}")
+        raise BackupDoesNotExist(f"there are backups of {there}, but none of {database}")
     if before is None:
         return named
     if not (early := [each for each in named if UNKNOWN_TIME < each.date_time < before]):
         first = _shown(named[-1].date_time)
-        raise BackupDoesNotExist(f"No backup was made before {_shown(before)}; the first is from {first}")
+        raise BackupDoesNotExist(f"no backup was made before {_shown(before)}; the first is from {first}")
     return early
 
 

@@ -21,10 +21,10 @@ LOSSES_SHOWN_MAX = 40  # the rest is in the file of losses
 
 @click.command
 @DIRECTORY
-@click.option("--out", required=True, type=click.Path(path_type=Path), help="The file to write, or a folder.")
+@click.option("--out", required=True, type=click.Path(path_type=Path), help="The output file or folder.")
 @with_keys
 def command(directory: Path, out: Path) -> None:
-    """Save each document whose pages are intact, without writing to DIRECTORY.
+    """Recover every document whose pages are intact, without writing to DIRECTORY.
 
     \b
     pynori salvage ./pynori-data/Databases/shop --out shop.jsonl
@@ -32,13 +32,13 @@ def command(directory: Path, out: Path) -> None:
     pynori salvage ./pynori-data --out rescued/           the cluster's state and all databases
 
     \b
-    Up to three files stand beside FILE:
+    Up to three more files are written beside the output FILE:
     FILE.lost.txt            lists what is lost
     FILE.outdated.jsonl      has older versions of lost documents, and deleted ones
     FILE.state.jsonl         has values of the cluster's state
 
     \b
-    The files are written in the clear, also those of an encrypted database.
+    The files are not encrypted, even if the database is.
     Exit codes: 0 nothing is lost, 8 documents are lost, 1 the files cannot be read.
     """
     found = environments(directory)
@@ -82,9 +82,9 @@ def salvage(environment: Path, target: Path) -> bool:
         show(f"{environment}: and {len(losses) - LOSSES_SHOWN_MAX} more, in {beside(target, 'lost.txt')}")
     parts = [f"{count} documents in {target}" if count else "no documents"]
     parts += [f"{possible} of them may not be the newest"] if possible else []
-    parts += [f"{carried} lines of what they carry"] if carried else []
-    parts += [f"{outdated} outdated ones beside it"] if outdated else []
-    parts += [f"{values} values of the state beside it"] if values else []
+    parts += [f"{carried} lines of extensions"] if carried else []
+    parts += [f"{outdated} outdated versions in a separate file"] if outdated else []
+    parts += [f"{values} values of the cluster state in a separate file"] if values else []
     say(f"{environment}: " + ", ".join(parts) + ("" if losses or lines else "; nothing is lost"))
     return not losses and not lines
 

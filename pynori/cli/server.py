@@ -22,17 +22,17 @@ Verb = TypeVar("Verb", bound=Callable[..., Any])
 
 _TLS = "pynori.tls"  # the key of the options below in click's context
 _TLS_OPTIONS = {
-    "certificate": "The client certificate for an https address, as PEM or PFX.",
-    "certificate_key": "The PEM file with its private key, when it has one of its own.",
+    "certificate": "The client certificate for an https URL, as PEM or PFX.",
+    "certificate_key": "The private key of the client certificate, if it is in a separate PEM file.",
     "certificate_password": "The password of the client certificate.",
-    "authority": "The certificate of the server's issuer, when the system does not trust it.",
+    "authority": "The CA certificate of the server, if the system does not trust it.",
 }
 _URL = click.option(
     "--url",
     default=str(SERVER),
     envvar="PYNORI_URL",
     show_default=True,
-    help="The server to ask. Any node of a cluster will do.",
+    help="The URL of the server, or of any node of the cluster.",
 )
 
 
@@ -84,7 +84,7 @@ def _end_for(error: RequestFailed | ServerNotReachable) -> NoReturn:
     if isinstance(error.__cause__, HandshakeFailed):
         end(exit_codes.NOT_REACHABLE, str(error))
     if isinstance(error, ServerNotReachable):
-        end(exit_codes.NOT_REACHABLE, f"{error}. Is the server running? Start one: pynori serve")
+        end(exit_codes.NOT_REACHABLE, f"{error}. Is the server running? Start one with: pynori serve")
     if error.wire_name.endswith("DatabaseDoesNotExistException"):
         end(exit_codes.NOT_FOUND, str(error))
     code = {403: exit_codes.NOT_ALLOWED, 404: exit_codes.NOT_FOUND, 409: exit_codes.CONFLICT}.get(error.status)

@@ -17,7 +17,9 @@ def verified_imports(order: RestoreOrder, files: list[BackupFile], check: Check 
     for each in files:
         name = order.backups.address_of(each.path)
         if each.kind == "snapshot" or each.is_encrypted:
-            raise InvalidArgument(f"Only RavenDB reads {name}. Restore it there, and make a plain backup or an export")
+            raise InvalidArgument(
+                f"only RavenDB can read {name}. Restore it there and make an unencrypted backup or a dump."
+            )
         with order.backups.read(each.path) as file:
             try:
                 check_dump(file, check=check)

@@ -128,7 +128,7 @@ class ItemExport:
             yield element({"@metadata": {EXPORT_TYPE: "Attachment"}, "Hash": each.hash, "Size": each.size, "Tag": tag})
             yield from map(partial(read_chunk, self._snapshot, content), range(content.chunk_count))
         if metadata.export_type is not None:
-            self._result.leave_out(kind, f"'{EXPORT_TYPE}' of '{metadata.id}'", "a dump uses this name for itself")
+            self._result.leave_out(kind, f"'{EXPORT_TYPE}' of '{metadata.id}'", "this name is reserved in dumps")
         dropped = [name for name in (*self._unlisted, EXPORT_TYPE) if name.encode() in json]
         yield b"," + (with_metadata(json, dict.fromkeys(dropped)) if dropped else json)
 

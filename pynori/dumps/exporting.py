@@ -69,7 +69,7 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
     yield b'{"BuildVersion":%d' % BUILD_VERSION
     for kind, what in _DELETIONS_LEFT_OUT.items():
         if kind in options.types:
-            result.leave_out(kind, f"any deletions of {what}", "an export holds only those of documents")
+            result.leave_out(kind, f"any deletions of {what}", "an export contains only the tombstones of documents")
     sections = {
         "Docs": items.documents(),
         "RevisionDocuments": items.revisions(),

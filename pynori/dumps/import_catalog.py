@@ -13,10 +13,9 @@ from typing import Any
 
 from pynori import limits
 from pynori.dumps import legacy
-from pynori.dumps.catalog import CatalogTarget
+from pynori.dumps.catalog import BOOKKEEPING, CatalogTarget, is_set, option_of
 from pynori.dumps.elements import ExchangeValue, Identity, decoded
 from pynori.dumps.indexes import definition_of, without_analyzers
-from pynori.dumps.record_parts import BOOKKEEPING, is_set, option_of
 from pynori.dumps.writes import Writes
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.indexes.auto import AutoIndexDefinition
@@ -41,7 +40,7 @@ class CatalogImport:
         self._result.count(kind, 1, len(text))
         if self._held_bytes + len(text) > limits.DUMP_WAITING_SIZE_BYTES_MAX:
             limit = f"DUMP_WAITING_SIZE_BYTES_MAX ({limits.DUMP_WAITING_SIZE_BYTES_MAX})"
-            raise LimitExceeded(f"the record and the index definitions have more bytes than {limit}")
+            raise LimitExceeded(f"the record and the index definitions are larger than {limit}")
         self._held_bytes += len(text)
 
     def add_record(self, text: bytes) -> None:

@@ -65,7 +65,7 @@ class ContentImport:
                 found.append(replace(each, content_type=each.content_type or ""))
             else:
                 what = f"attachment '{each.name}' of '{metadata.id}'"
-                self._writes.result.leave_out(kind, what, "the dump does not hold its bytes")
+                self._writes.result.leave_out(kind, what, "the dump does not contain its content")
         return found
 
     def _is_stored(self, content: Content) -> bool:

@@ -79,13 +79,13 @@ def _paths(heading: Record | None) -> list[list[str]]:
     paths = [name.split(".") for name in names]
     for path, following in pairwise(sorted([*paths, ["@metadata", ""]])):
         if following[: len(path)] == path:
-            raise BrokenFile(f"the heading has '{'.'.join(path)[:100]}' twice, or as a value and as an object")
+            raise BrokenFile(f"the header has '{'.'.join(path)[:100]}' twice, or as a value and as an object")
     return paths
 
 
 def _document(paths: list[list[str]], record: Record, collection: str) -> tuple[str, bytes]:
     if record.problem or len(record.cells) != len(paths):
-        raise InvalidArgument(record.problem or f"it has {len(record.cells)} values, and the heading {len(paths)}")
+        raise InvalidArgument(record.problem or f"it has {len(record.cells)} values, but the header has {len(paths)}")
     document: dict[str, Any] = {}
     try:
         for path, cell in zip(paths, record.cells, strict=True):

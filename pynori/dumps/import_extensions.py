@@ -80,7 +80,7 @@ class ExtensionImport:
     def add_deleted_range(self, text: bytes) -> None:
         kind, deleted = "TimeSeriesDeletedRanges", decoded(text, DeletedRange)
         if self._has_segments:
-            raise InvalidArgument("it stands behind the entries, and would delete later ones")
+            raise InvalidArgument("it comes after the entries, and would delete later ones")
         if self._takes(kind, deleted.doc_id, 1, len(text), is_deletion=True):
             change = SeriesChange(deleted.doc_id, deleted.name, by_policy=True)
             change.delete(*bounds_of(deleted.low, deleted.high))

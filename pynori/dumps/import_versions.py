@@ -147,7 +147,7 @@ class VersionImport:
             revision = snapshot.revision(_vector_of(parts[-1]), True)
             return None if revision is None or revision.deleted else self._revision_removal(revision)
         if tombstone.type not in ("Attachment", "Counter") or not rest:
-            raise InvalidArgument(f"Pynori knows no such deletion of the type '{tombstone.type}'")
+            raise InvalidArgument(f"unsupported tombstone type '{tombstone.type}'")
         owner = snapshot.head(id)
         if owner is None or not self._writes.options.has_collection(owner.collection):
             return None

@@ -14,7 +14,7 @@ from pynori.indexes.auto import AutoField, AutoGroup, AutoIndexDefinition, count
 
 _AGGREGATIONS = ("None", "Count", "Sum")  # by their numbers in a dump
 _AUTO_VERSION = 72004
-_MADE_ANEW = "only plain automatic indexes travel in a dump; the next query makes this one anew"
+_MADE_ANEW = "a dump contains only simple automatic indexes; the next query creates this one again"
 
 
 class _Index(Element):

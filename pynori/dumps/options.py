@@ -82,7 +82,7 @@ class DumpOptions:
         if given.max_read_ops_per_second is not None and given.max_read_ops_per_second < 1:
             raise InvalidArgument("'MaxReadOpsPerSecond' must be 1 or more")
         if any(len(name.encode()) > limits.ID_SIZE_BYTES_MAX for name in given.collections or ()):
-            raise InvalidArgument(f"a name in 'Collections' has at most {limits.ID_SIZE_BYTES_MAX} bytes")
+            raise InvalidArgument(f"a name in 'Collections' must have at most {limits.ID_SIZE_BYTES_MAX} bytes")
         parts = given.operate_on_database_record_types
         parts = given.operate_on_database_record_type if parts is None else parts
         return cls(
@@ -119,7 +119,7 @@ def types_of(names: str | Iterable[str]) -> frozenset[str]:
     words = [word for word in _words(names) if word.lower() not in ("none", "unknown")]
     for word in words:
         if word.lower() not in _TYPE_NAMES:
-            raise InvalidArgument(f"a dump has no type '{word[:40]}'; it has {', '.join(sorted(TYPES))}")
+            raise InvalidArgument(f"unknown dump item type '{word[:40]}'; expected one of {', '.join(sorted(TYPES))}")
     return frozenset(_TYPE_NAMES[word.lower()] for word in words)
 
 

@@ -61,7 +61,7 @@ def open_dump(file: IO[bytes], key: Key | None, on_piece: Callable[[], None] = l
 
 def _decrypted(file: IO[bytes], key: Key | None) -> IO[bytes]:
     if key is None:
-        raise BrokenFile("this file is encrypted; give its key")
+        raise BrokenFile("this file is encrypted, and no key was given")
     try:
         plain = read_sealed(file, key, "the dump")
         plain.peek(1)
@@ -161,7 +161,7 @@ class DumpReader:
 
     def _cut_short(self) -> BrokenFile:
         size_bytes = self._passed_bytes + len(self._text)
-        return BrokenFile(f"the dump is cut short: it ends in '{self._section}', after {size_bytes:,} unpacked bytes")
+        return BrokenFile(f"the dump is truncated: it ends in '{self._section}', after {size_bytes:,} unpacked bytes")
 
     def _skip_blanks(self) -> bool:
         """False: the file has ended."""
@@ -193,7 +193,7 @@ class DumpReader:
 
     def _object(self) -> bytes:
         if self._peek() != b"{":
-            raise self.damaged("an element is no object")
+            raise self.damaged("an element is not an object")
         while (end := object_end(self._text, self._offset)) < 0:
             if len(self._text) - self._offset >= limits.DUMP_ELEMENT_SIZE_BYTES_MAX:
                 limit = f"DUMP_ELEMENT_SIZE_BYTES_MAX ({limits.DUMP_ELEMENT_SIZE_BYTES_MAX})"
@@ -209,7 +209,7 @@ class DumpReader:
             if self._section == "TimeSeries":
                 size_bytes = decoded(text, SegmentHead).size
                 if size_bytes > limits.DUMP_SEGMENT_SIZE_BYTES_MAX:
-                    raise self.damaged(f"no segment has {size_bytes:,} bytes")
+                    raise self.damaged(f"{size_bytes:,} bytes is not a valid segment size")
                 self.raw = self._bytes(size_bytes)
             elif self._section in ("Docs", "RevisionDocuments") and _announces_content(text):
                 self.content = decoded(text, ListedAttachment).content
@@ -232,7 +232,7 @@ class DumpReader:
             hasher.update(piece)
             yield piece
         if hasher.digest() != content.digest:
-            raise self.damaged(f"the bytes of an attachment do not have their hash {content.hash}")
+            raise self.damaged(f"the content of an attachment does not match its hash {content.hash}")
 
 
 def _announces_content(text: bytes) -> bool:
@@ -244,10 +244,10 @@ def _what_else(start: bytes) -> str:
     if not start.strip():
         return "the file is empty"
     if b'{"BuildVersion"'.startswith(start):
-        return "the dump is cut short at its very beginning"
+        return "the dump is truncated at its beginning"
     if start.startswith(b"PK\x03\x04"):
-        return "this is a zip file, not a dump. If it is a snapshot of RavenDB, restore it there and export it"
+        return "this is a zip file, not a dump. If it is a RavenDB snapshot, restore it there and export it."
     refuse_binary(start)
     if re.search(rb"[\x01-\x08\x0e-\x1d]", start[:_TOKEN_SIZE_BYTES_MAX]):
-        return "this is no dump, or RavenDB has encrypted it. Export it there without an EncryptionKey"
-    return "this is no dump of RavenDB. Import CSV and JSON files as rows, with pynori import or the route /import"
+        return "this is not a dump, or RavenDB has encrypted it. Export it there without an EncryptionKey."
+    return "this is not a RavenDB dump. For CSV and JSON files, use pynori import or the route /import."

@@ -78,7 +78,7 @@ class DumpResult:
         counts.errored_count += 1
         sentence = f"{what}: {why}"[:_SENTENCE_LENGTH_MAX].encode(errors="replace").decode()
         if counts.errored_count > limits.DUMP_LEFT_OUT_LISTED_MAX:
-            sentence = f"more of {kind} than DUMP_LEFT_OUT_LISTED_MAX ({limits.DUMP_LEFT_OUT_LISTED_MAX})"
+            sentence = f"more {kind} items than DUMP_LEFT_OUT_LISTED_MAX ({limits.DUMP_LEFT_OUT_LISTED_MAX})"
         if sentence not in self.left_out:
             self.left_out.append(sentence)
             self._say("WARNING", f"Left out {sentence}")

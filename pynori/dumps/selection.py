@@ -82,4 +82,4 @@ def _with_identity(json: bytes, told: Metadata) -> bytes:
     try:
         return with_metadata(json, owned)
     except msgspec.DecodeError as error:
-        raise JavaScriptError(f"the transform script has made no document of '{told.id}': {error}") from None
+        raise JavaScriptError(f"the transform script produced an invalid document for '{told.id}': {error}") from None

@@ -59,11 +59,11 @@ def back_up(held: Held, directory: Path, key: Key | None, asked: bytes) -> Summa
 
 def _state_of(data: Path, key: Key | None) -> Store:
     if not (data / "System").is_dir():
-        raise OperationFailed(f"{data} lacks the folder System, which has the record of the database")
+        raise OperationFailed(f"{data} has no folder System, which contains the database record")
     try:
         return Store.open(data / "System", key)
     except Busy as error:
-        raise DatabaseInUse(f"A server is running on {data}; give the address of the database") from error
+        raise DatabaseInUse(f"a server is running on {data}. Give the URL of the database instead.") from error
 
 
 class _FolderSource(Source):
@@ -101,7 +101,7 @@ class _StoppedSource(_FolderSource):
             group, applied = group_id(self._record), self._held.store.position(POSITION)
             kept = (read_transaction(each) for _, each in agreed.scan(TRANSACTIONS, f"{group}/"))
             if RESTORING_ON in self._record or any(each.index > applied for each in kept):
-                raise OperationFailed(f"The server has work on {self.name} to finish; start it first")
+                raise OperationFailed(f"the server has unfinished work on {self.name}. Start it first.")
             identities = {name.decode(): int(last) for name, last in agreed.scan("identities", f"{self.name.lower()}/")}
             yield Moment(
                 snapshot, SystemClock().now(), backed_up(complete(self._record)), identities,

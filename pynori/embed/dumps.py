@@ -70,7 +70,9 @@ class OpenFolder:
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
         if data_directory_of(self._directory) is not None:
             what = "the record, identities and compare-exchange values"
-            result.leave_out("DatabaseRecord", what, "the server of this folder keeps them; export through it")
+            result.leave_out(
+                "DatabaseRecord", what, "they are stored by this folder's server; export through the server"
+            )
         catalog = Catalog(*self._definitions.index_tables(self.database.name))
         with closing(self.database.snapshot()) as snapshot:
             yield from export_pieces(self.database, snapshot, catalog, options, result)
@@ -84,7 +86,7 @@ def opened_folder(directory: Path, create: bool, key: Key | None = None) -> Iter
         try:
             yield OpenFolder(thread, opened, directory.resolve(), create, key)
         except DatabaseInUse as error:
-            raise DatabaseInUse(f"A program has {directory} open; end it first") from error
+            raise DatabaseInUse(f"another program has {directory} open. Stop it first.") from error
         except EngineError as error:
             raise from_engine(error) from error
         finally:

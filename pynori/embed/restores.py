@@ -29,11 +29,11 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
     """Returns the result as a server gives it; `LeftOut` lists what a folder has no place for. Also raises OSError."""
     directory = directory.resolve()
     if directory.exists() and (not directory.is_dir() or any(directory.iterdir())):
-        raise AlreadyExists(f"{directory} exists already; restore to a new folder")
+        raise AlreadyExists(f"{directory} already exists. Restore to a new folder.")
     if directory.is_mount():
-        raise InvalidArgument(f"{directory} is a mount point; restore to a folder inside it")
+        raise InvalidArgument(f"{directory} is a mount point. Restore to a folder inside it.")
     if data_directory_of(directory) is not None:
-        raise InvalidArgument(f"{directory} lies among the databases of a server; start it, and restore to its address")
+        raise InvalidArgument(f"{directory} is in a server's data directory. Start the server and restore to its URL.")
     files = files_to_restore(order.backups, order.last_file)
     if files[0].is_ravendb:
         return _import(order, files, directory)
@@ -65,7 +65,7 @@ def _building(directory: Path) -> Iterator[Path]:
     hidden = directory.with_name(f".restoring-{directory.name}")
     hidden.mkdir(0o700, parents=True, exist_ok=True)
     if (lock := FileLock.take(hidden)) is None:
-        raise AlreadyExists(f"Another process is restoring to {directory}")
+        raise AlreadyExists(f"another process is restoring to {directory}")
     try:
         for left in hidden.iterdir():
             shutil.rmtree(left)

@@ -38,11 +38,11 @@ def guess_encoding(sample: bytes, first_line: int = 1) -> str:
     if odd := _NOT_WESTERN.search(text):
         line = first_line + text.count("\n", 0, odd.start())
         raise BrokenFile(
-            f"line {line} is not UTF-8, and {excerpt(odd[0])} does not look like Windows-1252. Which encoding is it? "
-            "Name it with --encoding, such as windows-1250, windows-1251, mac-roman, cp850 or shift-jis"
+            f"line {line} is not UTF-8, and {excerpt(odd[0])} does not look like Windows-1252. "
+            "Set --encoding, such as windows-1250, windows-1251, mac-roman, cp850 or shift-jis."
         )
     if good_count:  # a few characters are UTF-8, which Windows-1252 would garble
-        raise BrokenFile("the file mixes UTF-8 with another encoding. Which one shall be read? Name it with --encoding")
+        raise BrokenFile("the file mixes UTF-8 with another encoding. Choose one with --encoding.")
     return WESTERN
 
 

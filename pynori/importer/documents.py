@@ -1,19 +1,23 @@
-"""From a row to its document: collection, id and body."""
+"""From a row to its document: collection, id and body, or the reason why the row is not a JSON object.
+
+Wrappers of MongoDB's extended JSON, such as {"$numberInt": "7"}, become plain values. One without a plain counterpart
+($binary, $regularExpression, $timestamp) stays as it is, and so does a wrong one.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Container
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import msgspec
 
 from pynori import limits
 from pynori.documents.numbers import id_prefix
-from pynori.importer.objects.extended import WRAPPER, without_wrappers
-from pynori.importer.objects.faults import explain, with_nulls
 from pynori.importer.options import ImportOptions
 from pynori.importer.rows import Row, excerpt
+from pynori.runtime.clock import wire_time
 
 Members = dict[str, msgspec.Raw]
 
@@ -96,10 +100,10 @@ class DocumentMaker:
             metadata.pop("@id", None)
             collection = _id_text(metadata.get("@collection"))
             if not collection:
-                raise Rejected("no collection: its @metadata names none, and --collection is not given")
+                raise Rejected("no collection: its @metadata has no @collection, and --collection is not given")
             id = self._id_from_field(members.get(self._id_name), id_prefix(collection))
             if not id and options.collection is None:
-                raise Rejected("no id: its @metadata holds no @id, and --id-field is not given")
+                raise Rejected("no id: its @metadata has no @id, and --id-field is not given")
         members["@metadata"] = msgspec.Raw(_encode(metadata))
         return id
 
@@ -112,9 +116,9 @@ class DocumentMaker:
         elif not field:
             raise Rejected(f"no field {name} for the id")
         elif not (value := _id_text(field)):
-            raise Rejected(f"the id field {name} holds neither text nor a number")
+            raise Rejected(f"the id field {name} must be a non-empty string or a number")
         if _CONTROL.search(value):
-            raise Rejected(f"the id {excerpt(value)} holds a control character")
+            raise Rejected(f"the id {excerpt(value)} contains a control character")
         return value if "/" in value else prefix + value
 
 
@@ -140,4 +144,79 @@ def _check_id(id: str) -> None:
     if len(id.encode()) > limits.ID_SIZE_BYTES_MAX:
         raise Rejected(f"the id is longer than ID_SIZE_BYTES_MAX = {limits.ID_SIZE_BYTES_MAX} bytes")
     if id.endswith(("/", "|")):
-        raise Rejected(f"the id {excerpt(id)} ends with '/' or '|', for which the server makes new ids")
+        raise Rejected(f"the id {excerpt(id)} ends with '/' or '|', which would make the server generate an id")
+
+
+WRAPPER = re.compile(rb'"\$(?:oid|date|number(?:Int|Long|Double|Decimal)|uuid|symbol|undefined)"\s*:')
+_NUMBER = re.compile(r"-?(0|[1-9][0-9]*)(\.[0-9]+)?([eE][+-]?[0-9]+)?")
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+_decode = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode())).decode
+
+
+def without_wrappers(text: bytes) -> bytes:
+    """A JSON object with plain values. Numbers keep their digits. Raises: msgspec.DecodeError, RecursionError."""
+    return msgspec.json.encode({name: _plain(value) for name, value in _decode(text).items()})
+
+
+def _plain(value: Any) -> Any:
+    if type(value) is list:
+        return [_plain(each) for each in value]
+    if type(value) is not dict:
+        return value
+    if len(value) == 1:
+        match next(iter(value.items())):
+            case "$oid" | "$uuid" | "$symbol", str(text):
+                return text
+            case "$numberInt" | "$numberLong" | "$numberDouble" | "$numberDecimal", str(text):
+                # NaN and Infinity become strings, which is how RavenDB's clients store them.
+                return msgspec.Raw(text.encode()) if _NUMBER.fullmatch(text) else text
+            case "$date", moment:
+                return _moment(moment) or value
+            case "$undefined", True:
+                return None
+    return {name: _plain(each) for name, each in value.items()}
+
+
+def _moment(value: Any) -> str | None:
+    try:
+        if isinstance(value, str):
+            moment = datetime.fromisoformat(value)
+            return wire_time(moment if moment.tzinfo else moment.replace(tzinfo=UTC))
+        milliseconds = int(value["$numberLong"] if isinstance(value, dict) else value)
+        return wire_time(_EPOCH + timedelta(milliseconds=milliseconds))
+    except (ValueError, TypeError, KeyError, OverflowError):
+        return None
+
+
+_STRING = rb'"[^"\\]*(?:\\.[^"\\]*)*(?:"|\\?\Z)'
+_STRINGS = re.compile(_STRING, re.DOTALL)
+_WORDS = re.compile(_STRING + rb"|(-?\b[A-Za-z]+\b)", re.DOTALL)
+# Patterns for the text outside of strings. {} stands for the match.
+_FAULTS = (
+    (r"^\s*(//|/\*|#)", "JSON allows no comments"),
+    (r"^\s*\[", "the row is an array"),
+    (r"^\s*[^{\s]", "the row does not begin with a brace"),
+    ("['\u201c\u201d\u201e]", "JSON needs straight double quotes, not {}"),
+    (r"-?\b(NaN|nan|Infinity|inf|None|undefined)\b", "JSON has no {0}; --null={0} stores null for it"),
+    (r"\b(True|False|TRUE|FALSE|NULL|Null)\b", "{} must be in lower case"),
+    (r"\b(ObjectId|ISODate|NumberLong)\b", "{} belongs to MongoDB's shell; use mongoexport"),
+    (r"//|/\*", "JSON allows no comments"),
+    (r",\s*[}\]]", "JSON allows no comma before a closing bracket"),
+    ("\xa0", "there is a no-break space between the values"),
+)
+
+
+def explain(text: bytes, error: Exception) -> str:
+    """The reason for rejecting a row that the parser has refused with `error`."""
+    outside = _STRINGS.sub(b'""', text).decode(errors="replace")
+    for pattern, reason in _FAULTS:
+        if found := re.search(pattern, outside):
+            return "not a JSON object: " + reason.format(found[0])
+    if any(min(string) < 0x20 for string in _STRINGS.findall(text)):
+        return "not a JSON object: a string contains a raw tab, line break or control character; write it as \\t or \\n"
+    return f"not a JSON object: {error}"
+
+
+def with_nulls(text: bytes, words: Container[str]) -> bytes:
+    """The text with null for each of these words that stands outside of a string."""
+    return _WORDS.sub(lambda match: b"null" if match[1] and match[1].decode() in words else match[0], text)

@@ -114,6 +114,6 @@ class Ledger:
                 marks, ids = _decode_block(self._cover.show(line))
             except (msgspec.DecodeError, UnicodeDecodeError):
                 if offset < size_bytes:
-                    raise BrokenFile("the ids that an earlier run has noted are damaged; use --start-over") from None
+                    raise BrokenFile("the record of ids from an earlier run is damaged. Use --start-over.") from None
                 return
             yield offset, marks, ids

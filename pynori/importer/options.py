@@ -55,7 +55,7 @@ class Option:
 def _one_of(choices: Mapping[str, Any]) -> Callable[[str], Any]:
     def parse(text: str) -> Any:
         if text.lower() not in choices:
-            raise ValueError("allowed are " + ", ".join(f"'{choice}'" for choice in choices if choice))
+            raise ValueError("expected one of " + ", ".join(f"'{choice}'" for choice in choices if choice))
         return choices[text.lower()]
 
     return parse
@@ -71,27 +71,27 @@ def _encoding(text: str) -> str:
             raise LookupError(name)
         "a".encode(name)
     except (LookupError, UnicodeError):
-        raise ValueError("name an encoding such as utf-8, utf-16, windows-1252 or shift-jis") from None
+        raise ValueError("expected an encoding such as utf-8, utf-16, windows-1252 or shift-jis") from None
     return name
 
 
 def _separator(text: str) -> str:
     separator = "\t" if text == "\\t" else SEPARATOR_NAMES.get(text.lower(), text)
     if len(separator) != 1 or separator in "\"'\r\n":
-        raise ValueError("allowed is one character other than a quote, or " + ", ".join(SEPARATOR_NAMES))
+        raise ValueError("expected one character other than a quote, or " + ", ".join(SEPARATOR_NAMES))
     return separator
 
 
 def _line(text: str) -> int:
     if not text.isdecimal():
-        raise ValueError("allowed is the number of a line, or 0")
+        raise ValueError("expected a line number, or 0")
     return int(text)
 
 
 def _typed_column(text: str) -> tuple[str, str]:
     name, _, kind = text.rpartition("=")
     if not name or kind.lower() not in TYPES:
-        raise ValueError("allowed is COLUMN=TYPE with one of the types " + ", ".join(TYPES))
+        raise ValueError("expected COLUMN=TYPE with one of the types " + ", ".join(TYPES))
     return name, kind.lower()
 
 
@@ -102,7 +102,7 @@ def _date_format(text: str) -> str:
         except (ValueError, re.error):
             has_year = False
         if not has_year:
-            raise ValueError("allowed is iso, or a format with a year such as %d.%m.%Y")
+            raise ValueError("expected iso, or a format with a year such as %d.%m.%Y")
     return text
 
 
@@ -112,17 +112,17 @@ OPTIONS = (
     Option("id-field", "id_field", "NAME",
            "The field with the id. '7' becomes 'people/7'; a value with '/' stays as it is."),
     Option("new-ids", "new_ids", "", "Give each row a new id, even if it has an @id or _id.", _switch),
-    Option("format", "form", "|".join(FORMS), "The kind of the file.", _one_of({form: form for form in FORMS})),
-    Option("encoding", "encoding", "NAME", "The encoding of the text, such as utf-8 or windows-1250.", _encoding),
+    Option("format", "form", "|".join(FORMS), "The file format.", _one_of({form: form for form in FORMS})),
+    Option("encoding", "encoding", "NAME", "The character encoding, such as utf-8 or windows-1250.", _encoding),
     Option("separator", "separator", "CHARACTER",
            "The character between values, or " + ", ".join(SEPARATOR_NAMES) + ".", _separator),
     Option("quote", "quote", "double|single|none", "The quotes around values.",
            _one_of({"double": '"', "single": "'", "none": "", '"': '"', "'": "'"})),
-    Option("trim", "trim", "yes|no", "Whether to remove the spaces around values that have no quotes.", _switch),
-    Option("heading-line", "heading_line", "NUMBER", "The line with the names of the columns; 0 for none.", _line),
-    Option("columns", "names", "A,B,...", "Other names for the columns.", lambda text: tuple(text.split(","))),
+    Option("trim", "trim", "yes|no", "Whether to remove the spaces around unquoted values.", _switch),
+    Option("heading-line", "heading_line", "NUMBER", "The line of the header row; 0 for none.", _line),
+    Option("columns", "names", "A,B,...", "Column names that replace the header.", lambda text: tuple(text.split(","))),
     Option("sheet", "sheet", "NAME", "The sheet of a workbook."),
-    Option("text", "keep_text", "", "All values of a table are strings.", _switch),
+    Option("text", "keep_text", "", "Store all values of a table as strings.", _switch),
     Option("type", "types", "COLUMN=TYPE", "The type of a column: " + ", ".join(TYPES) + ".", _typed_column, True),
     Option("decimal", "decimal", "point|comma", "Read numbers such as 1,234.5 (point) or 1.234,5 (comma).",
            _one_of({"point": ".", "comma": ",", ".": ".", ",": ","})),
@@ -131,7 +131,7 @@ OPTIONS = (
     Option("null", "nulls", "WORD", "A word that stands for a missing value, such as NA or NaN.", str, True),
     Option("rows-at", "rows_at", "PATH", "The array of rows within a JSON object, such as data.items; '.' for none."),
     Option("plain-json", "plain_json", "", "Keep MongoDB's wrappers, such as $oid and $date, as they are.", _switch),
-    Option("start-over", "start_over", "", "Forget what earlier runs have stored of this file.", _switch),
+    Option("start-over", "start_over", "", "Ignore earlier runs of this import instead of resuming.", _switch),
 )  # fmt: skip
 
 
@@ -150,5 +150,5 @@ def parse_options(texts_of: Callable[[Option], Sequence[str]]) -> ImportOptions:
             fields[option.field] = tuple(values) if option.is_repeatable else values[-1]
     options = ImportOptions(**fields)
     if options.new_ids and (options.id_field is not None or options.collection is None):
-        raise ValueError("--new-ids needs --collection, and excludes --id-field")
+        raise ValueError("--new-ids requires --collection and cannot be used with --id-field")
     return options

@@ -13,18 +13,18 @@ _BINARY = (
     (rb"PAR1\x15", f"a Parquet file; {_CONVERT}"),
     (rb"ARROW1\x00", f"an Arrow file; {_CONVERT}"),
     (rb"Obj\x01", f"an Avro file; {_CONVERT}"),
-    (rb"SQLite format 3\x00", f"a database of SQLite; choose a table and {_CONVERT}"),
-    (rb".{8}DUCK.\x00", f"a database of DuckDB; choose a table and {_CONVERT}"),
-    (rb"PGDMP\x01", f"a dump of PostgreSQL; choose a table and {_CONVERT}"),
+    (rb"SQLite format 3\x00", f"an SQLite database; choose a table and {_CONVERT}"),
+    (rb".{8}DUCK.\x00", f"a DuckDB database; choose a table and {_CONVERT}"),
+    (rb"PGDMP\x01", f"a PostgreSQL dump; choose a table and {_CONVERT}"),
     (rb".{3}\x00._id\x00|\x6d\xe2\x99\x81", "BSON from mongodump; use mongoexport or bsondump"),
-    (rb"PYNORI-BACKUP\n", "a backup of Pynori; use pynori restore"),
+    (rb"PYNORI-BACKUP\n", "a Pynori backup; use pynori restore"),
     (rb"%PDF-", "a PDF document"),
     (rb"7z\xbc\xaf|Rar!\x1a|\x04\x22\x4d\x18|\x1f\x8b|.{257}ustar( {2})?\x00", "an archive; unpack it first"),
 )
 _TEXT = (
     (r"\s*<(\?xml|!(?i:doctype)|(?i:html|table)\b|\w+>\s*<)", f"XML or HTML; {_CONVERT}"),
     (r"[-\s]*-- (PostgreSQL database|MySQL|MariaDB) dump|(CREATE TABLE|INSERT INTO) ", f"SQL; {_CONVERT}"),
-    (r"version \S+git-lfs", "a pointer of Git LFS; get the data with: git lfs pull"),
+    (r"version \S+git-lfs", "a Git LFS pointer; get the data with: git lfs pull"),
 )
 _RAVENDB_DUMP = re.compile(
     r'\s*\{\s*"BuildVersion"\s*:\s*\d+\s*,\s*"(DatabaseRecord|Docs|RevisionDocuments|Tombstones|Conflicts|Indexes'
@@ -50,7 +50,7 @@ def is_dump(start: str) -> bool:
 def refuse_dump(start: str) -> None:
     """Raises: BrokenFile for a dump of RavenDB, of which rows would be only a part."""
     if is_dump(start):
-        raise BrokenFile("this is a dump or backup of RavenDB; use pynori import, or the route /smuggler/import")
+        raise BrokenFile("this is a RavenDB dump or backup; use pynori import, or the route /smuggler/import")
 
 
 def refuse_text(start: str) -> None:
@@ -60,4 +60,4 @@ def refuse_text(start: str) -> None:
         if re.match(pattern, probe):
             raise BrokenFile(f"this is {kind}")
     if len(set(_CONTROL.findall(probe))) > 2 or 4 * probe.count("\0") > len(probe):
-        raise BrokenFile("this is a binary file, and neither CSV, JSON nor an Excel workbook")
+        raise BrokenFile("this is a binary file; expected CSV, JSON or an Excel workbook")

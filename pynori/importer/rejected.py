@@ -49,7 +49,7 @@ def mended_rows(entry: Row) -> Iterator[Row]:
             return
         text = msgspec.json.decode(found.row, type=str)
         if found.table and not _is_usable(found.table):
-            raise msgspec.ValidationError("its table has no columns, or a wrong separator or quote")
+            raise msgspec.ValidationError("its table has no columns, or an invalid separator or quote")
     except (msgspec.DecodeError, RecursionError) as error:
         yield Row(entry.line, entry.text, f"not an entry of a file of rejected rows: {error}")
         return

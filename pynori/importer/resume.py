@@ -85,7 +85,7 @@ class Resume:
             try:
                 fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
-                raise BrokenFile("another run imports the same file into this collection right now") from None
+                raise BrokenFile("another process is importing the same file into this collection") from None
             if options.start_over:
                 self._state_path.unlink(missing_ok=True)
                 file.truncate(0)
@@ -142,7 +142,7 @@ class Resume:
         elif is_same_input and _agree(found, fresh, "version", "database_id", "options"):
             self.state = found if not found.last_id or target.has(found.last_id) else fresh
         if self.state.rows:
-            self.note = f"Going on after row {self.state.rows}"
+            self.note = f"Resuming after row {self.state.rows}"
 
 
 def _agree(one: State, other: State, *fields: str) -> bool:

@@ -11,7 +11,7 @@ from pynori import limits
 Item = TypeVar("Item")
 
 EMPTY = "the row is empty"  # a row with this reason is skipped, not rejected
-UNDECODABLE = "the row has bytes that do not belong to the file's encoding; mend them, or name another with --encoding"
+UNDECODABLE = "the row has bytes that are invalid in the file's encoding. Fix them, or set --encoding."
 _EXCERPT_LENGTH = 40
 
 

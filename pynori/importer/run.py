@@ -109,7 +109,7 @@ class _Run:
         if ledger.unclaimed_count:
             note(
                 f"{ledger.unclaimed_count} rows of an earlier run are changed or gone in this file. "
-                f"What was stored of them stays, such as {excerpt(ledger.unclaimed_example())}."
+                f"Their documents remain, such as {excerpt(ledger.unclaimed_example())}."
             )
         if self._has_own_ids:
             self._count_replaced()
@@ -192,12 +192,12 @@ class _Run:
         elif len(self._state.refused) < limits.IMPORT_REFUSED_MAX:
             self._state.refused[documents[0].index] = reason
         else:
-            raise BrokenFile(f"the server refuses more than IMPORT_REFUSED_MAX rows, the last one because: {reason}")
+            raise BrokenFile(f"the server rejected more than IMPORT_REFUSED_MAX rows, the last one because: {reason}")
 
     def _send_extensions(self, rows: list[tuple[int, bytes, bytes]]) -> dict[int, str]:
         options = self._reader.options
         if options.new_ids or options.id_field is not None:
-            return {index: "it belongs to the id of a document, and this import gives other ids" for index, *_ in rows}
+            return {index: "it refers to a document by id, but this import assigns new ids" for index, *_ in rows}
         refused = self._extensions.send(rows)
         self._extension_count += len(rows) - len(refused)
         return refused
@@ -220,5 +220,5 @@ class _Run:
             self._counts.stored -= count
             self._observer.note(
                 f"{count} rows have replaced earlier rows of the same id, such as {excerpt(example)}. "
-                "Ids ignore letter case."
+                "Ids are case-insensitive."
             )

@@ -129,6 +129,6 @@ def _unpacking(stream: io.BufferedReader, compression: str) -> io.BufferedReader
         except (EOFError, OSError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
             if isinstance(error, PynoriError) or (isinstance(error, OSError) and error.errno is not None):
                 raise  # the disk or the connection has failed, not the data
-            raise BrokenFile(f"the {compression} data is damaged or cut short: {error}") from None
+            raise BrokenFile(f"the {compression} data is damaged or truncated: {error}") from None
 
     return io.BufferedReader(PulledStream(read))

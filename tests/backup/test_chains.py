@@ -55,7 +55,7 @@ def test_a_missing_or_exchanged_file_is_named(tmp_path: Path) -> None:
     assert sorted(each.name for each in tmp_path.iterdir()) == ["b", "shop"]
     assert [bool(each.error) for each in restore_points(backups)] == [True, False]
     assert write_and_back_up(tmp_path).name.endswith("full-backup")
-    with pytest.raises(InvalidArgument, match="2 chains"):
+    with pytest.raises(InvalidArgument, match="2 backup chains"):
         files_to_restore(backups)
     assert restore_folder(RestoreOrder(backups, first.name), tmp_path / "new")["Documents"]["ReadCount"] == 1
 

@@ -61,7 +61,7 @@ def test_a_folder_goes_to_a_server_and_back_through_a_bucket(serve, s3_settings,
         assert [(each["FilesToRestore"], each["Documents"]) for each in listed] == [(2, 2), (1, 1)]
         run("restore", bucket, f"{server.url}/Served")
         file = run("backup", f"{server.url}/Served", bucket).stdout.strip()
-    assert "Served, shop; choose one" in run("restore", bucket, tmp_path / "again", code=1).stderr
+    assert "Served, shop. Choose one" in run("restore", bucket, tmp_path / "again", code=1).stderr
     run("restore", file, tmp_path / "again")
     with pynori.open(tmp_path / "again") as again:
         assert again.collections() == {"Users": 2}
@@ -83,9 +83,9 @@ def test_a_snapshot_of_a_folder_that_a_program_uses(command_line, tmp_path: Path
     with pynori.open(tmp_path / "again") as again:
         assert [each["Age"] for each in again.query("from index ByAge")] == [1]
         assert again.backend.new_ids("users/", 1) != ["users/1-A"]
-    assert "exists already" in run("restore", tmp_path / "b", tmp_path / "again", code=6).stderr
-    assert "No backup was made before" in run("restore", tmp_path / "b", "--before", "2020-01-01", code=5).stderr
-    assert "with its scheme" in run("restore", tmp_path / "b", "localhost:8080/Shop", code=2).stderr
+    assert "already exists" in run("restore", tmp_path / "b", tmp_path / "again", code=6).stderr
+    assert "no backup was made before" in run("restore", tmp_path / "b", "--before", "2020-01-01", code=5).stderr
+    assert "must have a scheme" in run("restore", tmp_path / "b", "localhost:8080/Shop", code=2).stderr
     run("backup", tmp_path / "nothing", tmp_path / "b", code=5)
 
 
@@ -102,7 +102,7 @@ def test_a_stopped_server_is_backed_up_with_what_the_cluster_keeps(tmp_path: Pat
 
     expected = uvloop.run(before())
     run("backup", tmp_path / "data/Databases/db", tmp_path / "b", "--snapshot")
-    assert "restore to its address" in run("restore", tmp_path / "b", tmp_path / "data/Databases/x", code=1).stderr
+    assert "restore to its URL" in run("restore", tmp_path / "b", tmp_path / "data/Databases/x", code=1).stderr
     said = run("restore", tmp_path / "b", tmp_path / "folder", code=8).stderr
     assert "identities (1)" in said and "compare-exchange values (3)" in said
     shutil.rmtree(tmp_path / "data")

@@ -41,7 +41,7 @@ def test_files_are_written_listed_read_and_deleted(place: Destination) -> None:
         place.delete(name)
         place.delete(name)
     assert place.list("a") == []
-    with pytest.raises(StorageFailed, match=r"Cannot read .*a/large"):
+    with pytest.raises(StorageFailed, match=r"cannot read .*a/large"):
         place.read("a/large")
 
 
@@ -57,7 +57,7 @@ def test_a_file_is_visible_only_when_whole(place: Destination) -> None:
 @pytest.mark.parametrize("name", ["../x", "/x", "a/../../x"])
 def test_no_name_leads_out(place: Destination, name: str) -> None:
     """Paths that leave the destination are refused."""
-    with pytest.raises(InvalidArgument, match="no path below"):
+    with pytest.raises(InvalidArgument, match="must stay inside"):
         place.read(name)
 
 
@@ -86,7 +86,7 @@ def test_a_writer_learns_that_the_server_is_away(
     """The writer gets the error, and does not wait for the upload for ever."""
     monkeypatch.setattr(limits, "BUCKET_RETRIES_MAX", 0)
     away = Bucket({**s3_settings, "CustomServerUrl": dead_url})
-    with pytest.raises(StorageFailed, match="connection is refused"), away.write("a") as file:
+    with pytest.raises(StorageFailed, match="connection was refused"), away.write("a") as file:
         for _ in range(10):
             file.write(b"x")
 
@@ -111,5 +111,5 @@ def test_addresses() -> None:
     assert Bucket({**custom, "ForcePathStyle": True}).endpoint.host == "s3.invalid"
     with pytest.raises(InvalidArgument, match="AWS_ACCESS_KEY_ID"):
         settings_at("s3://b/f", {})
-    with pytest.raises(InvalidArgument, match="not at gs://"):
+    with pytest.raises(InvalidArgument, match="got gs://"):
         destination_at("gs://b/f")

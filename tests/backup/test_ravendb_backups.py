@@ -38,7 +38,7 @@ def test_a_chain_is_imported_in_order_and_damage_is_named(tmp_path: Path) -> Non
             later.write_bytes(later.read_bytes()[:-9])
             assert later.name in (await restore(api, tmp_path, "new", "Faulted"))["Message"]
             snapshot = full.rename(full.with_suffix(".ravendb-snapshot"))
-            assert f"Only RavenDB reads {snapshot}" in (await restore(api, tmp_path, "new", "Faulted"))["Message"]
+            assert f"only RavenDB can read {snapshot}" in (await restore(api, tmp_path, "new", "Faulted"))["Message"]
             snapshot.unlink()
             assert "no full backup" in (await restore(api, tmp_path, "new", "Faulted"))["Message"]
             assert api.server.databases.names() == ["db", "early", "late"]

@@ -201,7 +201,7 @@ def test_a_refused_restore_creates_and_removes_nothing(tmp_path: Path) -> None:
             before = api.server.state.raft_index
             path.write_bytes(path.read_bytes().replace(b"\xb5\x2f\xfd", b"bad", 1))
             for folder, name, words in (
-                (path.parent, "db", "a deletion has kept"),
+                (path.parent, "db", "files of a deleted database"),
                 (path.parent, "../up", "not permitted"),
                 (tmp_path / "nowhere", "new", "no backup files"),
                 (path.parent, "new", f"{path} is damaged"),

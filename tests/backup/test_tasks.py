@@ -185,7 +185,7 @@ def test_a_failed_deletion_stays_a_failure(tmp_path: Path, folder: Path, later: 
         (obstacle := next(folder.iterdir()) / "folder.in-progress").mkdir()
         for hours in (24, 1):
             later(hours=hours)
-            assert "older ones stay" in (await settled(node, id))["Error"]
+            assert "expired backups were not deleted" in (await settled(node, id))["Error"]
         obstacle.rmdir()
         later(hours=1)
         assert (await settled(node, id))["Error"] is None and not obstacle.parent.exists()
@@ -341,17 +341,17 @@ def test_what_cannot_work_is_refused(tmp_path: Path, folder: Path, dead_url: str
     bucket = {"BucketName": "b", "CustomServerUrl": dead_url}
     cases = {
         "bad hour": {"FullBackupFrequency": "0 25 * * *"},
-        "no cron expression": {"FullBackupFrequency": "0 0 31 2 *"},
+        "not a valid cron expression": {"FullBackupFrequency": "0 0 31 2 *"},
         "no time zone": {"TimeZone": "Europe"},
-        "needs a destination": {"LocalSettings": None},
+        "must have a destination": {"LocalSettings": None},
         "absolute path": task_to("backups"),
         "data directory": task_to(tmp_path / "0" / "Databases"),
         "a script": {"LocalSettings": {"GetBackupConfigurationScript": {"Exec": "true"}}},
         "backups to Azure": {"AzureSettings": {"AccountName": "a"}},
-        "need AwsAccessKey": {"S3Settings": bucket},
+        "must have AwsAccessKey": {"S3Settings": bucket},
         "AllowedDestinations": {"S3Settings": {**bucket, "AwsAccessKey": "k", "AwsSecretKey": "s"}},
         "base64": {"BackupEncryptionSettings": {"Key": "a password"}},
-        "need a 'Key'": {"BackupEncryptionSettings": {"EncryptionMode": "UseProvidedKey"}},
+        "must have a 'Key'": {"BackupEncryptionSettings": {"EncryptionMode": "UseProvidedKey"}},
         "an encrypted database": {"BackupEncryptionSettings": {"EncryptionMode": "UseDatabaseKey"}},
         "a duration": {"RetentionPolicy": {"MinimumBackupAgeToKeep": 14}},
         "Backup, Snapshot": {"BackupType": "Full"},

@@ -183,7 +183,7 @@ def test_going_on_after_confirmed_segments(recorder: Recorder, tmp_path: Path, m
     monkeypatch.setattr(limits, "IMPORT_SEGMENT_ROWS", 5)
     assert recorder.http.RequestHandlerClass is original and recorder.puts == 10
     result = run(recorder, *words)
-    assert "Going on after row 10" in result.output and result.exit_code == 0
+    assert "Resuming after row 10" in result.output and result.exit_code == 0
     assert recorder.puts == 12 and len(recorder.documents) == 12
 
 
@@ -221,7 +221,7 @@ def test_errors_have_their_codes(recorder: Recorder, tmp_path: Path) -> None:
         free.bind(("127.0.0.1", 0))
         url = f"http://127.0.0.1:{free.getsockname()[1]}"
         refused = CliRunner().invoke(cli, [*words, "--database", "shop", "--url", url])
-    assert refused.exit_code == 3 and "Is the server running? Start one: pynori serve" in refused.output
+    assert refused.exit_code == 3 and "Is the server running? Start one with: pynori serve" in refused.output
     missing = run(recorder, *words, "--database", "none")
     assert missing.exit_code == 5 and "Database 'none' was not found" in missing.output
     broken = tmp_path / "b.json"

@@ -70,8 +70,8 @@ def test_json_array_in_any_pieces(seed: int) -> None:
     [
         ("", "no JSON array"),
         ('{"a":1}', "no JSON array"),
-        ("[1, 2", "no end"),
-        ("[1,\n 2 3]", "line 2: a comma"),
+        ("[1, 2", "not closed"),
+        ("[1,\n 2 3]", "line 2: expected a comma"),
         ("[1,\n\n {x}]", "begins in line 3 is not JSON"),
         ("[" * 100_000, "is not JSON"),
         (b"[1,\n\xff]", "not UTF-8"),

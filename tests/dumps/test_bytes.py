@@ -49,7 +49,7 @@ def test_every_cut_is_noticed(filled, monkeypatch: pytest.MonkeyPatch) -> None:
     for size in [*range(1, 40), *dice.sample(range(40, len(dump)), 100), len(dump) - 1]:
         monkeypatch.setattr("pynori.limits.DUMP_PIECE_SIZE_BYTES", dice.randrange(20, 300))
         assert check_dump(io.BytesIO(dump)) == counts
-        with pytest.raises(InvalidArgument, match="cut short"):
+        with pytest.raises(InvalidArgument, match="truncated"):
             check_dump(io.BytesIO(dump[:size]))
 
 

@@ -200,21 +200,21 @@ def test_bad_files_and_options_name_their_cause(filled, new) -> None:
     plain = zstd.decompress(packed)
     for dump, options, cause in (
         (b"", {}, "is empty"),
-        (packed[:-9], {}, "cut short"),
-        (plain[:600_000], {}, "cut short"),
-        (plain[:600_000] + b"??" + plain[600_002:], {}, "do not have their hash"),
+        (packed[:-9], {}, "truncated"),
+        (plain[:600_000], {}, "truncated"),
+        (plain[:600_000] + b"??" + plain[600_002:], {}, "does not match its hash"),
         (dump_of() * 2, {}, "follow its end"),
         (plain.replace(b'"size":2', b'"size"?2'), {}, "not valid JSON"),
-        (b"a,b\n1,2\n", {}, "no dump of RavenDB"),
+        (b"a,b\n1,2\n", {}, "not a RavenDB dump"),
         (b"PK\x03\x04", {}, "snapshot"),
         (b"%PDF-", {}, "PDF"),
         (MAGIC, {}, "pynori restore"),
         (random.Random(1).randbytes(9_000_000), {}, "encrypted"),
-        (sealed, {}, "give its key"),
+        (sealed, {}, "no key was given"),
         (sealed[:-99], {"EncryptionKey": KEY}, "cut off"),
         (sealed[:30], {"EncryptionKey": KEY}, "cut off"),
         (sealed, {"EncryptionKey": "A" * 43 + "="}, "another key"),
-        (packed, {"OperateOnTypes": "Docs"}, "no type 'Docs'"),
+        (packed, {"OperateOnTypes": "Docs"}, "item type 'Docs'"),
         (packed, {"Collections": "A"}, "Collections"),
     ):
         assert cause in db.load(dump, 400, **options)["Message"]
@@ -229,7 +229,7 @@ def test_csv_as_people_save_it(new) -> None:
     db, text = new(), "@id;a.b;zip\r\n# note\r\n1;1.50;007\r\n2;short\r\n"
     form = {"csvImportOptions": (None, '{"Delimiter":";","AllowComments":true}'), "file": ("f", text.encode("utf-16"))}
     result = db.call("POST", "smuggler/import/csv?collection=rows", files=form).json()
-    assert result["LeftOut"] == ["line 4: it has 2 values, and the heading 3"]
+    assert result["LeftOut"] == ["line 4: it has 2 values, but the header has 3"]
     assert db.documents()["1"] | {"@metadata": 0} == {"a": {"b": "number 1.50"}, "zip": "007", "@metadata": 0}
     assert "twice" in db.call("POST", "smuggler/import/csv?collection=rows", 400, data=b"a,a.b\n1,2").text
 

@@ -52,12 +52,12 @@ def test_the_ids_of_a_folder_go_on(run, new) -> None:
             shop.collection("Items").put({"n": 1})
         shop.collection("Others").put({})
         shop.delete("items/3-A")
-        assert "end it first" in run("export --folder shop -o a.ravendbdump", 1).output
+        assert "Stop it first" in run("export --folder shop -o a.ravendbdump", 1).output
     Path("key").write_text(Key.generate().text())
     Path("a.js").write_text("this.n += 1", encoding="utf-16")
     run("export --folder shop -o a.bin --format dump --gzip --collection items --script a.js --dump-key-file key")
     copy = new()
-    assert "give its key" in run(f"import a.bin --database {copy.name}", 1).output
+    assert "no key was given" in run(f"import a.bin --database {copy.name}", 1).output
     run(f"import a.bin --database {copy.name} --dump-key-file key")
     assert [each.get("n") for each in copy.documents().values()] == [None, 2, 2]
     assert copy.get("hilo/next", tag="items")["Low"] == 4
@@ -68,11 +68,11 @@ def test_mistakes(run, filled) -> None:
     Path("cut.ravendbdump").write_bytes(filled.export()[:-5])
     Path("late.js").write_text("if (this.age) throw new Error('too old')")
     for line, exit_code, cause in (
-        ("import cut.ravendbdump --dry-run", 1, "cut short"),
+        ("import cut.ravendbdump --dry-run", 1, "truncated"),
         ("import cut.ravendbdump --folder none", 5, "none"),
         ("import cut.ravendbdump --folder a --database a", 2, "--folder does not apply"),
         ("import cut.ravendbdump --database a --id-field a", 2, "--id-field does not apply"),
-        ("import cut.ravendbdump --database a --only Docs", 2, "no type 'Docs'"),
+        ("import cut.ravendbdump --database a --only Docs", 2, "item type 'Docs'"),
         ("export --database a --only Documents", 2, "--format dump"),
         (f"export --database {filled.name} -o out.ravendbdump --script late.js", 1, "too old"),
     ):

@@ -112,7 +112,7 @@ def test_a_killed_import_goes_on(serve, tmp_path: Path) -> None:
         process.wait()
         assert 0 < json.loads(state.read_text())["rows"] < KILL_ROWS
         done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60)
-        assert done.returncode == 8 and "Going on after row" in done.stderr
+        assert done.returncode == 8 and "Resuming after row" in done.stderr
         assert f"{KILL_ROWS - bad} documents stored, {bad} rows rejected" in done.stderr
         assert not state.exists()
         text = server.text("/databases/shop/streams/docs?startsWith=rows/")

@@ -54,7 +54,7 @@ def test_an_export_is_imported_whole(run, open_api, tmp_path: Path, monkeypatch:
             assert values(api, "posted") == values(api, "db")
             file.write_bytes(b"\n".join(line for line in file.read_bytes().split(b"\n") if b'"Last":false' not in line))
             done = await command(api, import_rows, file, "--database", "hurt", "--create")
-            assert done.exit_code == 8 and "not whole" in done.output
+            assert done.exit_code == 8 and "or incomplete" in done.output
             assert [each["Name"] for each in values(api, "hurt")["ATTACHMENT Users/1"]] == ["empty", "File"]
             await command(api, export, "--database", "db", "--documents-only", "-o", file)
             assert json.loads(file.read_bytes())["@metadata"]["@id"] == "Users/1"

@@ -58,7 +58,7 @@ def test_wrong_requests_say_why(open_api, run, monkeypatch: pytest.MonkeyPatch) 
     async def main() -> None:
         async with open_api() as api:
             for query, body, fields, words in (
-                ("&dryrun", b"{}", {}, "no option 'dryrun'"),
+                ("&dryrun", b"{}", {}, "option 'dryrun'"),
                 ("&decimal=x", b"{}", {}, "--decimal"),
                 ("", b"--x", {"content_type": "multipart/form-data"}, "not a form"),
                 ("", b"a\n" * 100, {}, "IMPORT_SPOOL_SIZE_BYTES_MAX"),
@@ -84,7 +84,7 @@ def test_an_upload_that_never_ends(open_api, run, monkeypatch: pytest.MonkeyPatc
             writer.write(head.encode() + lines)
             while not await count(api):
                 await asyncio.sleep(0.01)
-            assert "right now" in (await api.json("POST", IMPORT, lines[:1_000], 400))["Message"]
+            assert "is importing the same file" in (await api.json("POST", IMPORT, lines[:1_000], 400))["Message"]
             if ending == "kill":
                 await api.call("POST", "/databases/db/operations/kill?id=7")
             elif ending == "disconnect":

@@ -111,7 +111,7 @@ def test_each_row_once_after_an_interruption(shop: Shop, change: str) -> None:
             ledger.write('[["AAAA')
     elif change == "lost state":
         Path(f"{shop.file}.import-state.json").write_text("")
-    assert ("Going on after row 3" in shop.run()) == (change in ("nothing", "torn ledger"))
+    assert ("Resuming after row 3" in shop.run()) == (change in ("nothing", "torn ledger"))
     assert shop.numbers() == sorted(numbers) and list(shop.file.parent.iterdir()) == [shop.file]
 
 
@@ -147,7 +147,7 @@ def test_changed_rows_and_starting_over(shop: Shop) -> None:
     shop.write(1, 2, "x")
     shop.run(code=8)
     shop.write(1, 3, "x")
-    assert "stays, such as 'rows/2-A'" in shop.run(code=8)
+    assert "remain, such as 'rows/2-A'" in shop.run(code=8)
     shop.run("--start-over", code=8)
     assert shop.numbers() == [1, 1, 2, 3, 3]
 

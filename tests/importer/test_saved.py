@@ -91,7 +91,7 @@ def test_compressed_files(compress: Callable[[bytes], bytes]) -> None:
     """Joined streams are read whole, and a cut one is an error."""
     packed = compress(SAVED["polars.jsonl"])
     assert read(packed * 2).documents == DOCUMENTS * 2
-    with pytest.raises(BrokenFile, match="cut short"):
+    with pytest.raises(BrokenFile, match="truncated"):
         read(packed[:-5])
 
 
@@ -130,7 +130,7 @@ def test_other_kinds_are_named(content: bytes, kind: str) -> None:
 def test_files_of_ravendb() -> None:
     """Its dumps are named, whatever --format says. Its CSV gives the ids and nested values that it imports itself."""
     for path, form in itertools.product([*RAVENDB.glob("*dump"), *RAVENDB.glob("*backup")], (None, "json", "jsonl")):
-        with pytest.raises(BrokenFile, match="dump or backup of RavenDB"):
+        with pytest.raises(BrokenFile, match="RavenDB dump or backup"):
             read(path.read_bytes(), form=form)
     result = read((RAVENDB / "orders.csv").read_bytes())
     expected = json.loads((RAVENDB / "orders.csv.expected.json").read_bytes())["documents"]

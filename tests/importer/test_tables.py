@@ -50,7 +50,7 @@ def test_read_as_a_person_would(text: str, documents: list[Any]) -> None:
     ("text", "question", "answer", "first"),
     [
         ("a,b;c\nx,y;z\n", "line 1 .* --separator", {"separator": ";"}, {"a,b": "x,y", "c": "z"}),
-        ("1,x\n2,y\n", "line 1, .* looks like a row", {"heading_line": 0, "names": ("a", "b")}, AB[0]),
+        ("1,x\n2,y\n", "line 1, .* looks like data", {"heading_line": 0, "names": ("a", "b")}, AB[0]),
         ("List\na,b\nx,y\n", "line 1, .* or in line 2", {"heading_line": 2}, {"a": "x", "b": "y"}),
         ("a;b\n7;x\n1.234;y\n", "line 3: is 1.234", {"decimal": ","}, {"a": 7, "b": "x"}),
         ('"a,b\n1,x\n', "line 1: a quote opens", {"quote": ""}, {'"a': 1, "b": "x"}),
@@ -67,7 +67,7 @@ def test_a_bad_row_costs_only_itself() -> None:
     """An open quote swallows nothing, whether another quote follows or not."""
     result = read('a,b\n1,"open\n2,x\n3,"y"\n4\na,b\n5,"say \\"hi\\""\n6,"open\n7,z\n')
     assert [each["a"] for each in result.documents] == [2, 3, 7]
-    words = {2: "quote opens", 5: "1 values", 6: "repeats the heading", 7: "doubles it", 8: "quote opens"}
+    words = {2: "quote opens", 5: "1 values", 6: "repeats the header", 7: "doubles it", 8: "quote opens"}
     assert result.rejected.keys() == words.keys() and all(words[line] in result.rejected[line] for line in words)
     assert "Line 2 has a value in quotes" in read('a,b\n1,"open\n2,x\n3,5"\n').notes
 

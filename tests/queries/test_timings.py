@@ -93,7 +93,7 @@ def test_explain_verb(desk: Run) -> None:
         facts = await asyncio.to_thread(asked, wire, "db", parse("from Users"), {}, 2)
         shown = list(lines({"query": "from Users"} | facts))
         assert [line[:30].rstrip() for line in shown[:5]] == [
-            "query       from Users", "way         collection/Users", "because     nothing is asked o",
+            "query       from Users", "index       collection/Users", "because     nothing is asked o",
             "results     2 of 3", "up to date  yes",
         ]  # fmt: skip
         assert "ms in the server" in shown[5] and shown[6].split()[0] == "Plan"

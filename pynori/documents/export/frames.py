@@ -29,7 +29,7 @@ def frame_item(
     try:
         return _ITEM.pack(_ITEM.size + len(rest), kind, len(id.encode()), flags, *sizes, ticks) + rest
     except struct.error:
-        raise InvalidArgument("a number or a text of it is out of range") from None
+        raise InvalidArgument("a number or a string in it is out of range") from None
 
 
 def add_items(batch: Batch, items: Sequence[bytes]) -> None:

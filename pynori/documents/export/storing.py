@@ -53,14 +53,16 @@ async def store_lines(database: Database, pieces: AsyncIterable[bytes]) -> dict[
 
     def refuse(position: int, error: Exception) -> None:
         if len(refused) >= limits.IMPORT_SEGMENT_ROWS:
-            raise LimitExceeded(f"more lines are refused than IMPORT_SEGMENT_ROWS, the last one because: {error}")
+            raise LimitExceeded(f"more than IMPORT_SEGMENT_ROWS lines were rejected, the last one because: {error}")
         refused[position] = str(error)
 
     async def write(position: int, batch: Batch, contents: list[Content]) -> None:
         try:
             with database.contents.held(contents):
                 if contents and (missing := await database.contents.missing(contents)):
-                    raise InvalidArgument(f"the content {missing[0].hash} is not in the lines before it, or not whole")
+                    raise InvalidArgument(
+                        f"the content {missing[0].hash} is missing from the preceding lines, or incomplete"
+                    )
                 await database.submit(batch)
         except _REFUSING as error:
             refuse(position, error)
@@ -129,7 +131,7 @@ def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
         else:
             contents = _add_revision(database, batch, bytes(line.document))
     except struct.error:
-        raise InvalidArgument("a number or a text of the line is out of range") from None
+        raise InvalidArgument("a number or a string in the line is out of range") from None
     return batch, contents
 
 
@@ -147,7 +149,7 @@ def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content
     ticks = moment_ticks(told.last_modified, "'@last-modified'")
     with closing(database.snapshot()) as snapshot:
         if was_deleted(snapshot, told.id, ticks, told.change_vector):
-            raise InvalidArgument("this revision was deleted in this database; import it into another one")
+            raise InvalidArgument("this revision was deleted in this database. Import it into another one.")
     contents = [each.content for each in listed_attachments(json, "")]
     collection = told.collection if told.collection and isinstance(told.collection, str) else "@empty"
     add_items(batch, [revision_item(json, told.id, told.change_vector, ticks, collection, told.flags, bool(contents))])

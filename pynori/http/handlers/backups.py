@@ -29,7 +29,7 @@ from pynori.server.tasks.responsible import responsible_node
 
 
 async def back_up(request: Request) -> Response:
-    """Start a one-time backup on this node; with `Incremental`, it continues the newest one there."""
+    """Start a one-time backup on this node. With `Incremental`, continue the newest chain at the destination."""
     given = typed(request.json_object(), Incremental=SWITCH)
     configuration, server = configuration_of(given), request.server
     await admit_backup(request, configuration, request.open_database().record)
@@ -39,7 +39,7 @@ async def back_up(request: Request) -> Response:
 
 
 async def start(request: Request) -> Response:
-    """Start a backup of a task now: on its responsible node, or here if that cannot be reached."""
+    """Run a backup task now, on its responsible node or, if that is unreachable, on this node."""
     server, is_full = request.server, request.flag("isfullbackup", True)
     task = _steered_task(request, request.database_name)
     if answer := await _passed_on(request, request.database_name, task, isFullBackup=str(is_full).lower()):
@@ -55,7 +55,7 @@ async def start(request: Request) -> Response:
 
 
 async def delay(request: Request) -> Response:
-    """Stop the running backup of a task, and start none for a `duration`."""
+    """Stop the running backup of a task and postpone the task by `duration`."""
     database = request.named_database("database")
     request.require(Permission.DATABASE_ADMIN, "delaying a backup", database)
     task, duration = _steered_task(request, database), request.required("duration")
@@ -66,7 +66,7 @@ async def delay(request: Request) -> Response:
 
 
 def status(request: Request) -> Response:
-    """Return what a backup task has done last; for the `taskId` 0, the last one-time backup."""
+    """Return the status of a backup task, or of the last one-time backup if `taskId` is 0."""
     database, task_id = request.named_database(), request.number("taskid", 0)
     request.require(Permission.READ, "the status of a backup", database)
     found = shapes.status(task_id, request.server.backups.status(database, task_id))
@@ -102,26 +102,26 @@ def _started(request: Request, operation: Operation) -> Response:
 
 
 async def put_server_wide(request: Request) -> Response:
-    """Define a backup task for all databases, or define it anew when its name or TaskId is given."""
+    """Create a server-wide backup task, or replace the one with the given name or `TaskId`."""
     given = typed(request.json_object(), ExcludedDatabases=TEXTS)
     return await _put(request, {"ExcludedDatabases": None, **given, "CreatedAt": wire_time(request.server.clock.now())})
 
 
 def list_server_wide(request: Request) -> Response:
-    """Return the backup tasks for all databases, or the one that `name` names."""
+    """Return the server-wide backup tasks, or the one called `name`."""
     return json_response({"Results": _server_wide(request, request.text("name"))})
 
 
 async def set_server_wide_state(request: Request) -> Response:
-    """Switch a backup task for all databases on or off."""
+    """Enable or disable a server-wide backup task."""
     name = request.required("name")
     for task in _server_wide(request, name):
         return await _put(request, {**task, "Disabled": request.flag("disable", True)})
-    raise InvalidArgument(f"There is no server-wide backup with the name '{name[:60]}'")
+    raise InvalidArgument(f"there is no server-wide backup task named '{name[:60]}'")
 
 
 async def delete_server_wide(request: Request) -> Response:
-    """End a backup task for all databases. Its files stay."""
+    """Delete a server-wide backup task. Its files are kept."""
     name, state = request.required("name"), request.server.state
     await request.server.databases.catch_up("")
     if _server_wide(request, name):
@@ -145,6 +145,8 @@ async def _put(request: Request, given: dict[str, Any]) -> Response:
 
 def _server_wide(request: Request, name: str) -> list[dict[str, Any]]:
     if request.text("type", BACKUP.name) != BACKUP.name:
-        raise InvalidArgument(f"The only type of server-wide tasks is {BACKUP.name}")
+        raise InvalidArgument(
+            f"the type of a server-wide task must be {BACKUP.name}, got {request.text('type')[:40]!r}"
+        )
     tasks = request.server.state.tables["cluster"].get(SERVER_WIDE) or ()
     return [task for task in tasks if not name or task["Name"].lower() == name.lower()]

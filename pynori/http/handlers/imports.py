@@ -31,7 +31,7 @@ OWN_KEYS = ("name", "dry-run", "operation-id")
 
 
 async def post(request: Request) -> Response | StreamResponse:
-    """Store the rows of a CSV, JSON or Excel file, or show how it would be read."""
+    """Import a CSV, JSON or Excel file, or preview the import with `dry-run`."""
     operations = request.open_database().operations
     options = options_of(request)
     if request.fields.get(b"content-type", b"").lower().startswith(b"multipart/"):
@@ -53,7 +53,7 @@ def options_of(request: Request) -> ImportOptions:
     known = [*OWN_KEYS, *(option.name for option in OPTIONS)]
     for key in request.query:
         if key not in known:
-            raise InvalidArgument(f"an import has no option '{key}'; it has {', '.join(known)}")
+            raise InvalidArgument(f"unknown import option '{key}'; expected one of {', '.join(known)}")
     try:
         return parse_options(lambda option: request.texts(option.name))
     except ValueError as error:
@@ -91,7 +91,9 @@ class Upload:
                 stem = digest(self._request.database_name.lower(), self._options.collection, known_by)
                 run_import(reader, self._target, Place(folder / stem, cover=self._cover), self, self.counts)
         except BrokenFile as error:
-            stored = f"; {self.counts.stored} documents are stored, which the mended file will not double"
+            stored = (
+                f"; {self.counts.stored} documents are stored, and importing the corrected file will not duplicate them"
+            )
             raise InvalidArgument(f"{error}{stored if self.counts.stored else ''}") from None
         except PynoriError:
             raise

@@ -20,7 +20,7 @@ from pynori.security.keys import Key
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXT, not_supported, typed
 from pynori.server.transfer.restores import Restore
 
-MISSING = {"DataDirectory": "a folder of its own for a database", "ShardRestoreSettings": "sharded databases"}
+MISSING = {"DataDirectory": "a separate data directory for a database", "ShardRestoreSettings": "sharded databases"}
 
 
 async def points(request: Request) -> Response:
@@ -32,7 +32,7 @@ async def points(request: Request) -> Response:
 
 
 def start(request: Request) -> Response:
-    """Start an operation that makes a new database of a backup."""
+    """Start an operation that restores a backup as a new database."""
     body = typed(
         request.json_object(), DatabaseName=TEXT, Type=TEXT, BackupLocation=TEXT, Settings=OBJECT, EncryptionKey=TEXT,
         LastFileNameToRestore=TEXT, BackupEncryptionSettings=OBJECT, DisableOngoingTasks=SWITCH, SkipIndexes=SWITCH,
@@ -62,9 +62,9 @@ def _backups(
     if kind.lower() == "s3":
         return Bucket(bucket)
     if kind.lower() != "local":
-        raise InvalidArgument(f"Backups are restored from the types Local and S3, not from '{kind[:40]}'")
+        raise InvalidArgument(f"the type of a restore must be Local or S3, got '{kind[:40]}'")
     if not (path := (body.get(path_field) or "").strip()) or "\0" in path or "://" in path:
-        raise InvalidArgument(f"'{path_field}' must name the folder of the backups")
+        raise InvalidArgument(f"'{path_field}' must be the path of the backup folder")
     return Folder(Path(request.server.settings.backup_root or "", path))
 
 

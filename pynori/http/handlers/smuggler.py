@@ -30,9 +30,9 @@ OPTION_PARTS = ("importoptions", "csvimportoptions")
 
 
 async def export(request: Request) -> Response | StreamResponse:
-    """Return the database of one moment as a dump."""
+    """Export a consistent snapshot of the database as a RavenDB dump."""
     if request.number("startetag", 0) or request.number("startraftindex", 0):
-        raise InvalidArgument("an export holds a whole moment; for the changes since one, make an incremental backup")
+        raise InvalidArgument("an export is always a complete snapshot. For changes only, use an incremental backup.")
     options = _options_of(request, request.body)
 
     async def pieces() -> AsyncIterator[bytes]:
@@ -49,7 +49,7 @@ async def export(request: Request) -> Response | StreamResponse:
 
 
 async def import_dump(request: Request) -> Response:
-    """Store a dump. The body is a form with `importOptions` and then the file, or the file alone."""
+    """Import a RavenDB dump. The body is a form with `importOptions` and then the file, or the file alone."""
     async with _operation(request, "DatabaseImport") as (operation, result), _upload(request, operation) as upload:
         from pynori.server.transfer import dumps
 
@@ -59,7 +59,7 @@ async def import_dump(request: Request) -> Response:
 
 
 async def import_csv(request: Request) -> Response:
-    """Store the rows of a CSV file in `collection`, by RavenDB's rules."""
+    """Import a CSV file into `collection`, following RavenDB's rules."""
     async with (
         _operation(request, "CollectionImportFromCsv") as (operation, result),
         _upload(request, operation) as upload,
@@ -88,7 +88,7 @@ async def _operation(request: Request, kind: str) -> AsyncIterator[tuple[Operati
         await asyncio.to_thread(import_module, "pynori.server.transfer.dumps")
         yield operation, result
     except BaseException as error:
-        operation.fail(error if isinstance(error, Exception) else OperationCanceled("The client has gone"))
+        operation.fail(error if isinstance(error, Exception) else OperationCanceled("the client disconnected"))
         raise
     operation.complete(result.to_json())
 
@@ -124,7 +124,9 @@ async def _upload(request: Request, operation: Operation) -> AsyncIterator[_Uplo
         pieces = (piece async for piece in parts.pieces() if piece)
         yield _Upload(options, parts.disposition("filename"), file_of(lambda: anext(pieces, b"")))
         if await parts.next():
-            raise InvalidArgument("the file is imported, but not the part behind it; options must come first")
+            raise InvalidArgument(
+                "the file was imported, but the form part after it was ignored. Send the options first."
+            )
     except (InvalidArgument, JavaScriptError) as error:
         operation.fail(error)
         with suppress(PynoriError):  # clients read no answer before they have sent all

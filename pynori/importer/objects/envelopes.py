@@ -58,9 +58,7 @@ def find_envelope(sample: str, options: ImportOptions, *, is_lines: bool) -> Env
     choices = " or ".join(f"--rows-at {excerpt('.'.join(path))}" for path in lists[:5])
     if outline.line_count == 1 and options.form is None:  # this is also a valid file of JSON lines
         return Envelope(note=f"The file is one object, and becomes one document. For the rows in it, use {choices}.")
-    raise BrokenFile(
-        f"line 1 begins one object around a list. Where are the rows? Use {choices}, or --rows-at . for one document"
-    )
+    raise BrokenFile(f"the file is one object that contains a list. Use {choices}, or --rows-at . for one document.")
 
 
 class _CouchRow(msgspec.Struct):
@@ -74,7 +72,7 @@ def couchdb_document(row: Row) -> Row:
     except (msgspec.DecodeError, RecursionError):
         return row
     if document == b"null":
-        return Row(row.line, row.text, "the row has no document; ask CouchDB with include_docs=true")
+        return Row(row.line, row.text, "the row has no document; query CouchDB with include_docs=true")
     return Row(row.line, document, row.reason)
 
 
@@ -120,11 +118,11 @@ def _known(values: dict[tuple[str, ...], str]) -> Envelope | None:
     if all(word in first_row("rows") for word in ('"key"', '"value"', '"rev"')):
         return Envelope(("rows",), COUCHDB)
     if '"_id"' in first_row("docs"):
-        return Envelope(("docs",), "documents of CouchDB")
+        return Envelope(("docs",), "CouchDB documents")
     if '"@metadata"' in first_row("Results"):
-        return Envelope(("Results",), "an answer of RavenDB or Pynori")
+        return Envelope(("Results",), "a RavenDB or Pynori response")
     if ("schema", "pandas_version") in values:
-        return Envelope(("data",), "a table of pandas")
+        return Envelope(("data",), "a pandas table")
     return None
 
 

@@ -92,7 +92,7 @@ class Scanner:
             if not self.take(",") and self.peek():
                 self._expect("]", "a comma or the closing bracket")
                 return
-        raise BrokenFile(f"the array has no end; the last whole element ends before line {self.line()}")
+        raise BrokenFile(f"the array is not closed; the last complete element ends before line {self.line()}")
 
     def members(self) -> Iterator[str]:
         """The names of the object at the position. The caller reads the value of each. Raises: BrokenFile."""
@@ -233,7 +233,7 @@ class Scanner:
     def _expect(self, character: str, what: str) -> None:
         if not self.take(character):
             found = excerpt(self.peek()) if self.peek() else "the end of the file"
-            raise BrokenFile(f"line {self.line()}: {what} is expected, not {found}")
+            raise BrokenFile(f"line {self.line()}: expected {what}, got {found}")
 
     def _cut(self, length: int) -> str:
         self._position += length

@@ -102,7 +102,7 @@ class ColumnSurvey:
             parse = parser_of(kind, self._spelling, is_declared=kind == "number")
             if 2 * sum(parse(each) is not None for each in self._examples) >= len(self._examples) > (kind != "number"):
                 is_marked = parser_of(kind, self._spelling)(value) is not None  # only the workbook speaks against it
-                what = excerpt(value) + (" in a cell of text" if is_marked else "")
+                what = excerpt(value) + (" in a text cell" if is_marked else "")
                 option = f"--type {excerpt(f'{self.name}={kind}')}"
                 return f"{column} stays text: line {line} has {what}. To change that, use {option}."
         example = excerpt(min(self._examples))

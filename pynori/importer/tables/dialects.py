@@ -36,7 +36,7 @@ def guess_dialect(sample: str, options: ImportOptions) -> tuple[Dialect, Heading
     if len(heading.cells) > 1 and len(ranked) > 1 and ranked[1][0] == rank:
         raise BrokenFile(
             f"line {heading.line or 1} and the rows can be split at {excerpt(dialect.separator)} as well as at "
-            f"{excerpt(ranked[1][1].separator)}. Which is right? Name it with --separator"
+            f"{excerpt(ranked[1][1].separator)}. Choose one with --separator."
         )
     return dialect, heading, first_line
 

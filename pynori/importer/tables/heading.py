@@ -37,7 +37,7 @@ def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
     records = [each for each in sample if each.problem or (_filled(each) and not DECORATION.fullmatch(each.text))]
     records = [each for each in records if each.line >= (line or 0)]
     if not records or (line and records[0].line != line):
-        return Heading(0, [], 0, f"line {line or 1} has no heading: it is empty")
+        return Heading(0, [], 0, f"line {line or 1} has no header: it is empty")
     widths = Counter(len(each.cells) for each in records if len(each.cells) > 1)
     width = widths.most_common(1)[0][0] if widths else 1
     if line == 0:
@@ -51,13 +51,13 @@ def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
     question = ""
     if index and not _is_title_evident(records, index):
         question = (
-            f"is the heading in line {first.line}, {excerpt(first.text)}, or in line {found.line}, "
-            f"{excerpt(found.text)}? Say so with --heading-line, or name the --separator"
+            f"is the header in line {first.line}, {excerpt(first.text)}, or in line {found.line}, "
+            f"{excerpt(found.text)}? Set --heading-line or --separator."
         )
     elif _looks_like_data(records[index:]):
         question = (
-            f"line {found.line}, {excerpt(found.text)}, looks like a row. Is it the heading? "
-            f"If so, use --heading-line {found.line}; if there is none, use --heading-line 0 and --columns"
+            f"line {found.line}, {excerpt(found.text)}, looks like data. Is it the header? "
+            f"If so, use --heading-line {found.line}; if there is none, use --heading-line 0 and --columns."
         )
     return _heading_at(records[index:], width, question)
 

@@ -74,7 +74,7 @@ def check_records(records: Sequence[Record], heading: Sequence[str]) -> None:
             elif len(cells) != width:
                 record.problem = f"{len(cells)} values for {width} columns"
         elif can_repeat and cells[-1].strip() == names[-1] and [cell.strip('\ufeff "') for cell in cells] == names:
-            record.problem = "the row repeats the heading"
+            record.problem = "the row repeats the header"
 
 
 def columns_of(records: Sequence[Record]) -> list[tuple[str, ...]]:

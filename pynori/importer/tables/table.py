@@ -20,7 +20,7 @@ _TOTAL = re.compile(r"\W*(grand total|totals?|sum|summe|gesamt)\b", re.IGNORECAS
 _NEARLY_CSV = {
     "\t": (
         re.compile(r"\\[ntr\\]"),
-        "has a backslash, which is kept. If it is an escape of psql or MySQL, export CSV.",
+        "has a backslash, which is kept. If it is a psql or MySQL escape, export as CSV instead.",
     ),
     "|": (re.compile(r"\+\| |  \+$"), "looks wrapped by psql, and each line becomes a row. Export with psql --csv."),
 }
@@ -36,7 +36,7 @@ class Table:
         if heading.question:
             raise BrokenFile(heading.question)
         if any(readable(cell) != cell for cell in heading.cells):
-            raise BrokenFile(f"line {heading.line}: the heading is in another encoding; name it with --encoding")
+            raise BrokenFile(f"line {heading.line}: the header is in another encoding. Set --encoding.")
         if width > limits.OBJECT_PROPERTIES_MAX:
             raise BrokenFile(f"line {heading.line}: the table has more columns than OBJECT_PROPERTIES_MAX")
         if options.names and len(options.names) != width:
@@ -90,9 +90,9 @@ class Table:
     def notes(self) -> Iterator[str]:
         """The guesses that the user should know of."""
         if self.heading.line > 1 and self._options.heading_line is None:
-            yield f"The heading is in line {self.heading.line}; what stands above it is left out."
+            yield f"The header is in line {self.heading.line}; the lines above it are skipped."
         if len(self._names) == 1 and self._options.separator is None and re.search(r"\W", self._names[0]):
-            yield f"The table has the one column {excerpt(self._names[0])}. If it has more, name the --separator."
+            yield f"The table has only the column {excerpt(self._names[0])}. If it has more, set --separator."
         for number, (written, survey) in enumerate(zip(self._written, self._surveys, strict=True), 1):
             if self.heading.line and survey.has_values and len(survey.name) > len(written):
                 why = "repeats a name" if written else "has no name"

@@ -80,14 +80,14 @@ def _reading() -> Iterator[None]:
     except BrokenFile:
         raise
     except Exception as error:  # openpyxl passes on whatever its parsers raise
-        raise BrokenFile(f"the file is damaged, or is no Excel workbook: {error}") from error
+        raise BrokenFile(f"the file is damaged, or is not an Excel workbook: {error}") from error
 
 
 def _check_archive(file: IO[bytes]) -> None:
     with zipfile.ZipFile(file) as archive:
         parts = archive.infolist()
     if not any(re.fullmatch(r"xl/workbook\w*\.xml", part.filename) for part in parts):
-        raise BrokenFile("this is a zip archive, and no .xlsx workbook; unpack it first, or pipe it from unzip -p")
+        raise BrokenFile("this is a zip archive, not an .xlsx workbook; unpack it first, or pipe it from unzip -p")
     held = (part for part in parts if not part.filename.startswith(("xl/worksheets/", "xl/media/")))
     if sum(part.file_size for part in held) > limits.IMPORT_WORKBOOK_SIZE_BYTES_MAX:
         raise BrokenFile("the workbook's strings are larger than IMPORT_WORKBOOK_SIZE_BYTES_MAX; save it as CSV")
@@ -100,7 +100,7 @@ def _choose(sheets: list[Any], name: str | None) -> Any:
         found = [sheet for sheet in sheets if sheet.sheet_state == "visible" and _has_values(sheet)] or sheets[:1]
     if len(found) != 1:
         titles = ", ".join(excerpt(sheet.title) for sheet in found or sheets)
-        raise BrokenFile(f"the workbook has the sheets {titles}. Which one shall be read? Name it with --sheet")
+        raise BrokenFile(f"the workbook has the sheets {titles}. Choose one with --sheet.")
     return found[0]
 
 

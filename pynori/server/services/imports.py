@@ -92,7 +92,7 @@ class Imports:
         try:
             folder.mkdir(0o700, exist_ok=True)
         except OSError as error:
-            raise StorageFailed(f"the import cannot make its folder: {error}") from error
+            raise StorageFailed(f"the import cannot create its folder: {error}") from error
         oldest_s = self._clock.now().timestamp() - limits.IMPORT_UNFINISHED_KEPT_MS / 1_000
         for path in folder.iterdir():
             with suppress(FileNotFoundError, IsADirectoryError):  # an import has just ended; a folder is not ours

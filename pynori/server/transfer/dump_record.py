@@ -12,8 +12,8 @@ from typing import Any
 
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.documents.time_rules import TIME_RULES
+from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
 from pynori.dumps.options import DumpOptions
-from pynori.dumps.record_parts import OWN_PREFIX, is_set, option_of
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
 from pynori.errors import InvalidArgument
@@ -44,7 +44,7 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
 CODE = ("Analyzers", "Sorters")
 STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
 FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES)
-NO_BACKUPS = "a backup task names places and keys of its server; define it anew"
+NO_BACKUPS = "a backup task refers to destinations and keys of its server; define it again"
 
 
 def _travels(setting: str) -> bool:
@@ -61,13 +61,13 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
         if not options.is_admin:
             result.leave_out(KIND, what, "only a database admin may export it")
         elif field in STRING_TYPES and not options.is_operator:
-            result.leave_out(KIND, what, "it may hold passwords, which only an operator may export")
+            result.leave_out(KIND, what, "it may contain passwords, which only an operator may export")
         elif field == "PeriodicBackups" or field in MISSING_TASKS:
             result.leave_out(KIND, what, NO_BACKUPS if field == "PeriodicBackups" else "Pynori does not run such tasks")
         elif field == "Settings":
             dumped[field] = [{name: each} for name, each in record[field].items() if _travels(name)]
             for name in filterfalse(_travels, record[field]):
-                result.leave_out(KIND, f"setting '{name}'", "only those of indexes are exported")
+                result.leave_out(KIND, f"setting '{name}'", "only index settings are exported")
         elif field in CODE:
             for name, each in record[field].items():
                 place = field if code_checks.is_csharp(each["Code"]) else OWN_PREFIX + field
@@ -123,7 +123,7 @@ class RecordImport:
             if self._options.is_restore and _travels(name):
                 kept[name] = value
             else:
-                why = "only a restore brings settings, and only those of indexes"
+                why = "only index settings are imported, and only by a restore"
                 self._result.leave_out(KIND, f"setting '{name}'", why)
         if kept:
             await self._change("Settings", lambda record: record["Settings"].update(checked_settings(kept)))
@@ -160,7 +160,7 @@ class RecordImport:
 def _put_string(field: str, name: str, given: Mapping[str, Any], record: Record) -> None:
     string = {**given, "Name": name, "Type": STRING_TYPES[field]}
     if string["Type"] == "Olap":
-        raise InvalidArgument("it names folders and programs of its server")
+        raise InvalidArgument("it refers to folders and programs on its server")
     record[field][name] = checked_connection_string(string) if string["Type"] == "Raven" else string
 
 

@@ -78,7 +78,7 @@ class _ClusterTarget(CatalogTarget):
             if outcome.successful:
                 return
             index = outcome.index
-        raise ConcurrencyError("others keep changing it")
+        raise ConcurrencyError("it keeps being changed concurrently")
 
 
 async def export_dump(

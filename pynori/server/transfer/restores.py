@@ -64,16 +64,18 @@ class Restore:
         if self._state.records.has(name):
             raise AlreadyExists(f"Cannot restore data to an existing database named {name}")
         if self._databases.files.exist(name) and self._state.files.deleted_here(name) is None:
-            raise AlreadyExists(f"Cannot restore to {name}: a deletion has kept {self._databases.files.path(name)}")
+            raise AlreadyExists(
+                f"cannot restore to {name}: the files of a deleted database are in {self._databases.files.path(name)}"
+            )
 
     def _check(self) -> None:
         """From any thread."""
         self._operation.check_killed()
         records, watch = self._state.records, self._server.disk_watch
         if self._group and not (records.has(self._name) and records.group_id(self._name) == self._group):
-            raise OperationCanceled(f"Database '{self._name}' was deleted during its restore")
+            raise OperationCanceled(f"database '{self._name}' was deleted during its restore")
         if watch is not None and watch.last is not None and watch.last.refuses:
-            raise DiskFull("The disk is too full for a restore")
+            raise DiskFull("the disk is too full for a restore")
 
     async def _restore(self) -> dict[str, Any]:
         files = await asyncio.to_thread(files_to_restore, self._order.backups, self._order.last_file)

@@ -88,7 +88,9 @@ class Delivery:
 def check_key(configuration: Configuration, is_encrypted: bool) -> None:
     """Raises: InvalidArgument when a backup asks for the key of a database that has none."""
     if configuration.encryption == "UseDatabaseKey" and not is_encrypted:
-        raise InvalidArgument("The mode UseDatabaseKey needs an encrypted database; give a 'Key' with UseProvidedKey")
+        raise InvalidArgument(
+            "the mode UseDatabaseKey requires an encrypted database. Use UseProvidedKey with a 'Key'."
+        )
 
 
 def _sizes(destination: Destination, folder: str) -> dict[str, int]:

@@ -12,15 +12,15 @@ from pynori.server.services.backups.scheduler import Backups
 from pynori.server.tasks.backups.status import DestinationStatus
 
 _SENTENCES = {
-    "success_timestamp_seconds": "When the destination last had every change; 0: never.",
-    "full_timestamp_seconds": "When the last full backup began; 0: never.",
+    "success_timestamp_seconds": "When the destination was last up to date (0: never).",
+    "full_timestamp_seconds": "When the last full backup started (0: never).",
     "next_timestamp_seconds": "When the next backup is due.",
     "duration_seconds": "How long the last backup took.",
     "size_bytes": "Size of the last backup.",
     "chain_size_bytes": "Size of the last full backup and the incremental ones since.",
-    "failures": "Runs that have failed since the last one that succeeded.",
-    "running": "1 while the task makes a backup, else 0.",
-    "running_bytes": "What the task's running backup has written.",
+    "failures": "Consecutive failed runs.",
+    "running": "1 while a backup is running, otherwise 0.",
+    "running_bytes": "Bytes written by the running backup.",
 }
 
 

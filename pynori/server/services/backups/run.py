@@ -95,7 +95,7 @@ class Run:
 
     def _end(self) -> None:
         is_killed = self.operation.killed.is_set()
-        self.operation.fail(OperationCanceled("The backup was stopped"))  # unless it has ended otherwise
+        self.operation.fail(OperationCanceled("the backup was stopped"))  # unless it has ended otherwise
         with self._node.statuses.changing(self._key) as status:
             status.node, status.operation_id, status.progress = self._node.state.node_tag, self.operation.id, None
             kinds = self._configuration.destinations
@@ -136,7 +136,7 @@ class Run:
         try:
             await self._watched(partial(delete_expired, destination, self._mark, full.folder, plan.retention, now))
         except StorageFailed as error:
-            raise StorageFailed(f"The backup is made, but older ones stay. {error}") from error
+            raise StorageFailed(f"the backup succeeded, but expired backups were not deleted: {error}") from error
         with self._node.statuses.changing(self._key) as status:
             status.destinations.get(kind, DestinationStatus()).is_retention_due = False
 
@@ -151,7 +151,7 @@ class Run:
                     break
                 self._tell_progress()
         finally:
-            job.cancel(OperationCanceled("The backup was stopped"))
+            job.cancel(OperationCanceled("the backup was stopped"))
             await asyncio.gather(running, return_exceptions=True)
         return running.result()
 

@@ -77,11 +77,11 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
         if kind not in (LOCAL, S3):
             raise not_supported(f"{kind}Settings", f"backups to {kind}")
         if settings[SCRIPT]:
-            raise not_supported(SCRIPT, "a script that gives the destination")
+            raise not_supported(SCRIPT, "a script that computes the destination")
     if not destinations:
-        raise InvalidArgument("A backup needs a destination: 'LocalSettings' with a 'FolderPath', or 'S3Settings'")
+        raise InvalidArgument("a backup must have a destination: 'LocalSettings' with a 'FolderPath', or 'S3Settings'")
     if LOCAL in destinations and not (destinations[LOCAL]["FolderPath"] or "").strip():
-        raise InvalidArgument("'LocalSettings' need a 'FolderPath'")
+        raise InvalidArgument("'LocalSettings' must have a 'FolderPath'")
     if S3 in destinations:
         Bucket(destinations[S3])
     encryption = given["BackupEncryptionSettings"] or {}
@@ -164,7 +164,7 @@ def _encryption(given: Mapping[str, Any]) -> dict[str, Any] | None:
     key = Key(given["Key"], "'Key' of 'BackupEncryptionSettings'").text() if given.get("Key") else None
     mode = _word(given, "EncryptionMode", _MODES) or ("UseProvidedKey" if key else "")
     if bool(key) != (mode == "UseProvidedKey"):
-        raise InvalidArgument("'BackupEncryptionSettings' need a 'Key' for the mode UseProvidedKey, and for no other")
+        raise InvalidArgument("'BackupEncryptionSettings' must have a 'Key' in the mode UseProvidedKey, and only then")
     return {"EncryptionMode": mode, "Key": key} if mode else None
 
 
@@ -177,14 +177,14 @@ def _schedule(task: Mapping[str, Any]) -> Schedule:
 def _retention(policy: Mapping[str, Any]) -> Retention:
     count = typed(policy, **{COUNT: NUMBER}).get(COUNT) or 0
     if count < 0:
-        raise InvalidArgument(f"'{COUNT}' must not be negative")
+        raise InvalidArgument(f"'{COUNT}' must not be negative, got {count}")
     age = timedelta(milliseconds=duration_ms(AGE, policy.get(AGE)))
     return Retention() if policy.get("Disabled") else Retention(age, count)
 
 
 def _object(given: Mapping[str, Any], name: str) -> dict[str, Any]:
     if not isinstance(given.get(name), dict | None):
-        raise InvalidArgument(f"'{name}' must be an object")
+        raise InvalidArgument(f"'{name}' must be an object, got {type(given[name]).__name__}")
     return typed(given.get(name) or {}, Disabled=SWITCH)
 
 
@@ -195,7 +195,7 @@ def _word(given: Mapping[str, Any], name: str, words: tuple[str, ...]) -> str:
     for number, word in enumerate(words):
         if str(given[name]).lower() in (word.lower(), str(number)):
             return word
-    raise InvalidArgument(f"'{name}' must be one of {', '.join(words)}")
+    raise InvalidArgument(f"'{name}' must be one of {', '.join(words)}, got {str(given[name])[:40]!r}")
 
 
 class Places:
@@ -208,7 +208,7 @@ class Places:
         allowed, given = self._settings.backup_destinations, configuration.destinations[kind]
         name = kind if kind == LOCAL else "AmazonS3"
         if name not in allowed.split(";"):
-            raise InvalidArgument(f"Backups to {name} are not allowed: Backup.AllowedDestinations is {allowed}")
+            raise InvalidArgument(f"backups to {name} are not allowed: Backup.AllowedDestinations is {allowed}")
         if kind == LOCAL:
             return Folder(self.folder(given["FolderPath"]))
         require_extra("cloud", "A bucket")
@@ -218,14 +218,16 @@ class Places:
         """The folder that a client names, without links. A relative path begins at Backup.LocalRootPath."""
         root, given = self._settings.backup_root, Path(text.strip())
         if "\0" in text or "://" in text:
-            raise InvalidArgument("'FolderPath' must be the path of a folder; a bucket goes into 'S3Settings'")
+            raise InvalidArgument("'FolderPath' must be the path of a folder. For a bucket, use 'S3Settings'.")
         if root is None and not given.is_absolute():
-            raise InvalidArgument(f"The folder {text[:200]!r} needs an absolute path: Backup.LocalRootPath is not set")
+            raise InvalidArgument(
+                f"the folder must be an absolute path unless Backup.LocalRootPath is set, got {text[:200]!r}"
+            )
         path = _real(given if root is None else root / given)
         if root is not None and not path.is_relative_to(_real(root)):
-            raise InvalidArgument(f"The folder {text[:200]!r} lies outside of Backup.LocalRootPath")
+            raise InvalidArgument(f"the folder {text[:200]!r} is outside Backup.LocalRootPath")
         if not self._settings.run_in_memory and path.is_relative_to(_real(self._settings.data_dir)):
-            raise InvalidArgument(f"The folder {text[:200]!r} lies in the data directory, and would be lost with it")
+            raise InvalidArgument(f"the folder {text[:200]!r} is in the data directory and would be lost with it")
         return path
 
     def is_own(self, configuration: Configuration, database: str) -> bool:

@@ -1,0 +1,87 @@
+"""Generates docs/cli.md from the help of each command: `python -m pynori.cli.reference > docs/cli.md`."""
+
+from __future__ import annotations
+
+import inspect
+from collections.abc import Iterator
+
+import click
+
+from pynori.cli import exit_codes
+from pynori.cli.backup_tasks import WithSubcommands, subcommands
+from pynori.cli.main import VERBS, cli
+
+HEAD = """\
+<!-- Generated from the help of the commands. Regenerate it with: python -m pynori.cli.reference > docs/cli.md -->
+
+# Command line (CLI)
+
+`pynori SUBCOMMAND --help` prints the same text as this page. Data goes to stdout, and messages go to stderr.
+Subcommands that connect to a server read its URL from `--url` or `PYNORI_URL`.
+"""
+TLS_NAMES = ("certificate", "certificate_key", "certificate_password", "authority")
+OPTIONS_HEAD = ("| option | meaning |", "| --- | --- |")
+
+
+def page() -> str:
+    """The whole reference."""
+    lines = [HEAD, "| subcommand | purpose |", "| --- | --- |"]
+    lines += [f"| [`{name}`](#pynori-{name}) | {sentence} |" for name, (_, sentence) in VERBS.items()]
+    lines += ["", "## Exit codes", "", "| code | meaning |", "| --- | --- |"]
+    lines += [f"| {code} | {meaning} |" for code, meaning in exit_codes.MEANINGS.items()]
+    commands = _children(cli)
+    lines += ["", "## TLS options", "", *OPTIONS_HEAD]
+    lines += [_row(each) for each in commands["query"].params if isinstance(each, click.Option) and _is_tls(each)]
+    for name, command in commands.items():
+        lines += _section(f"pynori {name}", command, "##")
+    return "\n".join(lines) + "\n"
+
+
+def _children(command: click.Command) -> dict[str, click.Command]:
+    group = subcommands if isinstance(command, WithSubcommands) else command
+    if not isinstance(group, click.Group):
+        return {}
+    context = click.Context(group)
+    return {name: child for name in group.list_commands(context) if (child := group.get_command(context, name))}
+
+
+def _section(path: str, command: click.Command, level: str) -> Iterator[str]:
+    usage = " ".join(command.collect_usage_pieces(click.Context(command)))
+    yield from ("", f"{level} {path}", "", "```text", f"{path} {usage}".rstrip(), "```")
+    for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
+        is_verbatim = paragraph.startswith("\b\n")
+        yield from ("", "```text", paragraph[2:], "```") if is_verbatim else ("", paragraph)
+    options = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
+    if rows := [_row(each) for each in options if not _is_tls(each)]:
+        yield from ("", *OPTIONS_HEAD, *rows)
+    if any(map(_is_tls, options)):
+        yield from ("", "It also takes the [TLS options](#tls-options).")
+    for name, child in _children(command).items():
+        yield from _section(f"{path} {name}", child, "###")
+
+
+def _is_tls(option: click.Option) -> bool:
+    return option.name in TLS_NAMES and not option.expose_value
+
+
+def _row(option: click.Option) -> str:
+    """Built from the attributes, because the text of click's own help differs between its versions."""
+    choices = "|".join(map(str, getattr(option.type, "choices", ())))
+    value = "" if option.is_flag else f" {option.metavar or choices or _value_name(option)}"
+    meaning = " ".join((option.help or "").split())
+    if option.show_default:
+        meaning += f" Default: `{option.default}`."
+    if option.required:
+        meaning += " Required."
+    cells = (f"`{', '.join(option.opts + option.secondary_opts)}{value}`", meaning)
+    return "| " + " | ".join(cell.replace("|", "\\|") for cell in cells) + " |"
+
+
+def _value_name(option: click.Option) -> str:
+    if isinstance(option.type, click.Path):
+        return "PATH"
+    return "NUMBER" if option.type.name.startswith(("integer", "float")) else "TEXT"
+
+
+if __name__ == "__main__":
+    print(page(), end="")
