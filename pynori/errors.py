@@ -255,6 +255,12 @@ class PreconditionFailed(Conflict):
     code = "precondition_failed"
 
 
+class RequestIdExpired(Conflict):
+    """A request id is too old, void, or made for another instance. The request that got this error was not applied."""
+
+    code = "request_id_expired"
+
+
 class AlreadyExists(Conflict):
     """A database with this name exists."""
 

@@ -573,6 +573,9 @@ NODE_RETURN_WAIT_MS: Final = 50  # a request waits for the preferred node to get
 NODE_RETURN_PERIOD_MS: Final = 1_000  # between two such waits
 KNOWN_VECTOR_AGE_MS_MAX: Final = 60_000  # of the database's change vector, which a client notes before it writes
 WRITE_TRIES_MAX: Final = 3  # of a write whose answer was lost
+OUTCOME_WAIT_MS: Final = 10_000  # a client asks what became of such a write; enough for a node to start again
+OUTCOME_RELAY_MS: Final = 1_000  # a node waits for the node that got the write
+RECEIPT_SIZE_BYTES_MAX: Final = 8 * MIB  # of the result that is kept under a request id; all have 32 MB and 10 minutes
 NEW_DATABASE_COPIES: Final = 3  # of a database that a client makes on a cluster with as many members
 CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB
 

@@ -18,6 +18,7 @@ from pynori_core.tools import backup_bitmap, backup_records
 from pynori import limits
 from pynori.backup.files import Piece
 from pynori.backup.source import Moment
+from pynori.documents import receipts
 from pynori.security.keys import Key
 
 DIGEST_SIZE_BYTES: Final = 12
@@ -61,7 +62,7 @@ def digests_in(listed: bytes) -> set[bytes]:
 def _records(snapshot: DocumentSnapshot, of_collections: bool) -> Iterator[tuple[bytes, bytes]]:
     start = b"\0"
     while found := backup_records(snapshot, of_collections, start, limits.BACKUP_BLOCK_ENTRIES):
-        yield from found
+        yield from (each for each in found if not each[0].startswith(receipts.PREFIX))
         start = found[-1][0] + b"\0"
 
 

@@ -35,6 +35,7 @@ class Call:
     body: bytes | None = None
     more_ms: int = 0  # what it may take beyond the timeout
     streams: bool = False
+    tells_ticket: bool = False  # its answer has the ticket, if the node takes request ids
 
 
 @dataclass(slots=True)
@@ -83,6 +84,7 @@ class Node:
         self.is_member = True  # the cluster counts on it
         self.answer_ms = 0.0  # of the last probes
         self.has: Counts = {}  # what it is known to have
+        self.ticket: str | None = None  # begins its request ids; "": it takes none; None: it was not asked yet
         self._address = address
         self._tls = tls
         self._idle: dict[int, list[Connection]] = {}  # by process: a child does not use its parent's

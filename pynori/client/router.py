@@ -10,7 +10,7 @@ from __future__ import annotations
 import contextlib
 import itertools
 import threading
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 
 import msgspec
 
@@ -19,6 +19,7 @@ from pynori.api.options import Options, ReadBalance
 from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
+from pynori.documents.receipts import TICKET_FIELD
 from pynori.documents.watching import Counts, counts_of, covers, merged
 from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Forbidden, Overloaded, PynoriError
 from pynori.runtime.clock import SystemClock
@@ -37,7 +38,8 @@ class Router:
     def __init__(self, given: list[Address], name: str, options: Options) -> None:
         self.nodes: list[Node] = []
         self._name = name
-        self._options = options
+        self._statistics = Call("GET", database_path(name, "/stats"), tells_ticket=True)
+        self.options = options
         self._balance = options.read_balance
         self._topology_etag = self._configuration_etag = 0
         self._written: Counts = {}
@@ -60,10 +62,16 @@ class Router:
             raise DatabaseClosed("the database is closed")
 
     def send(
-        self, call: Call, *, is_balanced: bool = False, is_once: bool = False, fields: Mapping[str, str] | None = None
+        self,
+        call: Call | Callable[[Node], Call],
+        *,
+        is_balanced: bool = False,
+        is_once: bool = False,
+        fields: Mapping[str, str] | None = None,
     ) -> tuple[Reply, Node]:
         """The first answer of a node. A 404 is an answer.
 
+        call: the request, or what makes it for a node.
         is_once: the call must not reach a second node after one may have carried it out.
         Raises: the server's error; NodesNotReachable; NoAnswer for such a call.
         """
@@ -72,7 +80,7 @@ class Router:
         for node in self._candidates(is_balanced):
             self.check_open()
             try:
-                reply = self._exchange(node, call, fields or {})
+                reply = self.exchange(node, call if isinstance(call, Call) else call(node), fields or {})
             except NoAnswer as error:
                 node.has_failed = True
                 if is_once and error.was_sent:
@@ -90,11 +98,14 @@ class Router:
             raise refusal
         raise not_reachable(self._name, reasons)
 
-    def _exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
+    def exchange(self, node: Node, call: Call, fields: Mapping[str, str]) -> Reply:
+        """The answer of one node, whatever its status. Raises: NoAnswer."""
         known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
-        reply = node.send(call, self._options.timeout_ms, {**known, **fields})
+        reply = node.send(call, self.options.timeout_ms, {**known, **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
             raise NoAnswer(f"{node.url} has not answered: a proxy says {reply.status}", True, reply.status == 504)
+        if reply.status < 300 and call.tells_ticket:
+            node.ticket = reply.fields.get(TICKET_FIELD.lower(), "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again
             if "refresh-topology" in reply.fields or reply.status == 410:
                 topology = self._discovery.ask(node)
@@ -115,12 +126,12 @@ class Router:
             self.nodes, self._topology_etag = nodes, topology.etag
 
     def _configure(self, node: Node) -> None:
-        reply = node.send(Call("GET", database_path(self._name, "/configuration/client")), self._options.timeout_ms)
+        reply = node.send(Call("GET", database_path(self._name, "/configuration/client")), self.options.timeout_ms)
         if reply.status == 200:
             told = reply.json()
             configuration = told["Configuration"] or {}
             wanted = "" if configuration.get("Disabled") else str(configuration.get("ReadBalanceBehavior"))
-            self._balance = BALANCES.get(wanted, self._options.read_balance)
+            self._balance = BALANCES.get(wanted, self.options.read_balance)
             self._configuration_etag = told["Etag"]
 
     # ---- the order of nodes
@@ -178,9 +189,18 @@ class Router:
     def known_versions(self) -> Counts:
         """A vector that covers most versions that exist now, and none that is written later. Raises: as `send`."""
         if _now_ms() >= self._existing_due_ms:
-            self._existing = _counts_in(self.send(Call("GET", database_path(self._name, "/stats")))[0])
+            self._existing = _counts_in(self.send(self._statistics)[0])
             self._existing_due_ms = _now_ms() + limits.KNOWN_VECTOR_AGE_MS_MAX
         return merged(self._existing, self._written)
+
+    def ticket_of(self, node: Node) -> str:
+        """How the next request id for a node begins; "": it takes none. Raises: NoAnswer, of a write not sent."""
+        if node.ticket is None:
+            try:
+                self.exchange(node, self._statistics, {})
+            except NoAnswer as error:
+                raise NoAnswer(str(error), was_sent=False) from error
+        return node.ticket or ""
 
     # ---- probes
 
@@ -197,9 +217,9 @@ class Router:
     def _probe(self, node: Node) -> None:
         """Learn whether a node answers, how fast, and what it has."""
         began_ms = _now_ms()
-        timeout_ms = min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
+        timeout_ms = min(self.options.timeout_ms, limits.NODE_CONNECT_MS)
         try:
-            reply = node.send(Call("GET", database_path(self._name, "/stats")), timeout_ms)
+            reply = node.send(self._statistics, timeout_ms)
             has = _counts_in(reply)
         except (NoAnswer, KeyError, msgspec.DecodeError):
             node.has_failed = True

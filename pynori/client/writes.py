@@ -1,14 +1,19 @@
-"""Writes a transaction to a server, and finds out what became of it when the answer is lost.
+"""Writes a transaction to a server exactly once, also when the response is lost.
 
-Then the documents are read on the next node. If they show the write, it is done. If all of them are older than the
-write, it is sent again, and expects their change vectors. After a timeout it is not, for the node may still run it.
+A write has a request id, under which its node keeps the result (`pynori/documents/receipts.py`). After a lost response
+the nodes are asked for the outcome. One that has the result repeats it. If the node that got the write has not applied
+it, it never will, and the write is sent again under a new id.
 
-Equal content does not prove a write that expects a change vector, for two clients may count to the same number. So such
-a write carries a random `@write-id`.
+When no node knows, puts and deletes have a second way: their documents are read on the next node. If they show the
+write, it is done. If all of them are older than the write, it is sent again, and expects their change vectors. After a
+timeout it is not, for the node may still run it. Equal content does not prove a write that expects a change vector, for
+two clients may count to the same number. So such a write carries a random `@write-id`.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
+from dataclasses import dataclass
 from typing import Any
 
 import msgspec
@@ -21,40 +26,118 @@ from pynori.api.records import ReceivedResult
 from pynori.api.results import read_answer, received
 from pynori.api.unanswered import result_of, shows, with_whole_id
 from pynori.client.http import database_path
-from pynori.client.node import Call, NoAnswer
+from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
+from pynori.documents.receipts import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, UNKNOWN
 from pynori.documents.watching import Counts, counts_of, covers
-from pynori.errors import ConcurrencyError, OutcomeNotKnown, PynoriError, RouteNotFound
+from pynori.errors import (
+    ConcurrencyError,
+    NodesNotReachable,
+    OutcomeNotKnown,
+    PynoriError,
+    RequestIdExpired,
+    RouteNotFound,
+    TimeoutExpired,
+)
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand
+
+_now_ms = SystemClock().monotonic_ms
+_random_bytes = SystemRand().random_bytes
+
+
+@dataclass(slots=True)
+class _Lost(Exception):
+    """A write without a response, and what is known of it."""
+
+    node: Node
+    call: Call
+    request_id: str  # "": the nodes cannot tell its outcome
+    reason: str
+    is_pending: bool  # the node may still run it
+    is_stored: bool = False
 
 
 def write(router: Router, database: str, given: list[Command]) -> list[ReceivedResult]:
-    """Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown."""
+    """Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired."""
     commands = [_marked(with_whole_id(each)) for each in given]
     known = router.known_versions()
-    try:
-        return _send(router, database, commands)
-    except NoAnswer as lost:
-        reason, is_pending = str(lost), lost.is_pending
-    if any(each.id.endswith("/") for each in commands):
-        raise OutcomeNotKnown(f"The write may be stored or not, and the server chooses its ids: {reason}")
-    try:
-        for _ in range(limits.WRITE_TRIES_MAX):
-            # In this order, a first try that arrives meanwhile is either shown or makes the next one fail.
-            again = None if is_pending else _guarded(router, database, commands, known)
-            if results := _shown(router, database, commands):
+    for _ in range(limits.WRITE_TRIES_MAX + 1):
+        try:
+            return _send(router, database, commands)
+        except _Lost as error:
+            lost = error
+        if (results := _recovered(router, database, commands, known, lost)) is not None:
+            return results
+    raise NodesNotReachable(f"the write is not stored, for no attempt reached a node: {lost.reason}")
+
+
+def _recovered(
+    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost
+) -> list[ReceivedResult] | None:
+    """The results of a lost write. None: it is not stored, and never will be."""
+    deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
+    can_be_read = not any(each.id.endswith("/") for each in commands)
+    while True:
+        for node in sorted(router.nodes, key=lambda node: ((node is lost.node) == lost.is_pending, node.has_failed)):
+            outcome = _outcome(router, database, node, lost.request_id) if lost.request_id else UNKNOWN
+            if outcome == NOT_STORED:
+                return None
+            lost.is_stored = lost.is_stored or outcome in (STORED, ELSEWHERE)
+            if outcome == STORED and (results := _repeated(router, node, lost)) is not None:
                 return results
-            if again is None:
-                break
+        if can_be_read and not (lost.is_stored and lost.request_id):
+            can_be_read = False
             try:
-                return _send(router, database, again)
-            except NoAnswer as lost:
-                is_pending = lost.is_pending
-            except ConcurrencyError:
-                continue
-    except PynoriError as error:
-        reason += f". Then: {error}"
-    raise OutcomeNotKnown(f"The write may be stored or not: {reason}")
+                if results := _by_documents(router, database, commands, known, lost):
+                    return results
+            except PynoriError as error:
+                lost.reason += f". Then: {error}"
+        if not lost.request_id or _now_ms() >= deadline_ms or router.closed.wait(limits.NODE_PROBE_MS / 1_000):
+            break
+    if lost.is_stored:
+        raise TimeoutExpired(f"the write is stored, but no node that responds has its result: {lost.reason}")
+    raise OutcomeNotKnown(f"the write may or may not be stored: {lost.reason}")
+
+
+def _outcome(router: Router, database: str, node: Node, request_id: str) -> str:
+    call = Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
+    try:
+        reply = node.send(call, min(router.options.timeout_ms, limits.NODE_CONNECT_MS))
+        return str(reply.json()["Outcome"]) if reply.status == 200 else UNKNOWN
+    except (NoAnswer, KeyError, msgspec.DecodeError):
+        return UNKNOWN
+
+
+def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] | None:
+    """The first results, from a node that has them."""
+    with suppress(NoAnswer):
+        reply = router.exchange(node, lost.call, {})
+        if reply.status < 300:
+            node.has_failed = False
+            return _results(router, node, reply)
+        if isinstance(error := reply.error(), TimeoutExpired):  # they were too large to keep
+            lost.request_id, lost.reason = "", str(error)
+    return None
+
+
+def _by_documents(
+    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost
+) -> list[ReceivedResult] | None:
+    """The results, if the documents show the write or allow it to be sent again."""
+    for _ in range(limits.WRITE_TRIES_MAX):
+        # In this order, a first try that arrives meanwhile is either shown or makes the next one fail.
+        again = None if lost.is_pending or lost.is_stored else _guarded(router, database, commands, known)
+        results = _shown(router, database, commands)
+        if results or again is None:
+            return results
+        try:
+            return _send(router, database, again)
+        except _Lost as second:
+            lost.request_id, lost.is_pending = "", second.is_pending  # the first id does not speak for both
+        except ConcurrencyError:
+            continue
+    return None
 
 
 def _guarded(router: Router, database: str, commands: list[Command], known: Counts) -> list[Command] | None:
@@ -83,13 +166,37 @@ def _guarded(router: Router, database: str, commands: list[Command], known: Coun
 def _marked(command: Command) -> Command:
     if command.body is None or command.expected is None:
         return command
-    body = with_metadata(command.body, WRITE_ID, SystemRand().random_bytes(8).hex())
+    body = with_metadata(command.body, WRITE_ID, _random_bytes(8).hex())
     return Command(command.id, body, command.expected)
 
 
 def _send(router: Router, database: str, commands: list[Command]) -> list[ReceivedResult]:
+    """Raises: _Lost. Under a load that lets each request id expire on its way, the last try has none."""
     body = msgspec.json.encode({"Commands": [_shape(each) for each in commands]})
-    reply, node = router.send(Call("POST", database_path(database, "/bulk_docs"), body), is_once=True)
+    path = database_path(database, "/bulk_docs")
+    sent: list[tuple[Node, Call, str]] = []
+    expired = 0
+
+    def call_for(node: Node) -> Call:
+        ticket = router.ticket_of(node) if expired < limits.WRITE_TRIES_MAX else ""
+        id = ticket and ticket + _random_bytes(16).hex()
+        call = Call("POST", f"{path}?{QUERY_KEY}={id}" if id else path, body, tells_ticket=bool(id))
+        sent.append((node, call, id))
+        return call
+
+    while True:
+        try:
+            reply, node = router.send(call_for, is_once=True)
+        except NoAnswer as error:
+            raise _Lost(*sent[-1], str(error), error.is_pending) from error
+        except RequestIdExpired:
+            sent[-1][0].ticket = None
+            expired += 1
+        else:
+            return _results(router, node, reply)
+
+
+def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
     results = [_result(each) for each in reply.json()["Results"]]
     router.note_written(node, (each.change_vector for each in results))
     return results

@@ -20,6 +20,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import Batch, CommandResult
 
 from pynori.documents.patch import CheckCommand, PatchCommand
+from pynori.documents.receipts import Receipt
 from pynori.documents.requests import Command, Patcher, PatchRequest, Results, append, batch_of, write
 from pynori.documents.view import PreparedDatabase, PreparedView
 from pynori.errors import (
@@ -254,6 +255,8 @@ class Preparer:
                 elif isinstance(command, CheckCommand):
                     request.results.append(len(request.simple))
                     request.simple.append(command)
+                elif isinstance(command, Receipt):
+                    request.simple.append(command.after(len(request.simple), request.results, request.written))
                 else:
                     request.results.append(write(request, view, command))
             if request.simple:

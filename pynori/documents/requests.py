@@ -33,6 +33,7 @@ from pynori.documents.patch import (
     is_modified,
     patch_realm,
 )
+from pynori.documents.receipts import Receipt
 from pynori.documents.script_extensions import ordered
 from pynori.documents.script_reads import ScriptReads
 from pynori.documents.view import PreparedDatabase, PreparedView, can_be_stored, is_large_document, key
@@ -43,7 +44,7 @@ from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYT
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 
-Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand | ExtensionCommand
+Command = PutCommand | DeleteCommand | PatchCommand | CheckCommand | ExtensionCommand | Receipt
 Results = list[CommandResult | PatchResult]
 SIMPLE_COMMAND_SIZE_BYTES = 100  # counted for a command beside its document
 
@@ -54,7 +55,7 @@ class PatchRequest:
 
     commands: Sequence[Command]
     future: asyncio.Future[Results]
-    simple: list[PutCommand | DeleteCommand | CheckCommand | ExtensionCommand] = field(default_factory=list)
+    simple: list[PutCommand | DeleteCommand | CheckCommand | ExtensionCommand | Receipt] = field(default_factory=list)
     # Of each command its result, as far as it is known: an int is the position of a simple command whose result it is.
     results: list[PatchResult | int] = field(default_factory=list)
     written: list[tuple[PatchResult, int]] = field(default_factory=list)  # patches whose document is written, by which
@@ -249,7 +250,7 @@ def append(batch: Batch, request: PatchRequest) -> None:
         for command in request.simple:
             if isinstance(command, PutCommand):
                 batch.put(command.id, command.body, command.expected_change_vector)
-            elif isinstance(command, ExtensionCommand):
+            elif isinstance(command, ExtensionCommand | Receipt):
                 command.add(batch)
             elif isinstance(command, CheckCommand):
                 batch.check(command.id, command.change_vector)

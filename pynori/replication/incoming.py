@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from datetime import datetime
 from typing import Any
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.documents.receipts import add_arrived
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver
@@ -66,6 +68,7 @@ class IncomingLink:
         self._receiver: Receiver | None = None
         self._contents = ContentReceiver(database.contents)
         self._asked: tuple[int, bytes] | None = None  # a message about contents, whose answer the sender waits for
+        self._receipts = b""  # for the next batch
         self.channel = Channel(self._take, self._lost, self._opened)
         self._task: asyncio.Task[None] | None = None
 
@@ -85,17 +88,21 @@ class IncomingLink:
             return
         self._receiver = Receiver(self.position)
         if self._is_extended:
-            self.channel.send(messages.EXTENDED, b"")
+            self.channel.send(messages.EXTENDED, b"" if self._is_external else messages.TAKES_RECEIPTS)
         if self._own:
             self.channel.send(messages.OWN, messages.encode_own(self._own))
         self._accept()
         self._task = asyncio.get_running_loop().create_task(self._run(), name=f"replication from {self.source_node}")
 
     def _take(self, kind: int, payload: bytes) -> None:
+        if kind == messages.RECEIPTS and not self._is_external:
+            self._receipts = payload
+            return
         if kind not in (messages.BATCH, messages.OFFER, messages.BYTES) or self._receiver is None or self._asked:
             raise ValueError(f"a sender does not send frames of kind {kind}")
         if kind == messages.BATCH:
-            self._receiver.take(messages.decode_batch(payload))
+            self._receiver.take(replace(messages.decode_batch(payload), receipts=self._receipts))
+            self._receipts = b""
         else:
             self._asked = kind, payload
         self._came.set()
@@ -145,6 +152,7 @@ class IncomingLink:
                 made = await asyncio.get_running_loop().run_in_executor(None, database.frame_batch, *words)
             else:
                 made = database.frame_batch(*words)
+            add_arrived(made, batch.receipts)
             applied = await database.apply_batch(made)
             self._contents.release()
             receiver.done()

@@ -4,10 +4,11 @@
     Accepted (2) position u64 | vector size u16 | vector
     Refused (3)  why, UTF-8
     Own (4)      vector of counters, ASCII
-    Extended (5) nothing
+    Extended (5) nothing, or the byte 1: the receiver takes Receipts
     Offer (6)    for each content: digest, 32 bytes | size u64
     Bytes (7)    the next bytes of the wanted contents
     Wanted (8)   the answer to both: as Offer, those that the receiver lacks; nothing for Bytes
+    Receipts (20) for each: name, 24 bytes | size u32 | receipt
 
 All integers are little endian. `items` is a frame of the engine, which checks it when the batch is applied.
 """
@@ -25,6 +26,8 @@ from pynori.errors import InvalidArgument, from_engine
 
 BATCH, ACCEPTED, REFUSED, OWN, EXTENDED = 1, 2, 3, 4, 5
 OFFER, BYTES, WANTED = 6, 7, 8
+RECEIPTS = 20
+TAKES_RECEIPTS = b"\1"
 _IS_END = 1  # flag of a batch that ends the sender's stream: a vector follows
 _BATCH = struct.Struct("<QBH")
 _ACCEPTED = struct.Struct("<QH")
@@ -37,6 +40,7 @@ class ReplicationBatch:
     position: int  # the sender's etag up to which the receiver needs nothing more
     vector: str  # of the sender's database when the batch ends the stream; else ""
     items: bytes  # b"": only position and vector are new
+    receipts: bytes = b""  # at the receiver: those that came before it
 
 
 @dataclass(frozen=True, slots=True)

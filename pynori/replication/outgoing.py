@@ -8,12 +8,14 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
 
 from pynori import limits
+from pynori.documents import receipts
 from pynori.documents.database import Database, Outgoing
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.replication import messages
@@ -27,6 +29,7 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.net.address import is_secure
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.net.sockets import ClientTls, only_nodes
+from pynori.runtime.scheduling import gil
 
 Message = TypeVar("Message")
 OPERATION = "replication"
@@ -175,6 +178,7 @@ class OutgoingLink:
             async with asyncio.timeout(limits.CHANNEL_OPEN_MS / 1_000):
                 start = await self._next_of(connection.replies)
             sender = Sender(start, self._database.last_etag)
+            self.sent = start.position
             self._failure = ""
             self._told = ""
             self.connected_at = self._clock.now()
@@ -243,6 +247,12 @@ class OutgoingLink:
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
+        if self._connection.takes_receipts:
+            with closing(self._database.snapshot()) as snapshot:
+                read = partial(receipts.outgoing, snapshot, self.sent, batch.position)
+                found = await gil.run(batch.position - self.sent > limits.REPLICATION_STEP_ITEMS, read)
+            if found:
+                await self._send_message(channel, messages.RECEIPTS, found)
         self.sent = batch.position
         self.sent_batches += 1
         await self._send_message(channel, messages.BATCH, messages.encode_batch(batch))
@@ -280,7 +290,7 @@ class OutgoingLink:
 class _Connection:
     """The messages of one connection that the link has not read yet."""
 
-    __slots__ = ("_changed", "is_extended", "lost", "own", "replies", "wanted")
+    __slots__ = ("_changed", "is_extended", "lost", "own", "replies", "takes_receipts", "wanted")
 
     def __init__(self, changed: asyncio.Event) -> None:
         self.replies: list[Accepted] = []
@@ -288,6 +298,7 @@ class _Connection:
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
         self.is_extended = False  # the receiver knows extensions
+        self.takes_receipts = False
         self._changed = changed
 
     def take(self, kind: int, payload: bytes) -> None:
@@ -299,6 +310,7 @@ class _Connection:
             self.own = messages.decode_own(payload)
         elif kind == messages.EXTENDED:
             self.is_extended = True
+            self.takes_receipts = payload == messages.TAKES_RECEIPTS
         elif kind == messages.REFUSED:
             self.end(messages.decode_refused(payload))
         else:

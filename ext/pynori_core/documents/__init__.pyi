@@ -66,6 +66,7 @@ class Batch:
 
 @final
 class CommandResult:
+    def __init__(self, record: bytes) -> None: ...
     @property
     def kind(self) -> str: ...
     @property

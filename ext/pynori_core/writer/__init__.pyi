@@ -5,6 +5,10 @@ from typing import Any, final
 from pynori_core.base import EngineError, WriteStart
 from pynori_core.documents import Applied, Batch, CommandResult, DocumentStore
 
+# ---- receipts
+
+def add_receipts(batch: Batch, order: bytes) -> None: ...
+
 # ---- document_writer
 
 @final

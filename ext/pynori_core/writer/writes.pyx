@@ -45,6 +45,8 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             code = version_resolve(writer, &command, results, failure)
         elif command.header.kind == COMMAND_EXTEND:
             code = extension_execute(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_RECEIPT:
+            code = receipts_execute(writer, &command, results, failure)
         else:
             code = purge(writer, &command, results)
         if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
@@ -254,6 +256,8 @@ cdef int purge(Writer* writer, const Command* command, Output* results) noexcept
     code = departures_purge(&writer.tables, order.etag_max, order.count_max, &gone)
     if code == OK:
         code = extensions_purge(writer, &order, &gone)
+    if code == OK:
+        code = receipts_purge(writer)
     header.flags = gone
     while code == OK and header.flags < order.count_max:
         code = set_next(&writer.tables.items, tables_set(0, ITEM_TOMBSTONE), etag + 1, &etag)

@@ -6,7 +6,8 @@ import asyncio
 import re
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
+from functools import partial
 from itertools import islice
 from typing import Any
 
@@ -14,8 +15,9 @@ import msgspec
 from pynori_core.base import JsonError, let_go
 from pynori_core.encoding import ArrayFramer
 
-from pynori.documents.database import Database
+from pynori.documents.database import Batch, Database
 from pynori.documents.patch import DeleteCommand, PatchResult
+from pynori.documents.receipts import QUERY_KEY, Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
 from pynori.errors import (
@@ -37,7 +39,7 @@ from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
-from pynori.http.handlers import cluster_batches
+from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
 from pynori.runtime.durations import timespan_ms
@@ -70,11 +72,27 @@ decode_names = msgspec.json.Decoder(NameList).decode
 def post(request: Request) -> Reply:
     """Run several commands as one transaction: all of them, or none."""
     database = request.open_database().database
+    if request.query_text and QUERY_KEY in request.query:
+        return request_ids.once(
+            request, database, partial(post_body, request, database),
+            lambda results: repeated(database, parse(request.body), results),
+        )  # fmt: skip
+    return post_body(request, database, None)
+
+
+def post_body(request: Request, database: Database, receipt: Receipt | None) -> Reply:
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
-        return post_in_turn(request, database)
+        return post_in_turn(request, database, receipt)
     if (plain := plain_batch(request.body)) is not None:
-        return post_planned(request, lambda: Deferred(database.submit(plain), plain_answer))
-    return run(request, database, parse(request.body))
+        return post_planned(request, lambda: submit_plain(database, plain, receipt))
+    return run(request, database, parse(request.body), receipt)
+
+
+def submit_plain(database: Database, batch: Batch, receipt: Receipt | None) -> Deferred:
+    if receipt is None:
+        return Deferred(database.submit(batch), plain_answer)
+    receipt.add(batch)
+    return Deferred(database.submit(batch), lambda results: plain_answer(results[:-1]))
 
 
 async def post_parts(request: Request) -> Answer:
@@ -101,20 +119,37 @@ async def post_parts(request: Request) -> Answer:
         if await parts.next():
             raise BadRequest("the body has more parts than its AttachmentPUT commands need")
         await uploads.store()
-        return await settle(run(request, database, batch))
+        if QUERY_KEY not in request.query:
+            return await settle(run(request, database, batch, None))
+        write = partial(run, request, database, batch)
+        return await request_ids.once(request, database, write, partial(repeated, database, batch))
 
 
-def run(request: Request, database: Database, batch: CommandList) -> Reply:
+def run(request: Request, database: Database, batch: CommandList, receipt: Receipt | None) -> Reply:
     commands = batch.commands
+    check_repeatable(batch, receipt)
     if batch.transaction_mode == "ClusterWide":
         return cluster_batches.post(request, commands)
     if identified(commands):
-        return post_identities(request, database, commands)
+        return post_identities(request, database, commands, receipt)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands)):
-        return post_large(Waits.of(request), database, commands)
-    if any(isinstance(command, Patching) and command.return_document for command in commands):
-        return post_waiting(Waits.of(request), execute(database, commands))
-    return post_planned(request, lambda: execute(database, commands))
+        return post_large(Waits.of(request), database, commands, receipt)
+    if any(map(returns_document, commands)):
+        return post_waiting(Waits.of(request), execute(database, commands, receipt))
+    return post_planned(request, lambda: execute(database, commands, receipt))
+
+
+def check_repeatable(batch: CommandList, receipt: Receipt | None) -> None:
+    """Raises: InvalidArgument for a batch with a request id whose response could not be repeated."""
+    if receipt is not None and (batch.transaction_mode == "ClusterWide" or any(map(deletes_prefix, batch.commands))):
+        raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
+
+
+def repeated(database: Database, batch: CommandList, results: Sequence[Any]) -> Response:
+    """The response to a batch that was written before, with these results."""
+    if not any(map(needs_preparing, batch.commands)):
+        return single_answers(batch.commands, results)
+    return prepared_answers(batch.commands, all_steps(database, batch.commands), results)
 
 
 def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
@@ -123,33 +158,34 @@ def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
     return submit()
 
 
-async def post_in_turn(request: Request, database: Database) -> Response:
+async def post_in_turn(request: Request, database: Database, receipt: Receipt | None) -> Response:
     async with request.server.turns.turn(database.id):
-        return await post_long_body(request, database)
+        return await post_long_body(request, database, receipt)
 
 
-async def post_long_body(request: Request, database: Database) -> Response:
+async def post_long_body(request: Request, database: Database, receipt: Receipt | None) -> Response:
     """A batch that is read in a thread."""
     waits = Waits.of(request)
     async with database.parsing:
         plain = await asyncio.to_thread(plain_batch, request.body)
     if plain is not None:
-        return await post_waiting(waits, Deferred(database.submit(plain), plain_answer))
+        return await post_waiting(waits, submit_plain(database, plain, receipt))
     async with database.parsing:
         batch = await asyncio.to_thread(parse, request.body)
+    check_repeatable(batch, receipt)
     if batch.transaction_mode == "ClusterWide":
         response = await cluster_batches.post(request, batch.commands)
     elif await asyncio.to_thread(identified, batch.commands):
-        response = await post_identities(request, database, batch.commands)
+        response = await post_identities(request, database, batch.commands, receipt)
     else:
-        response = await post_large(waits, database, batch.commands)
+        response = await post_large(waits, database, batch.commands, receipt)
     await asyncio.to_thread(let_go, batch.commands)
     return response
 
 
-async def post_large(waits: Waits, database: Database, commands: list[AnyCommand]) -> Response:
+async def post_large(waits: Waits, database: Database, commands: list[AnyCommand], receipt: Receipt | None) -> Response:
     """A batch whose commands are made in a thread."""
-    submit = await asyncio.to_thread(plan, database, commands)
+    submit = await asyncio.to_thread(plan, database, commands, receipt)
     return await post_waiting(waits, submit())
 
 
@@ -158,7 +194,9 @@ def identified(commands: Sequence[AnyCommand]) -> list[Put]:
     return [command for command in commands if isinstance(command, Put) and command.needs_identity]
 
 
-async def post_identities(request: Request, database: Database, commands: list[AnyCommand]) -> Response:
+async def post_identities(
+    request: Request, database: Database, commands: list[AnyCommand], receipt: Receipt | None
+) -> Response:
     """A batch that needs numbers from the cluster before it can be written."""
     waits = Waits.of(request)
     is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX or any(map(deletes_prefix, commands))
@@ -171,7 +209,7 @@ async def post_identities(request: Request, database: Database, commands: list[A
     def plan_with(ids: Sequence[str]) -> Callable[[], Deferred]:
         for put, id in zip(puts, ids, strict=True):
             put.id, put.change_vector = id, put.change_vector or ""
-        return plan(database, commands)
+        return plan(database, commands, receipt)
 
     async def write(ids: Sequence[str]) -> Deferred:
         submit = await gil.run(is_long, lambda: plan_with(ids))
@@ -261,18 +299,29 @@ def index_name(text: str) -> str:
     return text if found is None else found.group(2)
 
 
-def execute(database: Database, commands: Sequence[AnyCommand]) -> Deferred:
+def execute(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None = None) -> Deferred:
     """Write the commands; those with patches, checks or deletions by prefix among them are prepared first."""
-    return plan(database, commands)()
+    return plan(database, commands, receipt)()
 
 
-def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Deferred]:
+def plan(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Callable[[], Deferred]:
     """The part of `execute` that any thread may run. Returns the rest, which belongs on the event loop."""
     if not any(map(needs_preparing, commands)):
         batch = database.batch()
         for command in commands:
             command.add(batch)
-        return lambda: Deferred(database.submit(batch), lambda results: single_answers(commands, results))
+        if receipt is not None:
+            receipt.add(batch)
+        return lambda: Deferred(database.submit(batch), partial(single_answers, commands))
+    steps = all_steps(database, commands)
+    flat = [step for own in steps for step in own]
+    if receipt is not None:
+        flat.append(replace(receipt, keeps_documents=any(map(returns_document, commands))))
+    return lambda: Deferred(database.prepare(flat), partial(prepared_answers, commands, steps))
+
+
+def all_steps(database: Database, commands: Sequence[AnyCommand]) -> list[list[Step]]:
+    """The steps of each command. Raises: BadRequest."""
     steps: list[list[Step]] = []
     count = 0
     for place, command in enumerate(commands):
@@ -280,29 +329,34 @@ def plan(database: Database, commands: Sequence[AnyCommand]) -> Callable[[], Def
         count += len(steps[-1])
         if count > BATCH_COMMANDS_MAX:
             raise LimitExceeded(f"the batch holds more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
+    return steps
 
-    def render(results: Sequence[Any]) -> Response:
-        rest = iter(results)
-        shapes: list[dict[str, Any]] = []
-        for command, own in zip(commands, steps, strict=True):
-            found = list(islice(rest, len(own)))
-            if isinstance(command, Delete) and command.id_prefixed:
-                shapes.append(command.answer_prefix(found))
-            elif isinstance(command, CheckReads | MoveAttachment):
-                shapes.append(command.answer(found))
-            elif isinstance(command, Put):
-                shapes.append(command.answer(found[-1]))
-            else:
-                shapes += map(command.answer, found)
-        return batch_answer(shapes)
 
-    flat = [step for own in steps for step in own]
-    return lambda: Deferred(database.prepare(flat), render)
+def prepared_answers(
+    commands: Sequence[AnyCommand], steps: Sequence[Sequence[Step]], results: Sequence[Any]
+) -> Response:
+    rest = iter(results)
+    shapes: list[dict[str, Any]] = []
+    for command, own in zip(commands, steps, strict=True):
+        found = list(islice(rest, len(own)))
+        if isinstance(command, Delete) and command.id_prefixed:
+            shapes.append(command.answer_prefix(found))
+        elif isinstance(command, CheckReads | MoveAttachment):
+            shapes.append(command.answer(found))
+        elif isinstance(command, Put):
+            shapes.append(command.answer(found[-1]))
+        else:
+            shapes += map(command.answer, found)
+    return batch_answer(shapes)
 
 
 def needs_preparing(command: AnyCommand) -> bool:
     """Whether what a command writes depends on what is stored."""
     return command.forces_revision if isinstance(command, Put) else command.is_prepared or deletes_prefix(command)
+
+
+def returns_document(command: AnyCommand) -> bool:
+    return isinstance(command, Patching) and bool(command.return_document)
 
 
 def deletes_prefix(command: AnyCommand) -> bool:
@@ -323,8 +377,10 @@ def steps_of(database: Database, command: AnyCommand, before: Iterable[AnyComman
 
 
 def single_answers(commands: Sequence[AnyCommand], results: Sequence[Any]) -> Response:
-    """results: one for each of the commands."""
-    return batch_answer(command.answer(result) for command, result in zip(commands, results, strict=True))
+    """results: one for each of the commands, and perhaps that of a receipt."""
+    return batch_answer(
+        command.answer(result) for command, result in zip(commands, results[: len(commands)], strict=True)
+    )
 
 
 def batch_answer(shapes: Iterable[dict[str, Any]]) -> Response:

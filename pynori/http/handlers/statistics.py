@@ -10,6 +10,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import size_shape
+from pynori.http.handlers.request_ids import ticket_field
 from pynori.indexes import statistics as index_statistics
 
 
@@ -21,7 +22,7 @@ def healthcheck(request: Request) -> Response:
 
 def summary(request: Request) -> Response:
     """Return the statistics of the database."""
-    return json_response(summary_shape(request))
+    return json_response(summary_shape(request), fields=ticket_field(request.open_database().database))
 
 
 def detailed(request: Request) -> Response:

@@ -1,0 +1,181 @@
+"""Receipts: the results of a transaction, kept under the id of its request so that the request is applied once.
+
+They are keys of the tree `database`, not rows: they take no etag, and no reader of the item stream sees them.
+pynori/documents/TABLES.md has the format. The oldest receipt goes first, and raises the horizon. A request whose id was
+made below the horizon is refused, for its receipt may have gone.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy, memset
+
+from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, Output, error_set, load64_be, max64, min64, store64_be
+from pynori_core.documents cimport Batch, Command, CommandFailure, CommandHeader, ResultHeader
+from pynori_core.trees cimport (
+    PUT_INSERT, PUT_UPSERT, Cursor, Tree, Value, cursor_init, cursor_seek, cursor_value, tree_delete, tree_get,
+    tree_put, tree_reserve,
+)
+
+cdef enum:
+    COMMAND_RECEIPT = 32               # a CommandKind that only this module knows
+    RECEIPT_NAME_SIZE = 24             # the etag at which the request id was made (big endian), and 16 random bytes
+    RECEIPT_KEY_SIZE = 32              # "receipt/" and the name
+    RECEIPT_ORDER_KEY_SIZE = 41        # "receipts/", the last etag when it was stored (big endian), and the name
+    RECEIPT_BYTES_MAX = 8388608        # of one receipt; a larger one is kept without the results
+    RECEIPTS_BYTES_MAX = 33554432      # of all receipts
+    RECEIPT_KEPT_SECONDS = 600
+    RECEIPTS_PER_PURGE = 32768         # other writes wait for them, some ten milliseconds
+    RECEIPTS_ARRIVED = 0x7FFFFFFF      # in the place of a count of results: receipts of another instance follow
+
+cdef packed struct ReceiptEntry:       # in a command, after a uint32_t that counts the results to keep; then its body
+    uint8_t name[24]
+    uint32_t size
+
+cdef packed struct ReceiptOrder:       # part of the format
+    uint64_t ticks
+    uint32_t size                      # what it counts for in ReceiptTotals
+    uint8_t is_own
+
+cdef packed struct ReceiptTotals:      # part of the format
+    uint64_t horizon                   # the last etag under which a dropped receipt of this instance was stored
+    uint64_t size
+
+
+def add_receipts(Batch batch not None, bytes order not None):
+    """Add the command that pynori/documents/receipts.py has packed. A full batch and a full disk still take it."""
+    cdef CommandHeader header
+    memset(&header, 0, sizeof(CommandHeader))
+    header.kind = COMMAND_RECEIPT
+    batch.check_handed_over()
+    batch.add_plain(&header, NULL, <const uint8_t*>order, <size_t>len(order))
+
+
+cdef int receipts_execute(Writer* writer, const Command* command, Output* results,
+                          CommandFailure* failure) noexcept nogil:
+    cdef const uint8_t* here = command.body + sizeof(uint32_t)
+    cdef const uint8_t* end = command.body + command.header.body_size
+    cdef const ReceiptEntry* entry
+    cdef ReceiptTotals totals
+    cdef uint32_t count
+    cdef int code = receipts_totals(writer, &totals)
+    if here > end:
+        return refuse_payload(failure)
+    memcpy(&count, command.body, sizeof(uint32_t))
+    while code == OK and here < end:
+        entry = <const ReceiptEntry*>here
+        if <size_t>(end - here) < sizeof(ReceiptEntry) or <size_t>(end - here) - sizeof(ReceiptEntry) < entry.size:
+            return refuse_payload(failure)
+        if count != RECEIPTS_ARRIVED:
+            code = receipt_own(writer, entry, results, count, &totals, failure)
+        else:
+            code = receipt_put(writer, entry, NULL, 0, False, &totals)
+            code = OK if code == E_INVALID else code
+        here += sizeof(ReceiptEntry) + entry.size
+    while code == OK and totals.size > RECEIPTS_BYTES_MAX:
+        code = receipt_drop(writer, <uint64_t>-1, &totals)
+    if code == OK or code == E_NOT_FOUND:
+        code = tree_put(&writer.tables.database, b"receipts", 8, &totals, sizeof(ReceiptTotals), PUT_UPSERT)
+    return code if code != OK else result_nothing(command, results)
+
+
+cdef int receipts_purge(Writer* writer) noexcept nogil:
+    """Drop receipts whose time is over."""
+    cdef ReceiptTotals totals
+    cdef int gone = 0
+    cdef int code = receipts_totals(writer, &totals)
+    while code == OK and gone < RECEIPTS_PER_PURGE:
+        code = receipt_drop(writer, writer.now - <uint64_t>RECEIPT_KEPT_SECONDS * 10000000, &totals)
+        gone += code == OK
+    if code != OK and code != E_NOT_FOUND:
+        return code
+    return tree_put(&writer.tables.database, b"receipts", 8, &totals, sizeof(ReceiptTotals), PUT_UPSERT) if gone else OK
+
+
+cdef int receipts_totals(Writer* writer, ReceiptTotals* totals) noexcept nogil:
+    cdef Value value
+    cdef int code = tree_get(&writer.tables.database, b"receipts", 8, &value)
+    memset(totals, 0, sizeof(ReceiptTotals))
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    if value.size != sizeof(ReceiptTotals):
+        return broken(writer, b"the totals of receipts")
+    memcpy(totals, value.data, sizeof(ReceiptTotals))
+    return OK
+
+
+cdef int receipt_own(Writer* writer, const ReceiptEntry* entry, const Output* results, uint32_t count,
+                     ReceiptTotals* totals, CommandFailure* failure) noexcept nogil:
+    """Keep the last `count` results: a batch may hold several requests."""
+    cdef size_t offset = 0
+    cdef size_t total = 0
+    cdef int code = E_INVALID
+    while offset < results.size:
+        offset += (<const ResultHeader*>(results.data + offset)).size
+        total += 1
+    offset = 0
+    while total > count:
+        offset += (<const ResultHeader*>(results.data + offset)).size
+        total -= 1
+    if entry.size + results.size - offset > RECEIPT_BYTES_MAX:
+        offset = results.size
+    if load64_be(entry.name) >= totals.horizon:
+        code = receipt_put(writer, entry, results.data + offset, results.size - offset, True, totals)
+    if code == E_INVALID:
+        error_set(&failure.detail, code, b"the request id is used or has expired")
+    return code
+
+
+cdef int receipt_put(Writer* writer, const ReceiptEntry* entry, const uint8_t* results, size_t results_size,
+                     bint is_own, ReceiptTotals* totals) noexcept nogil:
+    """E_INVALID: there is one of this name, and nothing was changed."""
+    cdef Tree* tree = &writer.tables.database
+    cdef size_t size = entry.size + results_size
+    cdef uint8_t key[RECEIPT_ORDER_KEY_SIZE]
+    cdef ReceiptOrder order
+    memcpy(key, b"receipt/", 8)
+    memcpy(key + 8, entry.name, RECEIPT_NAME_SIZE)
+    cdef uint8_t* body = tree_reserve(tree, key, RECEIPT_KEY_SIZE, size, PUT_INSERT)
+    if body == NULL:
+        return tree.txn.error.code if tree.txn.error.code != OK else E_INVALID
+    memcpy(body, <const uint8_t*>entry + sizeof(ReceiptEntry), entry.size)
+    if results_size:
+        memcpy(body + entry.size, results, results_size)
+    order.ticks = writer.now
+    order.size = <uint32_t>(RECEIPT_KEY_SIZE + size + RECEIPT_ORDER_KEY_SIZE + sizeof(ReceiptOrder))
+    order.is_own = is_own
+    totals.size += order.size
+    memcpy(key, b"receipts/", 9)
+    store64_be(key + 9, writer.state.last_etag)
+    memcpy(key + 17, entry.name, RECEIPT_NAME_SIZE)
+    return tree_put(tree, key, RECEIPT_ORDER_KEY_SIZE, &order, sizeof(ReceiptOrder), PUT_UPSERT)
+
+
+cdef int receipt_drop(Writer* writer, uint64_t ticks_max, ReceiptTotals* totals) noexcept nogil:
+    """Drop the oldest one. E_NOT_FOUND: there is none, or it is younger. One from the future was dated wrongly."""
+    cdef Tree* tree = &writer.tables.database
+    cdef uint8_t key[RECEIPT_ORDER_KEY_SIZE]
+    cdef ReceiptOrder order
+    cdef Cursor cursor
+    cdef Value value
+    cursor_init(&cursor, tree)
+    cdef int code = cursor_seek(&cursor, b"receipts/", 9)
+    if code == OK and (cursor.key_size != RECEIPT_ORDER_KEY_SIZE or memcmp(cursor.key, b"receipts/", 9)):
+        return E_NOT_FOUND
+    if code == OK:
+        code = cursor_value(&cursor, &value)
+    if code != OK:
+        return code
+    if value.size != sizeof(ReceiptOrder):
+        return broken(writer, b"the order of receipts")
+    memcpy(&order, value.data, sizeof(ReceiptOrder))
+    if ticks_max < order.ticks < writer.now + <uint64_t>RECEIPT_KEPT_SECONDS * 10000000:
+        return E_NOT_FOUND
+    memcpy(key, cursor.key, RECEIPT_ORDER_KEY_SIZE)
+    totals.size -= min64(order.size, totals.size)
+    if order.is_own:
+        totals.horizon = max64(totals.horizon, load64_be(key + 9))
+    code = tree_delete(tree, key, RECEIPT_ORDER_KEY_SIZE)
+    memcpy(key + 9, b"receipt/", 8)
+    if code == OK:
+        code = tree_delete(tree, key + 9, RECEIPT_KEY_SIZE)
+    return OK if code == E_NOT_FOUND else code

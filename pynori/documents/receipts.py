@@ -1,0 +1,199 @@
+"""Receipts: how a write with a request id is applied once, and how its results are found again.
+
+A request id names the one instance that may apply it, and that instance's last etag when the id was made. The writer
+stores the results under the id in the same commit, and refuses an id that it has. Links between instances carry the
+receipts with their transactions. So any instance that has the receipt can repeat the results, and the named instance
+can *void* an id that it has not applied: it then never will. TABLES.md has the format.
+"""
+
+from __future__ import annotations
+
+import re
+import struct
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass, replace
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, StoredDocument
+from pynori_core.tools import backup_records
+from pynori_core.writer import add_receipts
+
+from pynori.documents.patch import PatchResult
+from pynori.errors import Corrupt, InvalidArgument, with_our_errors
+from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
+
+QUERY_KEY = "requestid"  # of a batch
+TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
+# What a node says of a request id. ELSEWHERE: it is stored, and has not been replicated to this node yet.
+STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
+PREFIX = b"receipt"  # of all their keys in the tree `database`
+VOID = b"\0"  # the receipt of a request that is never applied
+_BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"
+_ARRIVED = struct.pack("<I", 0x7FFF_FFFF)  # RECEIPTS_ARRIVED of the writer
+_FORM = re.compile(r"([A-Za-z0-9]{1,4})\.([\w-]{22})\.([0-9a-f]{48})", re.ASCII)
+_IN_URL = str.maketrans("+/", "-_")
+_COUNT, _ENTRY = struct.Struct("<I"), struct.Struct("<24sI")
+_HEAD = struct.Struct("<QII")  # digest of the request, number of results, size of the outline
+_RESULT = struct.Struct("<IxxHHH28x")  # of a ResultHeader: its size, sizes of id and collection, entries of the vector
+_VECTOR_ENTRY_SIZE_BYTES, _VECTOR_ENTRIES_MAX = 28, 255
+
+
+def ticket(node_tag: str, database_id: str, last_etag: int) -> str:
+    """The beginning of a request id for an instance. A client adds 32 random hexadecimal digits."""
+    return f"{node_tag}.{database_id.translate(_IN_URL)}.{last_etag:016x}"
+
+
+@dataclass(frozen=True, slots=True)
+class RequestId:
+    """A request id, taken apart."""
+
+    node_tag: str
+    instance: str
+    name: bytes  # of its receipt
+
+    @classmethod
+    def parse(cls, text: str) -> RequestId:
+        """Raises: InvalidArgument."""
+        if (parts := _FORM.fullmatch(text)) is None:
+            raise InvalidArgument(
+                f"a request id must be the value of {TICKET_FIELD} and 32 hexadecimal digits, got '{text[:100]}'"
+            )
+        return cls(parts[1], parts[2], bytes.fromhex(parts[3]))
+
+    def is_for(self, database_id: str) -> bool:
+        return self.instance == database_id.translate(_IN_URL)
+
+
+class _Patched(msgspec.Struct, array_like=True):
+    """The result of a patch before it is written."""
+
+    id: str
+    status: str
+    change_vector: str
+    last_modified: str
+    collection: str
+    document: bytes | None
+    written: int | None  # position of the result that completes it
+
+
+@dataclass(frozen=True, slots=True)
+class Receipt:
+    """The last command of a request. digest: of the request's body. keeps_documents: those that patches have made."""
+
+    name: bytes
+    digest: int
+    keeps_documents: bool = False
+    count: int = 0  # of the commands before it that the writer runs
+    outline: bytes = b""  # how their results make those of prepared commands; b"": one for one
+
+    def after(
+        self, count: int, results: Sequence[PatchResult | int], written: Sequence[tuple[PatchResult, int]]
+    ) -> Receipt:
+        """The receipt of prepared commands. The arguments are those of a `PatchRequest`."""
+        positions = {id(patch): position for patch, position in written}
+        outline = [
+            each if isinstance(each, int) else _Patched(
+                each.id, each.status, each.change_vector, each.last_modified, each.collection,
+                each.document if self.keeps_documents else None, positions.get(id(each)),
+            )
+            for each in results
+        ]  # fmt: skip
+        return replace(self, count=count, outline=msgspec.msgpack.encode(outline))
+
+    def add(self, batch: Batch) -> None:
+        count, outline = (self.count, self.outline) if self.outline else (len(batch), b"")
+        if len(outline) > RECEIPT_SIZE_BYTES_MAX:
+            _add_own(batch, self.name, 0, _HEAD.pack(self.digest, count + 1, 0))  # so results are missing
+        else:
+            _add_own(batch, self.name, count, _HEAD.pack(self.digest, count, len(outline)) + outline)
+
+
+def _add_own(batch: Batch, name: bytes, count: int, body: bytes) -> None:
+    add_receipts(batch, b"".join((_COUNT.pack(count), _ENTRY.pack(name, len(body)), body)))
+
+
+def voiding(name: bytes) -> Batch:
+    """The batch that voids a request id. The writer refuses it if the id is used or has expired: InvalidArgument."""
+    batch = Batch()
+    _add_own(batch, name, 0, VOID)
+    return batch
+
+
+# ---- reading
+
+
+@with_our_errors
+def _value(snapshot: DocumentSnapshot, key: bytes) -> bytes | None:
+    return next((value for found, value in backup_records(snapshot, False, key, 1) if found == key), None)
+
+
+def find(snapshot: DocumentSnapshot, name: bytes) -> bytes | None:
+    """The receipt of this name, which may be VOID."""
+    return _value(snapshot, _BY_NAME + name)
+
+
+def has_expired(snapshot: DocumentSnapshot, name: bytes) -> bool:
+    """Whether this instance may have dropped a receipt of this name."""
+    return int.from_bytes(name[:8], "big") < int.from_bytes((_value(snapshot, _TOTALS) or b"")[:8], "little")
+
+
+def results_in(
+    receipt: bytes, digest: int, read: Callable[[str], StoredDocument | None]
+) -> list[CommandResult | PatchResult] | None:
+    """The results of the request; None: they were too large to keep. Raises: InvalidArgument, Corrupt."""
+    try:
+        known, count, outline_size = _HEAD.unpack_from(receipt)
+        if known != digest:
+            raise InvalidArgument("the request id was used for another request. Use a new id for each request.")
+        simple = list(_split(receipt, _HEAD.size + outline_size))
+        if len(simple) != count:
+            return None
+        if not outline_size:
+            return [*simple]
+        outline = msgspec.msgpack.decode(receipt[_HEAD.size : _HEAD.size + outline_size], type=list[int | _Patched])
+        return [simple[each] if isinstance(each, int) else _completed(each, simple, read) for each in outline]
+    except (struct.error, msgspec.DecodeError, IndexError) as error:
+        raise Corrupt(f"the stored result of the request is damaged: {error}") from None
+
+
+def _split(receipt: bytes, offset: int) -> Iterator[CommandResult]:
+    while offset < len(receipt):
+        size, id_size, collection_size, entries = _RESULT.unpack_from(receipt, offset)
+        needed = _RESULT.size + id_size + collection_size + entries * _VECTOR_ENTRY_SIZE_BYTES
+        if not needed <= size <= len(receipt) - offset or entries > _VECTOR_ENTRIES_MAX:
+            raise struct.error(f"the sizes at byte {offset} contradict each other")
+        yield CommandResult(receipt[offset : offset + size])
+        offset += size
+
+
+def _completed(
+    patched: _Patched, simple: Sequence[CommandResult], read: Callable[[str], StoredDocument | None]
+) -> PatchResult:
+    result = PatchResult(*msgspec.structs.astuple(patched)[:-1])
+    if patched.written is not None:
+        result.complete(simple[patched.written], read)
+    return result
+
+
+# ---- other instances
+
+
+@with_our_errors
+def outgoing(snapshot: DocumentSnapshot, since: int, until: int) -> bytes:
+    """This instance's receipts of the transactions that end after the etag `since` and up to `until`."""
+    start, end = (_BY_ETAG + (etag + 1).to_bytes(8, "big") for etag in (since, until))
+    pieces: list[bytes] = []
+    while found := [
+        each for each in backup_records(snapshot, False, start, min(until - since + 1, GIL_STEP_ITEMS)) if each[0] < end
+    ]:
+        for key, order in found:
+            if order[-1] and (receipt := find(snapshot, name := key[len(end) :])):
+                pieces += (_ENTRY.pack(name, len(receipt)), receipt)
+        start = found[-1][0] + b"\0"
+    return b"".join(pieces)
+
+
+def add_arrived(batch: Batch, receipts: bytes) -> None:
+    """Add what `outgoing` gave at another instance. The writer checks it."""
+    if receipts:
+        add_receipts(batch, _ARRIVED + receipts)

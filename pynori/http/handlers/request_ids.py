@@ -1,0 +1,99 @@
+"""Batches that are applied once, however often they are sent. `pynori/documents/receipts.py` has the idea."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Sequence
+from contextlib import closing, suppress
+from functools import partial
+from typing import Any
+from urllib.parse import quote
+
+import msgspec
+from pynori_core.base import xxh3_64_of
+
+from pynori.documents import receipts
+from pynori.documents.database import Database
+from pynori.documents.receipts import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, UNKNOWN, VOID, Receipt, RequestId
+from pynori.errors import (
+    InvalidArgument,
+    OperationFailed,
+    PynoriError,
+    RequestIdExpired,
+    TimeoutExpired,
+    UnknownOutcome,
+)
+from pynori.http.core.request import Request
+from pynori.http.core.response import Answer, Reply, Response, json_response, settle
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
+from pynori.replication.relay import relay
+from pynori.runtime.scheduling import gil
+
+_TICKET = f"{receipts.TICKET_FIELD}: %b\r\n".encode("ascii")
+
+
+def ticket_field(database: Database) -> bytes:
+    """The header line from which a client makes its next request id for this instance."""
+    return _TICKET % receipts.ticket(database.node_tag, database.id, database.last_etag).encode("ascii")
+
+
+async def once(
+    request: Request, database: Database, write: Callable[[Receipt], Reply], render: Callable[[Sequence[Any]], Response]
+) -> Answer:
+    """Write a request that has an id, or repeat its response. render: makes the response of the stored results.
+
+    A repeated request is rare, so the receipt is looked for only after a refusal.
+    """
+    id = RequestId.parse(request.text(QUERY_KEY))
+    is_long = len(request.body) > LOOP_BODY_SIZE_BYTES_MAX
+    digest = xxh3_64_of(request.body)
+    try:
+        if not id.is_for(database.id):
+            raise RequestIdExpired(f"the request id is for another instance of the database, on node {id.node_tag}")
+        response = await settle(write(Receipt(id.name, digest)))
+    except (TimeoutExpired, UnknownOutcome):
+        raise  # this very request is stored, or may be
+    except PynoriError as error:
+        with closing(database.snapshot()) as snapshot:
+            receipt = receipts.find(snapshot, id.name)
+            if receipt == VOID or (receipt is None and receipts.has_expired(snapshot, id.name)):
+                raise RequestIdExpired("the request id has expired, and this request was not applied") from error
+        if receipt is None:
+            raise
+        results = await gil.run(is_long, partial(receipts.results_in, receipt, digest, database.get))
+        if results is None:
+            raise TimeoutExpired("the write is stored, but its result was too large to keep") from None
+        response = await gil.run(is_long or len(receipt) > LOOP_BODY_SIZE_BYTES_MAX, partial(render, results))
+    with suppress(PynoriError):  # a database that has closed since must not look as if it had refused the write
+        response.fields += ticket_field(database)
+    return response
+
+
+async def outcome(request: Request) -> Response:
+    """Tell whether the batch with a request id is stored. One that is reported as not stored is never applied."""
+    database = request.open_database().database
+    text = request.required(QUERY_KEY)
+    id = RequestId.parse(text)
+    if id.is_for(database.id):
+        with suppress(InvalidArgument):  # it is used or has expired
+            await database.submit(receipts.voiding(id.name))
+    with closing(database.snapshot()) as snapshot:
+        receipt = receipts.find(snapshot, id.name)
+    if receipt is not None:
+        return json_response({"Outcome": NOT_STORED if receipt == VOID else STORED})
+    return json_response({"Outcome": await _outcome_there(request, id.node_tag, text)})
+
+
+async def _outcome_there(request: Request, node_tag: str, text: str) -> str:
+    """Ask the node that got the request: the client may be cut off from it, and this node not."""
+    state = request.server.state
+    url = state.node_urls("").get(node_tag)
+    if not url or request.flag("here") or node_tag in state.away():
+        return UNKNOWN
+    path = request.route.path.replace("{db}", quote(request.database_name))
+    with suppress(TimeoutError, OperationFailed):
+        async with asyncio.timeout(OUTCOME_RELAY_MS / 1_000):
+            if told := await relay(url, state.tls, path, {QUERY_KEY: text, "here": "true"}):
+                there = str(msgspec.json.decode(told)["Outcome"])
+                return ELSEWHERE if there == STORED else there
+    return UNKNOWN

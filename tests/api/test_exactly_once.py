@@ -1,0 +1,67 @@
+"""A write of our client whose response is lost is applied once, whichever node is left to ask."""
+
+import pytest
+
+import pynori
+from pynori import errors
+from tests.api.relay import Relay
+from tests.api.test_cluster import cluster, has, made_on, relays  # noqa: F401
+from tests.waiting import wait_until
+
+# ruff: noqa: F811
+
+
+def test_another_member_repeats_the_first_result(relays: list[Relay]) -> None:
+    """The node that has stored the write is cut off, and the server has chosen the id."""
+    a, b, _ = relays
+    with pynori.open(made_on(b, "AB")) as db:
+        wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
+        a.lose, a.on_loss = "answer", lambda: setattr(a, "is_cut", True)
+        written = db.put("pays/", {"sum": 100})
+        assert written.id.endswith("-A") and written.change_vector.startswith("A:")
+        assert [each.id for each in db.scan(prefix="pays/")] == [written.id]
+
+
+def test_nothing_is_guessed_when_no_member_can_know(relays: list[Relay]) -> None:
+    a, b, _ = relays
+    with pynori.open(made_on(b, "AB"), timeout=1.5) as db:
+        wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
+        a.lose, a.on_loss = "request", lambda: setattr(a, "is_cut", True)
+        with pytest.raises(errors.OutcomeNotKnown):
+            db.put("pays/", {"sum": 100})
+        assert not has(b, db, b"pays/")
+
+
+def test_a_member_asks_the_node_that_the_client_cannot_reach(relays: list[Relay]) -> None:
+    a, b, _ = relays
+    with pynori.open(made_on(b, "AB")) as db:
+        wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
+        node = db.backend.router.nodes[0]
+        a.lose, a.on_loss = "request", lambda: setattr(node, "_connection", refuse)
+        assert db.put("pays/", {"sum": 100}).id.endswith("-B")
+        assert a.count(b"here=true") == 1 and len(db.collection("Pays")) == 1
+
+
+def refuse(timeout_ms: int) -> None:
+    raise pynori.client.node.NoAnswer("no route", was_sent=False)
+
+
+def test_a_ticket_of_another_instance_is_replaced(relays: list[Relay]) -> None:
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        db.put("users/1", {})
+        db.backend.router.nodes[0].ticket = f"A.{'x' * 22}.{0:016x}"
+        assert db.put("users/2", {}).change_vector.startswith("A:2-") and a.count(b" 409") == 1
+
+
+def test_a_server_without_request_ids_is_asked_for_its_documents(relays: list[Relay]) -> None:
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        db.put("users/1", {})
+        db.backend.router.nodes[0].ticket = ""
+        a.lose = "answer"
+        assert db.put("users/2", {}).change_vector.startswith("A:2-")
+        a.lose = "answer"
+        with pytest.raises(errors.OutcomeNotKnown):
+            db.put("pays/", {})
+        assert a.count(b"/outcome") == 0 and len(db.collection("Pays")) == 1
