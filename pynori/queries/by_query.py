@@ -66,7 +66,7 @@ async def run(
     if prepared.finds_groups:
         raise OperationFailed(
             "Cannot execute bulk operation on Map-Reduce indexes, nor on those over counters or time series: "
-            "their results are no documents"
+            "their results are not documents"
         )
     execution = await threads.run(prepared.begin, prepared.job)
     details: list[dict[str, Any]] = []
@@ -164,7 +164,9 @@ def patching(
     alias = query.source.alias
     starts = [load.path for load in query.loads if isinstance(load.path, Path) and load.path.parts[0] == alias]
     if len(starts) < len(query.loads):
-        raise InvalidQuery("load before update takes paths that start at the alias behind from")
+        raise InvalidQuery(
+            "load in a patch needs paths that start with the query's alias: from Orders as o load o.Company as c"
+        )
     names = (alias, *(load.alias for load in query.loads)) if alias else ()
     paths = tuple(path.without(alias).text for path in starts)
     script = PatchScript(query.update.text, encode(parameters), functions, names, paths)

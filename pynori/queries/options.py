@@ -32,7 +32,7 @@ class Options:
         if value is None:
             value = {}
         if not isinstance(value, Mapping):
-            raise InvalidQuery(f"the options of {what} must be an object, but were {value!r:.80}")
+            raise InvalidQuery(f"the options of {what} must be an object, got {value!r:.80}")
         self._values = {folded(name): each for name, each in value.items()}
 
     def get(self, name: str) -> Any:
@@ -44,7 +44,7 @@ class Options:
         if value is None:
             return default
         if isinstance(value, bool) or not isinstance(value, int | float) or not low <= value <= high:
-            raise InvalidQuery(f"{name} of {self.what} must be a number from {low} to {high}, but was {value!r:.80}")
+            raise InvalidQuery(f"{name} of {self.what} must be a number from {low} to {high}, got {value!r:.80}")
         return value
 
     def count(self, name: str, default: int) -> int:
@@ -55,13 +55,13 @@ class Options:
         if value is None:
             return default
         if not isinstance(value, bool):
-            raise InvalidQuery(f"{name} of {self.what} must be true or false, but was {value!r:.80}")
+            raise InvalidQuery(f"{name} of {self.what} must be true or false, got {value!r:.80}")
         return value
 
     def text(self, name: str) -> str | None:
         value = self.get(name)
         if value is not None and not isinstance(value, str):
-            raise InvalidQuery(f"{name} of {self.what} must be a string, but was {value!r:.80}")
+            raise InvalidQuery(f"{name} of {self.what} must be a string, got {value!r:.80}")
         return value or None
 
     def texts(self, name: str) -> list[str]:
@@ -69,7 +69,7 @@ class Options:
         if value is None:
             return []
         if not isinstance(value, list) or not all(isinstance(each, str) for each in value):
-            raise InvalidQuery(f"{name} of {self.what} must be an array of strings, but was {value!r:.80}")
+            raise InvalidQuery(f"{name} of {self.what} must be an array of strings, got {value!r:.80}")
         return list(value)
 
     def choice(self, name: str, choices: type[Choice], default: Choice) -> Choice:
@@ -80,7 +80,7 @@ class Options:
             if isinstance(value, str) and folded(choice.value) == folded(value):
                 return choice
         allowed = ", ".join(choice.value for choice in choices)
-        raise InvalidQuery(f"{name} of {self.what} must be one of {allowed}, but was {value!r:.80}")
+        raise InvalidQuery(f"{name} of {self.what} must be one of {allowed}, got {value!r:.80}")
 
 
 def folded(name: str) -> str:

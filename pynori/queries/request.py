@@ -66,7 +66,7 @@ def from_body(body: Mapping[str, Any]) -> QueryRequest:
     """The index query object of a request's body."""
     text = body.get("Query")
     if not isinstance(text, str) or not text.strip():
-        raise InvalidQuery("the body must hold 'Query', the text of a query")
+        raise InvalidQuery("the request body must have 'Query', a non-empty string")
     parameters = body.get("QueryParameters")
     if parameters is None:
         parameters = {}
@@ -103,7 +103,7 @@ def _number(body: Mapping[str, Any], name: str, default: int) -> int:
     if value is None:
         return default
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-        raise InvalidArgument(f"'{name}' must be a number that is not negative, but was {value!r}")
+        raise InvalidArgument(f"'{name}' must be a non-negative integer, got {value!r}")
     return min(value, PAGE_SIZE_MAX)
 
 
@@ -119,4 +119,5 @@ def _projection(value: Any) -> ProjectionBehavior:
     try:
         return ProjectionBehavior(value)
     except ValueError:
-        raise InvalidArgument(f"'ProjectionBehavior' is '{str(value)[:40]}', which is not known") from None
+        known = ", ".join(each.value for each in ProjectionBehavior)
+        raise InvalidArgument(f"'ProjectionBehavior' must be one of {known}, got '{str(value)[:40]}'") from None

@@ -65,7 +65,7 @@ class RunningQueries:
         found = self._running.get(id)
         if found is None or found.index_name.lower() != index_name.lower():
             return False
-        found.job.cancel(OperationCanceled(f"The query {id} of '{found.index_name}' was ended on request"))
+        found.job.cancel(OperationCanceled(f"query {id} on '{found.index_name}' was cancelled on request"))
         return True
 
 

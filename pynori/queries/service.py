@@ -201,7 +201,9 @@ def parsed(request: QueryRequest) -> Query:
     """The tree of a query. Raises InvalidQuery, also for an `update` that nobody carries out."""
     query = parse(request.text)
     if query.update is not None and not request.patches:
-        raise InvalidQuery("update belongs to a patch by query, PATCH /databases/{db}/queries; nothing was changed")
+        raise InvalidQuery(
+            "update is allowed only in a patch by query, so nothing was changed. Use PATCH /databases/{db}/queries."
+        )
     return query
 
 

@@ -54,7 +54,7 @@ class QueryThreads:
         try:
             return await asyncio.shield(step)
         except asyncio.CancelledError:
-            job.cancel(OperationCanceled("Nobody waits for the query any more"))
+            job.cancel(OperationCanceled("the query was cancelled because its client has gone"))
             step.add_done_callback(lambda _: _abandon(step, job))
             raise
         except EngineError as error:
@@ -63,8 +63,8 @@ class QueryThreads:
     def _late(self) -> Exception:
         # Not a timeout's status, at which clients would give the same work to the next node.
         return OperationCanceled(
-            f"The query took longer than Databases.QueryTimeoutInSec ({self._time_ms / 1_000:g} s); "
-            "narrow it, or raise the setting"
+            f"the query took longer than Databases.QueryTimeoutInSec ({self._time_ms / 1_000:g} s). "
+            "Narrow the query, or raise the setting."
         )
 
     async def answer(self, text: str, clock: Clock, call: Callable[[], Result], job: Job | None = None) -> Result:

@@ -44,7 +44,7 @@ class Values:
             return self._of_call(expression)
         if isinstance(expression, Path) and expression.quoted:
             return expression.text
-        raise InvalidQuery(f"a value was expected at position {getattr(expression, 'position', 0)}")
+        raise InvalidQuery(f"expected a value at position {getattr(expression, 'position', 0)}")
 
     def scalar(self, expression: Expression) -> Scalar:
         """One value that a field can be compared with."""
@@ -68,13 +68,13 @@ class Values:
     def text(self, expression: Expression, what: str) -> str:
         value = self.of(expression)
         if not isinstance(value, str):
-            raise InvalidQuery(f"{what} must be a string, but was {value!r}")
+            raise InvalidQuery(f"{what} must be a string, got {value!r}")
         return value
 
     def number(self, expression: Expression, what: str) -> float:
         value = self.of(expression)
         if isinstance(value, bool) or not isinstance(value, int | float):
-            raise InvalidQuery(f"{what} must be a number, but was {value!r}")
+            raise InvalidQuery(f"{what} must be a number, got {value!r}")
         return value
 
     def count(self, expression: Expression, what: str) -> int | None:
@@ -83,7 +83,7 @@ class Values:
         if value is None:
             return None
         if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-            raise InvalidQuery(f"{what} must be a number that is not negative, but was {value!r}")
+            raise InvalidQuery(f"{what} must be a non-negative integer, got {value!r}")
         return value
 
     def _of_call(self, call: Call) -> Any:
@@ -116,7 +116,7 @@ def check_scalar(value: Any) -> Scalar:
         return value
     if isinstance(value, dict):
         return msgspec.json.encode(value).decode()
-    raise InvalidQuery("a field cannot be compared with an array")
+    raise InvalidQuery("a field cannot be compared with an array. Use `in` to compare it with several values.")
 
 
 def _wire_text(moment: datetime) -> str:

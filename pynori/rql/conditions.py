@@ -155,7 +155,9 @@ class ConditionParser(TokenReader):
                 if self.at(")"):
                     break
             if len(options) >= RQL_IN_TERMS_MAX:
-                raise self.failed(f"at most {RQL_IN_TERMS_MAX} values (RQL_IN_TERMS_MAX); a parameter may hold more")
+                raise self.failed(
+                    f"at most {RQL_IN_TERMS_MAX} values (RQL_IN_TERMS_MAX); pass more in an array parameter"
+                )
             options.append(self.operand())
         self.index += 1
         return In(left, tuple(options), every, start)

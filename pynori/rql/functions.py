@@ -27,17 +27,17 @@ class Role(Enum):
     FILTER = "a condition of filter"  # rql/lower.py
     FIELD = "a field that can be compared"  # id(), and queries/plan/grouping.py
     VALUE = "a value that a field can be compared with"  # queries/values.py
-    PLACE = "a place that a document holds"  # queries/plan/requirements.py
+    PLACE = "a geospatial field"  # queries/plan/requirements.py
     SHAPE = "a shape"  # queries/match/places.py
-    VECTORS = "a way in which documents hold vectors"  # queries/plan/requirements.py
-    QUESTION = "something that vector.search() looks for"  # queries/match/vectors.py
+    VECTORS = "a vector field"  # queries/plan/requirements.py
+    QUESTION = "a search value of vector.search()"  # queries/match/vectors.py
     GROUP_KEY = "a key of group by"  # queries/plan/grouping.py
     GROUP_FIELD = "a key, a sum or a count of a group"  # queries/plan/grouping.py
-    ORDER = "known in order by"  # queries/match/order.py
-    SELECT = "known in select"  # queries/results/projection.py
-    TERMS = "made of terms"  # in select; queries/results/by_terms.py
+    ORDER = "allowed in order by"  # queries/match/order.py
+    SELECT = "allowed in select"  # queries/results/projection.py
+    TERMS = "a facet or a suggestion"  # in select; queries/results/by_terms.py
     FACET = "an aggregation of facet()"  # queries/results/facets.py
-    INCLUDE = "known in include"  # queries/results: includes.py, highlights.py, explanations.py; queries/timings.py
+    INCLUDE = "allowed in include"  # queries/results: includes.py, highlights.py, execution.py; queries/timings.py
 
 
 class Argument(Enum):
@@ -94,7 +94,7 @@ def _filter(name: str, takes: str, *arguments: Argument) -> Function:
 
 
 def _place_condition(name: str) -> Function:
-    takes = "a field, a shape, and at most an error percentage"
+    takes = "a field, a shape, and optionally an error percentage"
     return _condition(name, takes, Argument.PLACE, Argument.SHAPE, Argument.VALUE, optional=1)
 
 
@@ -109,23 +109,23 @@ _OF_PLACES: Final = (Role.PLACE, Role.SHAPE)
 _ROWS: Final = (
     # Conditions
     _filter("exists", "a field", Argument.FIELD),
-    _filter("startsWith", "a field and a text", Argument.FIELD, Argument.VALUE),
-    _filter("endsWith", "a field and a text", Argument.FIELD, Argument.VALUE),
+    _filter("startsWith", "a field and a string", Argument.FIELD, Argument.VALUE),
+    _filter("endsWith", "a field and a string", Argument.FIELD, Argument.VALUE),
     _filter("exact", "a condition", Argument.EXACT),
     _filter("boost", "a condition and a number", Argument.CONDITION, Argument.VALUE),
     _condition("intersect", "conditions", Argument.CONDITION, repeats=True),
-    _filter("regex", "a field and a text", Argument.FIELD, Argument.VALUE),
-    _condition("search", "a field, a text, and `and` or `or`",
+    _filter("regex", "a field and a string", Argument.FIELD, Argument.VALUE),
+    _condition("search", "a field, a string, and optionally `and` or `or`",
                Argument.WORDS, Argument.VALUE, Argument.OTHER, optional=1),
     _condition("lucene", "a field and a query in Lucene's syntax", Argument.WHOLE_OR_WORDS, Argument.VALUE),
     _condition("fuzzy", "a comparison with = and a similarity from 0 to 1", Argument.CONDITION, Argument.VALUE),
-    _condition("proximity", "a search() and how many places its words may be off", Argument.CONDITION, Argument.VALUE),
+    _condition("proximity", "a search() and a maximum distance between words", Argument.CONDITION, Argument.VALUE),
     _condition("moreLikeThis", "a condition or a document, and options", Argument.SOURCE, Argument.VALUE, optional=1),
     _place_condition("spatial.within"),
     _place_condition("spatial.contains"),
     _place_condition("spatial.disjoint"),
     _place_condition("spatial.intersects"),
-    _condition("vector.search", "a field, what to look for, the least similarity, and the number of candidates",
+    _condition("vector.search", "a field, a search value, and optionally a minimum similarity and a candidate count",
                Argument.VECTORS, Argument.QUESTION, Argument.VALUE, Argument.VALUE, optional=2),
     # Vectors
     *map(_embedding, EMBEDDINGS),
@@ -133,27 +133,27 @@ _ROWS: Final = (
     Function("embedding.Raw", (Role.QUESTION,), (Argument.VALUE,), "a vector"),
     # Places and shapes
     Function("spatial.point", _OF_PLACES, (Argument.OTHER, Argument.OTHER), "a latitude and a longitude"),
-    Function("spatial.wkt", _OF_PLACES, (Argument.OTHER, Argument.OTHER), "a text and at most units", optional=1),
+    Function("spatial.wkt", _OF_PLACES, (Argument.OTHER, Argument.OTHER), "a string and optionally units", optional=1),
     Function("spatial.circle", (Role.SHAPE,), (Argument.VALUE, Argument.VALUE, Argument.VALUE, Argument.OTHER),
-             "a radius, latitude, longitude, and at most units", optional=1),
+             "a radius, a latitude, a longitude, and optionally units", optional=1),
     # Values
     Function("now", (Role.VALUE, Role.SELECT)),
     Function("today", (Role.VALUE, Role.SELECT)),
     Function("cmpxchg", (Role.VALUE, Role.SELECT, Role.INCLUDE), (Argument.VALUE,), "a key"),
-    Function("id", (Role.FIELD, Role.ORDER, Role.SELECT), (Argument.OTHER,), "at most an alias", optional=1),
+    Function("id", (Role.FIELD, Role.ORDER, Role.SELECT), (Argument.OTHER,), "an optional alias", optional=1),
     Function("getMetadata", (Role.SELECT,), (Argument.OTHER,), "the alias of a document"),
     # Groups
     Function("array", (Role.GROUP_KEY,), (Argument.OTHER,), "one field"),
     Function("key", _OF_GROUPS),
-    Function("count", _OF_GROUPS, (Argument.OTHER,), "at most a field", optional=1),
+    Function("count", _OF_GROUPS, (Argument.OTHER,), "an optional field", optional=1),
     Function("sum", (*_OF_GROUPS, Role.FACET), (Argument.OTHER,), "one field"),
     # Order
-    Function("random", (Role.ORDER,), (Argument.VALUE,), "at most a seed", optional=1),
+    Function("random", (Role.ORDER,), (Argument.VALUE,), "an optional seed", optional=1),
     Function("score", (Role.ORDER, Role.SELECT)),
-    Function("hybrid", (Role.ORDER,), (Argument.VALUE,), "at most the share of vectors, from 0 to 1", optional=1),
+    Function("hybrid", (Role.ORDER,), (Argument.VALUE,), "an optional weight of vectors from 0 to 1", optional=1),
     Function("custom", (Role.ORDER,), (Argument.FIELD, Argument.VALUE), "a field and the name of a sorter"),
     Function("spatial.distance", (Role.ORDER,), (Argument.DISTANT, Argument.SHAPE, Argument.VALUE),
-             "a field, a place, and at most what to round to", optional=1),
+             "a field, a location, and optionally a rounding step", optional=1),
     # Results made of terms
     Function("facet", (Role.TERMS,), (Argument.FACET,),
              "a field or ranges, aggregations, and options", optional=1, repeats=True),
@@ -164,18 +164,18 @@ _ROWS: Final = (
     Function("suggest", (Role.TERMS,), (Argument.SUGGESTED, Argument.VALUE, Argument.VALUE),
              "a field, a word or an array of words, and options", optional=1),
     # Counters
-    Function("counter", (Role.SELECT,), (Argument.OTHER,) * 2, "at most a document, and a name", optional=1),
-    Function("counterRaw", (Role.SELECT,), (Argument.OTHER,) * 2, "at most a document, and a name", optional=1),
-    Function("counters", (Role.INCLUDE,), (Argument.OTHER,), "at most a document, and names", optional=1, repeats=True),
+    Function("counter", (Role.SELECT,), (Argument.OTHER,) * 2, "an optional document and a name", optional=1),
+    Function("counterRaw", (Role.SELECT,), (Argument.OTHER,) * 2, "an optional document and a name", optional=1),
+    Function("counters", (Role.INCLUDE,), (Argument.OTHER,), "a document and names, if any", optional=1, repeats=True),
     # Includes
     Function("highlight", (Role.INCLUDE,), (Argument.HIGHLIGHTED, Argument.VALUE, Argument.VALUE, Argument.VALUE),
              "a field, the length of fragments, their number, and options", optional=1),
-    Function("explanations", (Role.INCLUDE,), (Argument.VALUE,), "at most options", optional=1),
+    Function("explanations", (Role.INCLUDE,), (Argument.VALUE,), "an optional object of options", optional=1),
     Function("timeseries", (Role.INCLUDE,), (Argument.OTHER,) * 4,
-             "at most a document, a name, and two times or last(count) or last(amount, unit)", optional=3),
+             "an optional document, a name, and two timestamps, last(count) or last(amount, unit)", optional=3),
     Function("timings", (Role.INCLUDE,)),
     # Revisions
-    Function("revisions", (Role.INCLUDE,), (Argument.OTHER,), "a moment, or paths of change vectors", repeats=True),
+    Function("revisions", (Role.INCLUDE,), (Argument.OTHER,), "a timestamp, or paths of change vectors", repeats=True),
 )  # fmt: skip
 
 FUNCTIONS: Final = {each.name: each for each in _ROWS}

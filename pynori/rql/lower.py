@@ -66,7 +66,7 @@ class Lowering:
         """A tree that is true where the condition holds. Raises InvalidQuery for what no document alone can tell."""
         self._depth += 1
         if self._depth > RQL_DEPTH_MAX:
-            raise InvalidQuery(f"conditions are nested deeper than {RQL_DEPTH_MAX} levels")
+            raise InvalidQuery(f"conditions can be nested at most {RQL_DEPTH_MAX} levels deep (RQL_DEPTH_MAX)")
         made = self._condition(node, exact)
         self._depth -= 1
         return made
@@ -92,7 +92,7 @@ class Lowering:
             return tree.Call("all_in" if node.every else "in", (self.field(node.value), *options), any_case, True)
         if isinstance(node, Call):
             return self._call(node, exact)
-        raise InvalidQuery(f"a condition was expected at position {getattr(node, 'position', 0)}")
+        raise InvalidQuery(f"expected a condition at position {getattr(node, 'position', 0)}")
 
     def _joined(self, kind: type[tree.And] | type[tree.Or], operands: tuple[Expression, ...], exact: bool) -> Node:
         """Join the operands as a balanced tree, since the depth of a program is bounded."""
@@ -125,7 +125,7 @@ class Lowering:
     def _call(self, call: Call, exact: bool) -> Node:
         lower = CONDITIONS.get(call.name)
         if lower is None:
-            raise InvalidQuery(f"{call.name}() needs an index and cannot be used in a filter")
+            raise InvalidQuery(f"{call.name}() needs an index and cannot be used in a filter. Move it to where.")
         return lower(self, call, exact)
 
     def _exact(self, call: Call, exact: bool) -> Node:
@@ -158,7 +158,7 @@ class Lowering:
             return tree.DocumentId(self._root(as_path(node.arguments[0]) if node.arguments else None))
         path = as_path(node)
         if path is None:
-            raise InvalidQuery(f"a field was expected at position {getattr(node, 'position', 0)}")
+            raise InvalidQuery(f"expected a field at position {getattr(node, 'position', 0)}")
         if not self._is_grouped:
             return self._stored_or_computed(path)
         whole = tree.Member(tree.Variable(tree.INPUT), path.without(self._alias).text)
@@ -228,7 +228,7 @@ class Lowering:
             return tree.Literal(node.text)
         if isinstance(node, Call) and self._constant is not None:
             return tree.Literal(self._constant(node))
-        raise InvalidQuery(f"a value was expected at position {getattr(node, 'position', 0)}")
+        raise InvalidQuery(f"expected a value at position {getattr(node, 'position', 0)}")
 
 
 # What lowers each condition that needs no index.

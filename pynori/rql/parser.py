@@ -61,7 +61,9 @@ def parse_text(text: str) -> Query:
     except UnicodeEncodeError as error:
         raise InvalidQuery.at(text, error.start, "half a surrogate pair", "characters") from None
     if size_bytes > RQL_SIZE_BYTES_MAX:
-        raise InvalidQuery(f"a query of {size_bytes} bytes exceeds {RQL_SIZE_BYTES_MAX} (RQL_SIZE_BYTES_MAX)")
+        raise InvalidQuery(
+            f"a query must have at most {RQL_SIZE_BYTES_MAX} bytes (RQL_SIZE_BYTES_MAX), got {size_bytes}"
+        )
     return Parser(text).query()
 
 

@@ -113,9 +113,9 @@ def _unreadable(text: str, position: int) -> InvalidQuery:
     position = _behind_blanks(text, position)
     character = text[position]
     if text.startswith("/*", position):
-        return QuerySyntaxError.at(text, position, "a comment without its end", "*/")
+        return QuerySyntaxError.at(text, position, "an unterminated comment", "*/")
     if character in "'\"":
-        return QuerySyntaxError.at(text, position, "a string without its end", f"a closing {character}")
+        return QuerySyntaxError.at(text, position, "an unterminated string", f"a closing {character}")
     return QuerySyntaxError.at(text, position, repr(character), "a name, a value or an operator")
 
 
@@ -180,7 +180,7 @@ def script_end(text: str, start: int) -> int:
             divides = expression is not None
         elif kind == "other":
             if piece in "'\"":
-                raise InvalidQuery.at(text, at, "a string without its end", f"a closing {piece}")
+                raise InvalidQuery.at(text, at, "an unterminated string", f"a closing {piece}")
             divides = False
         else:
             divides = kind == "string" or piece not in _BEFORE_REGULAR_EXPRESSION
@@ -206,7 +206,7 @@ def _template_end(text: str, position: int, open_brackets: list[tuple[str, int]]
     assert match is not None
     position = match.end()
     if position >= len(text):
-        raise InvalidQuery.at(text, open_brackets[-1][1], "a template without its end", "a closing `")
+        raise InvalidQuery.at(text, open_brackets[-1][1], "an unterminated template literal", "a closing `")
     if text[position] == "`":
         open_brackets.pop()
         return position + 1, True

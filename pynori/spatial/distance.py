@@ -38,7 +38,7 @@ def units_of(name: object, default: Units = Units.KILOMETERS) -> Units:
     for units in Units:
         if isinstance(name, str) and name.strip().lower() == units.value.lower():
             return units
-    raise InvalidArgument(f"units are Kilometers or Miles, not '{str(name)[:40]}'")
+    raise InvalidArgument(f"units must be Kilometers or Miles, got '{str(name)[:40]}'")
 
 
 def haversine_km(latitude: float, longitude: float, other_latitude: float, other_longitude: float) -> float:

@@ -67,7 +67,7 @@ class SpatialOptions:
                 return None if None in value else self.point(float(value[0]), float(value[1]))
             found = [shape for shape in map(self._read, value) if shape is not None]
             return many(found) if found else None
-        raise InvalidArgument(f"{str(value)[:40]!r} is not a place")
+        raise InvalidArgument(f"expected a location or a shape, got {str(value)[:40]!r}")
 
     def _read_object(self, value: Mapping[str, Any]) -> Shape | None:
         keys = {str(key).lower(): each for key, each in value.items()}
@@ -87,11 +87,12 @@ def options_from(definition: Mapping[str, Any] | None) -> SpatialOptions:
     keys = {str(key).lower(): value for key, value in (definition or {}).items() if value is not None}
     kind = str(keys.get("type", "Geography")).lower()
     if kind not in ("geography", "cartesian"):
-        raise InvalidArgument(f"a spatial field is Geography or Cartesian, not '{kind[:40]}'")
+        raise InvalidArgument(f"the type of a spatial field must be Geography or Cartesian, got '{kind[:40]}'")
     geographic = kind == "geography"
     strategy = STRATEGIES.get(str(keys.get("strategy", "GeohashPrefixTree")).lower())
     if strategy is None:
-        raise InvalidArgument(f"there is no spatial strategy '{str(keys['strategy'])[:40]}'")
+        known = ", ".join(STRATEGIES.values())
+        raise InvalidArgument(f"a spatial strategy must be one of {known}, got '{str(keys['strategy'])[:40]}'")
     bounds = WORLD if geographic else _plane_bounds(keys)
     return SpatialOptions(geographic, strategy, bounds, units_of(keys.get("units")))
 
@@ -127,7 +128,7 @@ def geojson_text(geometry: Mapping[str, Any]) -> str:
     if kind == "GEOMETRYCOLLECTION":
         inner = geometry.get("geometries")
         if not isinstance(inner, list) or not all(isinstance(each, Mapping) and "type" in each for each in inner):
-            raise InvalidArgument("a GeoJSON collection holds a list of geometries")
+            raise InvalidArgument("a GeoJSON collection must have a list of geometries")
         return f"GEOMETRYCOLLECTION ({', '.join(map(geojson_text, inner))})" if inner else "GEOMETRYCOLLECTION EMPTY"
     text = _coordinates_text(geometry.get("coordinates"), 0)
     return f"{kind} {text if text.startswith('(') else f'({text})'}"
@@ -135,7 +136,7 @@ def geojson_text(geometry: Mapping[str, Any]) -> str:
 
 def _coordinates_text(coordinates: Any, depth: int) -> str:
     if not isinstance(coordinates, list) or not coordinates or depth > 4:
-        raise InvalidArgument("GeoJSON coordinates are lists of numbers")
+        raise InvalidArgument("GeoJSON coordinates must be lists of numbers")
     if all(map(_is_number, coordinates)):
         return " ".join(repr(float(each)) for each in coordinates)
     return "(" + ", ".join(_coordinates_text(each, depth + 1) for each in coordinates) + ")"

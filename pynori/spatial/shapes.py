@@ -96,7 +96,7 @@ def line(points: Sequence[Pair], *, geographic: bool = True) -> Figure:
     """A line through two points or more."""
     laid = _laid_out(points, geographic)
     if len(laid) < 2:
-        raise InvalidArgument("a line needs two points")
+        raise InvalidArgument("a line needs at least two points")
     if geographic:
         laid = _into_range(laid)
     return Figure(Kind.LINE, tuple(laid), tuple(_edges(laid)), bounds_of(laid), geographic)
@@ -138,7 +138,7 @@ def circle(x: float, y: float, radius: float, *, geographic: bool = True) -> Cir
     """radius: kilometres on the sphere. InvalidArgument for a radius below 0."""
     x, y = _place(x, y, geographic)
     if not radius >= 0:
-        raise InvalidArgument(f"a circle's radius cannot be {radius}")
+        raise InvalidArgument(f"a circle's radius must be a non-negative number, got {radius}")
     if not geographic:
         return Circle(x, y, radius, (x - radius, y - radius, x + radius, y + radius), False)
     degrees = radius / DEGREE_KM
@@ -212,11 +212,11 @@ def _is_geographic(shape: Shape) -> bool:
 
 def _place(x: float, y: float, geographic: bool, *, keep_edge: bool = False) -> Pair:
     if not (math.isfinite(x) and math.isfinite(y)):
-        raise InvalidArgument(f"({x}, {y}) is not a place")
+        raise InvalidArgument(f"coordinates must be finite numbers, got ({x}, {y})")
     if not geographic:
         return x, y
     if not -90 <= y <= 90:
-        raise InvalidArgument(f"the latitude {y} is not between -90 and 90")
+        raise InvalidArgument(f"a latitude must be from -90 to 90, got {y}")
     x = wrap(x)
     return (-180.0 if x == 180 and not keep_edge else x), y
 
@@ -241,13 +241,13 @@ def _ring(points: Sequence[Pair], geographic: bool) -> list[Pair]:
     """A closed ring, laid out."""
     ring = _laid_out([*points, points[0]] if points else [], geographic)
     if len(ring) < 2:
-        raise InvalidArgument("a ring needs three points")
+        raise InvalidArgument("a ring needs at least three points")
     (x_first, y_first), (x_last, y_last) = ring[0], ring[-1]
     if y_first == y_last and abs(x_last - x_first) == 360:
         pole = 90.0 if sum(y for _, y in ring) >= 0 else -90.0
         ring += [(x_last, pole), (x_first, pole), (x_first, y_first)]
     if len(ring) < 4:
-        raise InvalidArgument("a ring needs three points")
+        raise InvalidArgument("a ring needs at least three points")
     return ring
 
 

@@ -28,7 +28,7 @@ _COORDINATES_MAX: Final = 4
 def parse(text: str, *, geographic: bool = True, units: Units = Units.KILOMETERS) -> Shape:
     """The shape of a text. units: of a circle's radius on the sphere. Raises InvalidArgument, with the place."""
     if len(text) > WKT_SIZE_MAX:
-        raise InvalidArgument(f"a shape's text is longer than WKT_SIZE_MAX ({WKT_SIZE_MAX})")
+        raise InvalidArgument(f"the WKT string is longer than WKT_SIZE_MAX ({WKT_SIZE_MAX})")
     bare = _BARE.match(text)
     if bare is not None:
         return _bare(text, [float(each) for each in bare.groups() if each is not None], geographic)
@@ -71,7 +71,7 @@ class _Reader:
 
     def wrong(self, expected: str) -> InvalidArgument:
         found = self.text[self.start : self.start + 20].strip() or "the end"
-        return InvalidArgument(f"{expected} was expected at character {self.start} of a shape's text, not '{found}'")
+        return InvalidArgument(f"expected {expected} at character {self.start} of the WKT string, got '{found}'")
 
     def mark(self, mark: str) -> None:
         if self.kind != "mark" or self.value != mark:
@@ -104,7 +104,7 @@ class _Reader:
             return shapes.Many(())
         read = _SHAPES.get(word)
         if read is None:
-            raise InvalidArgument(f"'{word[:40]}' at character {start} is not a shape that is known")
+            raise InvalidArgument(f"unknown shape '{word[:40]}' at character {start} of the WKT string")
         if depth >= WKT_DEPTH_MAX:
             raise InvalidArgument(f"collections are nested deeper than WKT_DEPTH_MAX ({WKT_DEPTH_MAX})")
         self.mark("(")

@@ -17,9 +17,8 @@ from pynori_core.index import NativeAnalyzer, TextAnalyzer
 
 from pynori.errors import CompilationError
 from pynori.text import filters, tokenizers
-from pynori.text.filters import Filter
+from pynori.text.filters import ENGLISH, Filter
 from pynori.text.stemmer import languages
-from pynori.text.stopwords import ENGLISH
 from pynori.text.tokenizers import Token, Tokenizer
 
 GRAMS_LEAST: Final = 2

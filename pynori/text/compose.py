@@ -17,8 +17,7 @@ from pynori.errors import CompilationError, InvalidArgument
 from pynori.limits import ANALYZER_DEFINITION_SIZE_MAX, ANALYZER_FILTERS_MAX, STOP_WORDS_MAX
 from pynori.text import filters, tokenizers
 from pynori.text.analyzers import Analyzer, shipped, short_name
-from pynori.text.filters import Filter
-from pynori.text.stopwords import ENGLISH, STOP_WORDS
+from pynori.text.filters import ENGLISH, STOP_WORDS, Filter
 from pynori.text.tokenizers import TOKENIZERS, Tokenizer
 
 ANALYZERS_KEPT: Final = 256  # that are not read anew when they are asked for again
@@ -59,20 +58,20 @@ def _filter_from_json(step: Any) -> Filter:
     kind = _text(arguments, "type", "")
     make = _FILTERS.get(short_name(kind).removesuffix("filter"))
     if make is None:
-        raise InvalidArgument(f"there is no filter '{kind[:40]}'")
+        raise InvalidArgument(f"unknown filter '{kind[:40]}'")
     return make(arguments)
 
 
 def _lower_keys(value: Any) -> dict[str, Any]:
     if not isinstance(value, dict):
-        raise InvalidArgument(f"an object was expected, not {str(value)[:40]!r}")
+        raise InvalidArgument(f"expected an object, got {str(value)[:40]!r}")
     return {str(key).lower(): each for key, each in value.items()}
 
 
 def _tokenizer(name: str) -> Tokenizer:
     found = TOKENIZERS.get(name.rsplit(".", 1)[-1].lower().removesuffix("tokenizer"))
     if found is None:
-        raise InvalidArgument(f"there is no tokenizer '{name[:40]}'")
+        raise InvalidArgument(f"unknown tokenizer '{name[:40]}'")
     return found
 
 
@@ -81,7 +80,7 @@ def _text(arguments: Mapping[str, Any], key: str, default: str) -> str:
     if value is None:
         return default
     if not isinstance(value, str):
-        raise InvalidArgument(f"'{key}' must be a text")
+        raise InvalidArgument(f"'{key}' must be a string")
     return value
 
 
@@ -90,7 +89,7 @@ def _number(arguments: Mapping[str, Any], key: str, default: int) -> int:
     if value is None:
         return default
     if isinstance(value, bool) or not isinstance(value, int) or value < 0:
-        raise InvalidArgument(f"'{key}' must be a number that is not negative")
+        raise InvalidArgument(f"'{key}' must be a non-negative number")
     return value
 
 
@@ -155,7 +154,7 @@ def _from_class(name: str, code: str) -> Analyzer:
         else:
             tokenizer, steps = base.tokenizer, base.filters
     if tokenizer is None:
-        raise InvalidArgument("its TokenStream method neither calls base.TokenStream nor makes a tokenizer")
+        raise InvalidArgument("its TokenStream method neither calls base.TokenStream nor creates a tokenizer")
     return Analyzer(name, tokenizer, (*steps, *made))
 
 
@@ -219,4 +218,4 @@ def _part(class_name: str, arguments: str) -> list[Filter | Tokenizer | None]:
     if short in ("lengthfilter", "ngramtokenfilter", "edgengramtokenfilter"):
         kind = short.removesuffix("filter").removesuffix("token")
         return [_FILTERS[kind](dict(zip(_SIZES, numbers, strict=False)))]
-    raise InvalidArgument(f"'{class_name}' is not a tokenizer or filter that is known here")
+    raise InvalidArgument(f"'{class_name}' is not a supported tokenizer or filter")

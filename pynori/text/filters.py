@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterable, Iterator
 from dataclasses import dataclass
 from typing import Final
 
+from pynori_core import text as engine
+
 from pynori.errors import InvalidArgument
 from pynori.limits import GRAM_SIZE_MAX
 from pynori.text.stemmer import stemmer
@@ -111,7 +113,9 @@ def length(least: int, most: int) -> Filter:
 def grams(least: int, most: int, *, edge: bool = False) -> Filter:
     """Every part of a token of so many characters; `edge`: those at its beginning only."""
     if not 1 <= least <= most <= GRAM_SIZE_MAX:
-        raise InvalidArgument(f"grams have 1 to GRAM_SIZE_MAX ({GRAM_SIZE_MAX}) characters, not {least} to {most}")
+        raise InvalidArgument(
+            f"n-grams must have 1 to GRAM_SIZE_MAX ({GRAM_SIZE_MAX}) characters, got {least} to {most}"
+        )
 
     def apply(tokens: Iterable[Token]) -> Iterator[Token]:
         for token in tokens:
@@ -121,3 +125,9 @@ def grams(least: int, most: int, *, edge: bool = False) -> Filter:
                     yield Token(token.text[begin : begin + size], token.position, token.start + begin, end)
 
     return Filter("edgengram" if edge else "ngram", apply)
+
+
+# The list of the standard analyzer; also in the engine, which drops them while it cuts.
+ENGLISH: Final[frozenset[str]] = engine.stop_words
+# What names ask for; "none" keeps every word.
+STOP_WORDS: Final[dict[str, frozenset[str]]] = {"english": ENGLISH, "none": frozenset()}

@@ -32,6 +32,8 @@ def stemmer(language: str) -> Callable[[str], str]:
 
     name = language.strip().lower()
     if name not in languages():
-        raise InvalidArgument(f"there is no stemmer for '{language[:40]}'; there are {', '.join(sorted(languages()))}")
+        raise InvalidArgument(
+            f"there is no stemmer for '{language[:40]}'. Use one of {', '.join(sorted(languages()))}."
+        )
     stem: Callable[[str], str] = snowballstemmer.stemmer(name).stemWord
     return functools.lru_cache(STEMS_CACHED)(stem)

@@ -55,7 +55,7 @@ def test_entries_follow_the_series(with_room, text: str) -> None:
         assert await rows(api, "I where Floor = 1 order by Timestamp desc", "Value") == [(9,), (8,)]
         await api.json("PUT", f"{DB}/docs?id=s/b", {"Floor": 7, "@metadata": {"@collection": "Sensors"}}, 201)
         assert await rows(api, "I where Floor = 7 select Value as V", "V") == [(4,)]
-        assert "only a document" in (await query(api, "from index I select timeseries(from Heat)", 400))["Message"]
+        assert "only documents" in (await query(api, "from index I select timeseries(from Heat)", 400))["Message"]
         moved = [
             {"Type": "DELETE", "Id": "rooms/1"},
             {"Type": "PUT", "Id": "rooms/1", "Document": {}},

@@ -140,7 +140,7 @@ def test_wrong_writes_are_named(with_room) -> None:
             ("x", {"Appends": [{"Timestamp": "01/02/2020", "Values": [1]}]}, "'01/02/2020'"),
             ("x", {"Appends": [{"Timestamp": 1577836800, "Values": [1]}]}, "[0].Timestamp"),
             *(
-                ("Heat", {"Deletes": [{"From": text}]}, f"'{text}' is not a time")
+                ("Heat", {"Deletes": [{"From": text}]}, f"59.999Z, got '{text}'")
                 for text in ("1701011200000", "2020-01-01+02:00", "2020-01-01T01.30", "2020-01-01T01:30.5")
             ),
             ("x", {"appends": [entry(0, 1)]}, "appends"),
@@ -196,7 +196,7 @@ def test_clauses_of_queries(with_room, monkeypatch) -> None:
         monkeypatch.setattr(series_query, "SERIES_RESULTS_MAX", 100)
         for clauses, words in {
             "where Foo = 1": "'Foo' is unknown", "select median()": "percentile(n)", "select slope()": "need a period",
-            "between 'a' and 'b'": "'a' is not a time", "offset 2": "not an offset", "group by 1h, Value": "by Tag",
+            "between 'a' and 'b'": "Z, got 'a'", "offset 2": "expected an offset", "group by 1h, Value": "by Tag",
             "group by 1ms with interpolation(last)": "SERIES_RESULTS_MAX",
         }.items():  # fmt: skip
             assert words in (await query(api, f"from Rooms select timeseries(from Heat {clauses})", 400))["Message"]

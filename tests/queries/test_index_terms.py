@@ -324,7 +324,7 @@ def test_computed_and_whole_fields() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("moreLikeThis(id() = 'datas/9')", "finds no document"),
+        ("moreLikeThis(id() = 'datas/9')", "matches no document"),
         ("moreLikeThis('{')", "not valid JSON"),
         ("moreLikeThis('5')", "must be a JSON object"),
         ("moreLikeThis(id() = 'datas/1', '{\"Fields\": 5}')", "array of strings"),

@@ -149,7 +149,7 @@ def test_planes_and_bounding_boxes() -> None:
     [
         ("spatial.within(place)", "takes a field, a shape"), ("spatial.within(place, 'SPLINE (1 2)')", "'SPLINE'"),
         ("spatial.within(place, spatial.circle(1, 2))", "takes a radius"),
-        ("spatial.within(place, spatial.circle(1, 95, 0))", "latitude 95"),
+        ("spatial.within(place, spatial.circle(1, 95, 0))", "got 95"),
         ("spatial.within(place, spatial.circle('a', 5, 0))", "must be a number"),
         ("spatial.within(place, spatial.circle(1, 5, 0, 'Leagues'))", "Kilometers or Miles"),
     ],

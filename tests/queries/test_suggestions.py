@@ -103,11 +103,11 @@ def test_options_written_in_the_text() -> None:
 @pytest.mark.parametrize(
     ("text", "parameters", "message"),
     [
-        ("from X select suggest(name)", {}, "selects suggest"),
-        ("from X select suggest(name, 'a'), name", {}, "nothing else"),
+        ("from X select suggest(name)", {}, "select only suggest"),
+        ("from X select suggest(name, 'a'), name", {}, "select only suggest"),
         ("from X select suggest(name, 5)", {}, "a word or an array"),
         ("from X select suggest(name, $p)", {"p": []}, "a word or an array"),
-        ("from X where a = 1 select suggest(name, 'a')", {}, "has no where"),
+        ("from X where a = 1 select suggest(name, 'a')", {}, "cannot have a where"),
         ("from X select suggest(name, 'a', $p)", {"p": {"accuracy": 2}}, "Accuracy"),
         ("from X select suggest(name, 'a', $p)", {"p": {"distance": "Far"}}, "one of Default, Levenshtein"),
         ("from X select suggest(name, 'a', $p)", {"p": 5}, "must be an object"),

@@ -47,7 +47,7 @@ def test_timings_and_explanation_over_http(desk: Run) -> None:
         assert list(answer["Timings"]["Timings"]) == ["Plan", "Retrieve", "Project"]
         assert "Timings" not in await desk.ask("from Users")
         assert await desk.ask("from Users", flags="debug=explain") == {
-            "Results": [{"Index": "collection/Users", "Reason": "nothing is asked of any field"}]
+            "Results": [{"Index": "collection/Users", "Reason": "the query has no condition on a field"}]
         }
         await desk.ask("from Users where", 400, "debug=explain")
 
@@ -61,7 +61,7 @@ def test_explanations(desk: Run) -> None:
         await desk.put("users/1", "Users", Name="Ada")
         answer = await desk.ask("from Users include explanations()")
         assert list(answer["Explanations"]) == ["users/1"]
-        assert "fulfils every condition" in answer["Explanations"]["users/1"][0]
+        assert "matches every condition" in answer["Explanations"]["users/1"][0]
         answer = await desk.ask("from Users include explanations($o)", p={"o": {"groupKey": "Name"}})
         assert list(answer["Explanations"]) == ["Ada"]
         await desk.ask("from Users include explanations(5)", 400)
@@ -93,7 +93,7 @@ def test_explain_verb(desk: Run) -> None:
         facts = await asyncio.to_thread(asked, wire, "db", parse("from Users"), {}, 2)
         shown = list(lines({"query": "from Users"} | facts))
         assert [line[:30].rstrip() for line in shown[:5]] == [
-            "query       from Users", "index       collection/Users", "because     nothing is asked o",
+            "query       from Users", "index       collection/Users", "because     the query has no c",
             "results     2 of 3", "up to date  yes",
         ]  # fmt: skip
         assert "ms in the server" in shown[5] and shown[6].split()[0] == "Plan"

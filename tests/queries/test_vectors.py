@@ -127,7 +127,7 @@ def test_what_is_no_vector_is_named(desk: Run) -> None:
             ("vector.search(V, null)", "nothing to search"),
             ("vector.search(embedding.text(Text), 'tea')", "--embedding-url"),
             ("vector.search(embedding.text(Text, ai.task('x')), 'tea')", "ai.task()"),
-            ("N = 1 order by hybrid(2)", "between 0 and 1"),
+            ("N = 1 order by hybrid(2)", "from 0 to 1"),
         ):
             assert words in (await desk.ask(f"from Notes where {where}", 400))["Message"]
 

@@ -96,7 +96,7 @@ def test_many_operands_do_not_make_a_deep_tree() -> None:
     node = condition("age = 31")
     for _ in range(200):
         node = ast.Not(node)
-    with pytest.raises(InvalidQuery, match="deeper"):
+    with pytest.raises(InvalidQuery, match="nested at most"):
         Lowering().condition(node)
 
 

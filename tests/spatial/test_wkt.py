@@ -73,12 +73,12 @@ def test_circles_have_a_radius_in_kilometres_or_miles() -> None:
 @pytest.mark.parametrize(
     ("text", "message"),
     [
-        ("", "a shape was expected"), ("POINT", r"'\(' was expected"), ("POINT (1)", "a number was expected"),
-        ("POINT (1 2", r"'\)' was expected"), ("POINT (1 2) x", "the end was expected"), ("SPLINE (1 2)", "'SPLINE'"),
-        ("POINT (1 95)", "latitude 95"), ("POINT (1e999 5)", "not a place"), ("LINESTRING (1 2)", "two points"),
+        ("", "expected a shape"), ("POINT", r"expected '\('"), ("POINT (1)", "expected a number"),
+        ("POINT (1 2", r"expected '\)'"), ("POINT (1 2) x", "expected the end"), ("SPLINE (1 2)", "'SPLINE'"),
+        ("POINT (1 95)", "got 95"), ("POINT (1e999 5)", "finite numbers"), ("LINESTRING (1 2)", "two points"),
         ("POLYGON ((1 2, 3 4))", "three points"), ("CIRCLE (1 2 d=-3)", "radius"), ("POLYGON (1 2)", r"'\('"),
         ("GEOMETRYCOLLECTION (" * 9 + "POINT (1 2)" + ")" * 9, "WKT_DEPTH_MAX"),
-        ("POINT (1 2;)", "a shape was expected"), ("?", "a shape was expected"),
+        ("POINT (1 2;)", "expected a shape"), ("?", "expected a shape"),
     ],
 )  # fmt: skip
 def test_wrong_texts_say_where(text: str, message: str) -> None:

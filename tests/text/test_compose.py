@@ -69,13 +69,13 @@ def test_classes_are_read_for_what_they_put_together() -> None:
 @pytest.mark.parametrize(
     ("code", "message"),
     [
-        ('{"Filters": ["sparkle"]}', "no filter 'sparkle'"),
-        ('{"Tokenizer": "sparkle"}', "no tokenizer 'sparkle'"),
+        ('{"Filters": ["sparkle"]}', "unknown filter 'sparkle'"),
+        ('{"Tokenizer": "sparkle"}', "unknown tokenizer 'sparkle'"),
         ('{"Filters": "lowercase"}', "'Filters' must be a list"),
         ('{"Filters": [{"Type": "stop", "Words": [1]}]}', "list of words"),
         ('{"Filters": [{"Type": "stem", "Language": "klingon"}]}', "no stemmer"),
         ('{"Filters": [{"Type": "ngram", "Min": 9, "Max": 99}]}', "GRAM_SIZE_MAX"),
-        ('{"Filters": [7]}', "object was expected"),
+        ('{"Filters": [7]}', "expected an object"),
         ('{"Filters": ' + json.dumps(["trim"] * 33) + "}", "ANALYZER_FILTERS_MAX"),
         ('{"Filters"', "not valid JSON"),
         ("gibberish", "neither JSON nor a C# class"),

@@ -40,7 +40,7 @@ class Fold:
             self.kept += later.kept
             if count > SERIES_PERCENTILE_VALUES_MAX:
                 limit = f"SERIES_PERCENTILE_VALUES_MAX ({SERIES_PERCENTILE_VALUES_MAX})"
-                raise LimitExceeded(f"a group has more values than {limit}; group by a shorter period")
+                raise LimitExceeded(f"a group has more values than {limit}. Group by a shorter period.")
 
 
 @dataclass(slots=True)

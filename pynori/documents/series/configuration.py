@@ -152,7 +152,7 @@ def _check_distinct(what: str, names: Iterable[str]) -> None:
     seen: set[str] = set()
     for name in names:
         if lower(name) in seen:
-            raise InvalidArgument(f"The {what} '{name}' is named twice; the case of letters does not count")
+            raise InvalidArgument(f"The {what} '{name}' is named twice. Names are case-insensitive.")
         seen.add(lower(name))
 
 

@@ -30,7 +30,7 @@ class Include:
         """unit: `Second` or `Month`; None: the amount counts entries. Raises InvalidArgument."""
         text = str(amount)
         if not (text.isascii() and text.isdigit() and len(text) < len(str(ALL)) and int(text) > 0):
-            raise InvalidArgument(f"the include of time series '{name}' needs a number above 0, not {text[:40]!r}")
+            raise InvalidArgument(f"the include of time series '{name}' needs a number above 0, got {text[:40]!r}")
         count = int(text)
         if unit is None:
             return cls(name, count)
@@ -63,7 +63,7 @@ def included_series(snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Incl
             left -= max(1, series.extent(part.low, part.high, left + 1).entries)
             if left < 0:
                 limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
-                raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes pass {limit}")
+                raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes exceed {limit}")
             entries = b",".join(msgspec.json.encode(each.shown())[1:-1] for each in series.chunks(part.low, part.high))
             shown = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
             name = spellings.setdefault((id, lower(series.name)), series.name)

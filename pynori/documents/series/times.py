@@ -26,7 +26,7 @@ def time_of(text: object) -> int:
             return series_time(text)
     except ValueError:
         pass
-    raise InvalidArgument(f"{str(text)[:40]!r} is not a time like 2026-12-31T23:59:59.999Z")
+    raise InvalidArgument(f"expected a timestamp like 2026-12-31T23:59:59.999Z, got {str(text)[:40]!r}")
 
 
 def time_text(time: int, offset_ms: int | None = None) -> str:
@@ -39,7 +39,7 @@ def offset_of(text: object) -> int:
     """The milliseconds of an offset from UTC, such as `02:00` or `-05:30:00`. Raises InvalidArgument."""
     match = re.fullmatch(r"([+-]?)([01]?\d|2[0-3]):([0-5]\d)(?::([0-5]\d)(?:\.0+)?)?", str(text).strip())
     if match is None:
-        raise InvalidArgument(f"{str(text)[:40]!r} is not an offset like 02:00 or -05:30")
+        raise InvalidArgument(f"expected an offset like 02:00 or -05:30, got {str(text)[:40]!r}")
     seconds = (int(match[2]) * 60 + int(match[3])) * 60 + int(match[4] or 0)
     return seconds * (-1_000 if match[1] == "-" else 1_000)
 

@@ -34,7 +34,7 @@ from pynori.runtime.durations import timespan_ms
 
 
 def post(request: Request) -> Reply:
-    """Answer a query in the body."""
+    """Run the query in the request body."""
     if has_no_options(request):
         queries = request.open_database().ready_queries
         queries.on_use = request.server.turns.note
@@ -55,17 +55,17 @@ def ready_response(request: Request, body: bytes, etag: int) -> Response:
 
 
 async def get(request: Request) -> Answer:
-    """Answer a query in the URL."""
+    """Run the query in the URL."""
     return await answer(request, from_url(request))
 
 
 async def post_stream(request: Request) -> Answer:
-    """Answer a query in the body as a stream."""
+    """Run the query in the request body, and stream its results as JSON, JSON Lines or CSV."""
     return await stream(request, with_flags(request, from_body(request.json_object())))
 
 
 async def get_stream(request: Request) -> Answer:
-    """Answer a query in the URL as a stream."""
+    """Run the query in the URL, and stream its results as JSON, JSON Lines or CSV."""
     return await stream(request, from_url(request))
 
 
@@ -90,7 +90,7 @@ def with_flags(request: Request, asked: QueryRequest) -> QueryRequest:
         return asked
     debug = request.text("debug").lower()
     if debug not in ("", "entries", "explain"):
-        raise InvalidArgument(f"Query string value 'debug' must be entries or explain, but was '{debug[:40]}'.")
+        raise InvalidArgument(f"the query parameter 'debug' must be entries or explain, got '{debug[:40]}'")
     return replace(
         asked,
         metadata_only=request.flag("metadataonly"),
@@ -177,7 +177,7 @@ def patch_by_query(request: Request) -> Answer:
     if isinstance(body, str):
         body = {"Query": body}
     if not isinstance(body, dict):
-        raise InvalidArgument("the body must hold 'Query', the object of an index query")
+        raise InvalidArgument("the request body must have 'Query', a query object or a string")
     asked = replace(from_body(body), patches=True)
     database, threads = request.open_database().database, request.server.query_threads
     work = by_query.patching(database, parsed(asked), asked.parameters, threads, request.flag("details"))
@@ -206,7 +206,7 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
         killed = asyncio.ensure_future(operation.killed.wait())
         try:
             prepared = await prepared_for(request, asked)
-            reason = OperationCanceled(f"Operation {operation.id} was ended on request")
+            reason = OperationCanceled(f"operation {operation.id} was cancelled on request")
             killed.add_done_callback(lambda _: prepared.job.cancel(reason))
             result = await by_query.run(prepared, server.query_threads, work, options, operation, server.clock)
             await waits.for_indexes(opened.database.last_etag, None)
@@ -237,7 +237,7 @@ async def stream(request: Request, asked: QueryRequest) -> Answer:
 
 
 def running(request: Request) -> Response:
-    """Return the queries that the database answers now, by index."""
+    """Return the running queries of the database, by index."""
     now_ms = request.server.clock.monotonic_ms()
     found: dict[str, list[dict[str, Any]]] = {}
     for each in request.open_database().running_queries.all():

@@ -85,7 +85,7 @@ async def stream(request: Request) -> Answer:
 
 
 async def statistics(request: Request) -> Answer:
-    """Return the number of entries, and the first and last time, of each time series of a document."""
+    """Return the number of entries, and the first and last timestamp, of each time series of a document."""
     id = request.required("docid")
 
     def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:

@@ -24,7 +24,7 @@ def parallel(request: Request, *keys: str) -> list[tuple[str, ...]]:
     count = len(request.texts(keys[0]))
     columns = [request.texts(key) or [""] * count for key in keys]
     if count and any(len(each) != count for each in columns):
-        raise InvalidArgument(f"Parameters {', '.join(repr(key) for key in keys)} must be of equal length")
+        raise InvalidArgument(f"the parameters {', '.join(repr(key) for key in keys)} must be of equal length")
     return list(zip(*columns, strict=False))
 
 

@@ -272,8 +272,8 @@ class FullText:
         self._matches_left -= count
         if self._matches_left < 0:
             raise LimitExceeded(
-                f"the patterns find more entries together than SEARCH_MATCHES_MAX ({SEARCH_MATCHES_MAX}); "
-                "use fewer or narrower ones"
+                f"the patterns together match more entries than SEARCH_MATCHES_MAX ({SEARCH_MATCHES_MAX}). "
+                "Use fewer or narrower patterns."
             )
 
     # ---- near words, words near each other
@@ -284,7 +284,7 @@ class FullText:
             raise misused(call)
         similarity = self._values.number(call.arguments[1], "the similarity of fuzzy()")
         if not 0 <= similarity <= 1:
-            raise InvalidQuery("the similarity of fuzzy() lies between 0 and 1")
+            raise InvalidQuery(f"the similarity of fuzzy() must be from 0 to 1, got {similarity}")
         field = self._names.find_of(comparison.left, exact=exact)
         text = value_text(self._values.scalar(comparison.right))
         return NOTHING if field is None else self._near(field, text, similarity, within)
@@ -332,7 +332,7 @@ class FullText:
         if field is None:
             return NOTHING
         if not field.text:
-            raise InvalidQuery(f"proximity() needs a field that is cut into words; '{field.name}' is not")
+            raise InvalidQuery(f"proximity() needs a field that is indexed for full-text search, got '{field.name}'")
         terms = self._analyzer(field.name).terms(" ".join(texts).replace('"', " "))
         noted = self._note(search)
         noted += [term for term, _ in terms]
@@ -520,5 +520,5 @@ def needs_every_word(call: Call) -> bool:
     """Whether a search says `and`. Raises InvalidQuery."""
     operator = as_path(call.arguments[2]) if len(call.arguments) == 3 else None
     if len(call.arguments) == 3 and (operator is None or operator.text.lower() not in ("and", "or")):
-        raise InvalidQuery(f"the third argument of {call.name}() is `and` or `or`")
+        raise InvalidQuery(f"the third argument of {call.name}() must be `and` or `or`")
     return operator is not None and operator.text.lower() == "and"

@@ -139,8 +139,8 @@ class _Parser:
 
     def wrong(self, expected: str) -> InvalidQuery:
         found = self.text[self.here : self.here + 20] or "the end"
-        return InvalidQuery(f"{expected} was expected at character {self.here} of the search '{self.text[:80]}', "
-                            f"not '{found}'")  # fmt: skip
+        return InvalidQuery(f"expected {expected} at character {self.here} of the search '{self.text[:80]}', "
+                            f"got '{found}'")  # fmt: skip
 
     def skip(self) -> None:
         space = _SPACE.match(self.text, self.here)

@@ -89,7 +89,7 @@ class Matcher:
             return self._call(node, within, exact)
         if isinstance(node, Literal) and isinstance(node.value, bool):
             return self._everything(within) if node.value else NOTHING
-        raise InvalidQuery(f"a condition was expected at position {getattr(node, 'position', 0)}")
+        raise InvalidQuery(f"expected a condition at position {getattr(node, 'position', 0)}")
 
     def _or(self, node: Or, within: Matches | None, exact: bool) -> Matches:
         sets, loans = [], []
@@ -284,11 +284,11 @@ class Matcher:
             found = self._snapshot.prefix(field.number, part, within=within)
         # When nothing begins with a part of a long text, nothing begins with all of it.
         if len(found):
-            checked_part(text, "the text of startsWith()")
+            checked_part(text, "the string of startsWith()")
         return found
 
     def _ends_with(self, call: Call, within: Matches | None, exact: bool) -> Matches:
-        text = checked_part(self._text(call), "the text of endsWith()")
+        text = checked_part(self._text(call), "the string of endsWith()")
         if is_id(call.arguments[0]):
             end = lower(text)
             return ids.chosen(self._snapshot, lambda some: [id.endswith(end) for id in some], self._everything(within))
@@ -304,7 +304,7 @@ class Matcher:
         return NOTHING if field is None else self._patterns.matching(field, self._text(call), within)
 
     def _text(self, call: Call) -> str:
-        return self._values.text(call.arguments[1], f"the text of {call.name}()")
+        return self._values.text(call.arguments[1], f"the string of {call.name}()")
 
     def _intersect(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         """Entries of the documents that fulfil each condition by one of their entries."""

@@ -292,6 +292,6 @@ def _source_in_index(
 ) -> LikeSource:
     """The first document that a condition finds, with all entries that it has in the index."""
     if not len(found):
-        raise InvalidQuery("the condition of moreLikeThis() finds no document that others could be compared with")
+        raise InvalidQuery("the condition of moreLikeThis() matches no document to compare with")
     id = snapshot.documents(found[:1])[0]
     return LikeSource(load(id) or {}, snapshot.documents_in([id]))

@@ -43,7 +43,7 @@ class IndexNames:
         """The field that an expression means: a path, or the key or the aggregation of a group."""
         path = grouped_path(expression, self._query) or as_path(expression)
         if path is None:
-            raise InvalidQuery(f"a field was expected at position {getattr(expression, 'position', 0)}")
+            raise InvalidQuery(f"expected a field at position {getattr(expression, 'position', 0)}")
         return self.find(path, exact=exact, search=search)
 
     def find_vectors(self, expression: Expression) -> IndexField | None:

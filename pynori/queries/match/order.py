@@ -105,9 +105,9 @@ class Orderer:
         return found if order.descending else _best_first(found)
 
     def _hybrid(self, call: Call, order: Order, matches: Matches) -> Column:
-        share = self._values.number(call.arguments[0], "the share of vectors in hybrid()") if call.arguments else 0.5
+        share = self._values.number(call.arguments[0], "the weight of vectors in hybrid()") if call.arguments else 0.5
         if not 0 <= share <= 1:
-            raise InvalidQuery(f"the share of vectors in hybrid() lies between 0 and 1, but was {share}")
+            raise InvalidQuery(f"the weight of vectors in hybrid() must be from 0 to 1, got {share}")
         fused = fused_ranks(self._words, matches, share)
         return fused if order.descending else _best_first(fused)
 
@@ -144,7 +144,9 @@ class Orderer:
                 codes[index] = known.setdefault((value, isinstance(value, bool)), len(known))
             memory.hold((len(known) - before) * memory.VALUE_SIZE_BYTES)
             if len(known) > QUERY_SORT_VALUES_MAX:
-                raise LimitExceeded(f"more values to order by than QUERY_SORT_VALUES_MAX ({QUERY_SORT_VALUES_MAX})")
+                raise LimitExceeded(
+                    f"a custom sorter takes at most {QUERY_SORT_VALUES_MAX} distinct values (QUERY_SORT_VALUES_MAX)"
+                )
         return [value for value, _ in known], codes
 
     def _random(self, call: Call, order: Order, matches: Matches) -> Column:

@@ -56,7 +56,7 @@ class Vectors:
         field = vector_fields(self._snapshot).get(found.name)
         if field is None:
             if self._snapshot.terms(found.number, limit=1):
-                raise InvalidQuery(f"the field '{found.name}' has no vectors: its map must make it with CreateVector")
+                raise InvalidQuery(f"the field '{found.name}' has no vectors. Create it with CreateVector in the map.")
             return NOTHING
         scores: dict[int, float] = {}
         for vector in self._questions(question, found.name, field):
@@ -92,7 +92,7 @@ class Vectors:
             vectors = [self._vector(each, field, embeds) for each in items]
             for each in vectors:
                 if each.dimensions != field.dimensions:
-                    raise ValueError(f"'{name}' has {field.dimensions} dimensions, but the vector {each.dimensions}")
+                    raise ValueError(f"'{name}' has {field.dimensions} dimensions, got a vector with {each.dimensions}")
             return [field.packed(each) for each in vectors]
         except ValueError as error:
             raise InvalidQuery(f"{SEARCH}(): {error}") from None

@@ -34,7 +34,7 @@ def checked_part(text: str, what: str) -> str:
     """The text, if an index can look for it within its terms. Raises LimitExceeded."""
     if fitting_part(text) != text:
         raise LimitExceeded(
-            f"{what} has more bytes than QUERY_TEXT_PART_SIZE_BYTES_MAX ({QUERY_TEXT_PART_SIZE_BYTES_MAX}); "
-            "use a shorter one, or compare it in a filter clause"
+            f"{what} has more bytes than QUERY_TEXT_PART_SIZE_BYTES_MAX ({QUERY_TEXT_PART_SIZE_BYTES_MAX}). "
+            "Use a shorter one, or compare it in a filter clause."
         )
     return text

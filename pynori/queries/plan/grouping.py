@@ -112,7 +112,7 @@ def script_sums(query: Query) -> list[str]:
         return []
     paths = [found["path"] for found in _SCRIPT_SUM.finditer(query.select.script.text) if found["call"]]
     if None in paths:
-        raise InvalidQuery("in a script, sum() takes a function that gives one field: sum(x => x.Price)")
+        raise InvalidQuery("in a script, sum() takes a function that returns one field: sum(x => x.Price)")
     return paths
 
 
@@ -124,7 +124,7 @@ def grouped_path(expression: Expression, query: Query) -> Path | None:
         if not is_call(expression, "key") or not query.group_by:
             return None
         if is_whole_key(expression, query):
-            raise InvalidQuery("key() stands for one key; name one of several by its path")
+            raise InvalidQuery("key() is ambiguous when there are several keys. Name the key by its path.")
         return key_path(query, 0)
     for number, key in enumerate(query.group_by):
         if isinstance(expression, Path) and expression.text == key.alias:

@@ -77,9 +77,9 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
     page = page_of(query, request, values)
     source = query.source
     if source.revisions:
-        raise InvalidQuery("(Revisions = true) belongs to subscriptions, not to queries")
+        raise InvalidQuery("(Revisions = true) is allowed only in subscriptions")
     if source.kind is SourceKind.INDEX and query.group_by:
-        raise InvalidQuery("group by belongs to queries of collections; an index groups by its reduce")
+        raise InvalidQuery("group by is allowed only on a collection. To group in an index, give it a reduce.")
     query, needs, reasons = _needs_of(query)
     if source.kind is SourceKind.INDEX:
         return Plan(query, Access.INDEX, page, index_name=source.name, reasons=("the query names the index",))
@@ -87,11 +87,18 @@ def plan(query: Query, request: QueryRequest, values: Values) -> Plan:
     if needs is not None:
         return Plan(query, Access.AUTO_INDEX, page, collection, requirements=needs, reasons=reasons)
     if query.where is None or is_true(query.where):
-        return Plan(query, Access.COLLECTION, page, collection, reasons=("nothing is asked of any field",))
+        return Plan(query, Access.COLLECTION, page, collection, reasons=("the query has no condition on a field",))
     prefix = prefix_of_ids(query.where)
     if prefix is not None:
         text = values.text(prefix, "the prefix of an id")
-        return Plan(query, Access.PREFIX, page, collection, prefix=text, reasons=("ids are in order of their text",))
+        return Plan(
+            query,
+            Access.PREFIX,
+            page,
+            collection,
+            prefix=text,
+            reasons=("documents are read by the prefix of their ids",),
+        )
     ids = document_ids(query.where, values)
     return Plan(query, Access.IDS, page, collection, ids=ids, reasons=("documents are found by their ids",))
 
@@ -106,7 +113,7 @@ def way(plan: Plan) -> str:
     if plan.access is Access.INDEX:
         return plan.index_name
     if plan.access is Access.AUTO_INDEX:
-        return "an index that the database makes"
+        return "an automatic index"
     return "AllDocs" if plan.collection is None else f"collection/{plan.collection}"
 
 

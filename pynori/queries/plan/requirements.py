@@ -63,8 +63,8 @@ def requirements_of(query: Query, collection: str | None) -> AutoIndexDefinition
 def reasons_of(definition: AutoIndexDefinition) -> tuple[str, ...]:
     """Why an index is needed, for people."""
     if definition.group_by:
-        return ("an index keeps the groups",)
-    asked = tuple(f"the query asks for the field '{name}'" for name in definition.fields)
+        return ("the groups are stored in an index",)
+    asked = tuple(f"the query uses the field '{name}'" for name in definition.fields)
     return asked or ("the order needs an index",)
 
 
@@ -88,7 +88,7 @@ class _Collector:
         elif isinstance(node, Call):
             self.arguments(node, exact=exact)
         elif not (isinstance(node, Literal) and isinstance(node.value, bool)):
-            raise InvalidQuery(f"a condition was expected at position {getattr(node, 'position', 0)}")
+            raise InvalidQuery(f"expected a condition at position {getattr(node, 'position', 0)}")
 
     def arguments(self, call: Call, *, exact: bool = False) -> None:
         """Add the fields that the arguments of a call name."""
@@ -116,7 +116,7 @@ class _Collector:
             elif kind is Argument.FACET:
                 self.facet(argument)
             elif kind is Argument.SOURCE:
-                raise InvalidQuery(f"{call.name}() needs an index; name it by 'from index'")
+                raise InvalidQuery(f"{call.name}() needs a static index. Name one with `from index`.")
 
     def field(
         self, expression: Expression, *, plain: bool = True, exact: bool = False, search: bool = False,
@@ -128,13 +128,15 @@ class _Collector:
             return
         path = as_path(expression)
         if path is None:
-            raise InvalidQuery(f"a field was expected at position {getattr(expression, 'position', 0)}")
+            raise InvalidQuery(f"expected a field at position {getattr(expression, 'position', 0)}")
         name = path.without(self.alias).text
         self.fields.append(AutoField(name, plain and not exact, search, exact, highlighting, suggestions))
 
     def place(self, expression: Expression) -> None:
         if not isinstance(expression, Call):
-            raise InvalidQuery(f"a query of a collection names a place by {'() or '.join(PLACE_PATHS)}()")
+            raise InvalidQuery(
+                f"in a query of a collection, a location must be given by {'() or '.join(PLACE_PATHS)}()"
+            )
         paths = spatial_paths(expression, self.alias)
         self.fields.append(AutoField(spatial_name(expression, self.alias), plain=False, spatial=paths))
 
@@ -169,7 +171,7 @@ def vector_path(expression: Expression) -> Path:
     """The path in the first argument of vector.search()."""
     path = as_path(expression.arguments[0] if isinstance(expression, Call) else expression)
     if path is None:
-        raise InvalidQuery("the first argument of vector.search() names a field")
+        raise InvalidQuery("the first argument of vector.search() must be a field")
     return path
 
 

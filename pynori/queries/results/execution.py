@@ -15,30 +15,90 @@ from typing import TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.base import xxh3_64_of
 
-from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
+from pynori.errors import LimitExceeded
+from pynori.limits import QUERY_DISTINCT_MAX, QUERY_PIECES_SIZE_BYTES, QUERY_ROWS_BATCH, SCRIPT_WORKERS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import encode
-from pynori.queries.match.rows import Found, Row
+from pynori.queries.match.rows import Found, Row, load_documents
+from pynori.queries.options import Options
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import PAGE_SIZE_MAX
-from pynori.queries.results.distinct import Distinct
-from pynori.queries.results.explanations import explanations_of
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.highlights import Highlightings
 from pynori.queries.results.includes import Includes
-from pynori.queries.results.loading import load_documents
 from pynori.queries.results.projection import MetadataOnly, Projector, ScriptResults, WholeDocuments
 from pynori.queries.results.whole import ScannedResults, WholeResults
 from pynori.queries.timings import Timings, span
 from pynori.queries.values import Values
+from pynori.rql.ast import Query, included
 from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.scheduling import gil
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
 
+    from pynori.queries.match.rows import Row
     from pynori.queries.plan.planner import Plan
     from pynori.queries.running import RunningQuery
+
+
+class Explanations:
+    """Gathers the reason for each result's place: `{id or group key: [texts]}`."""
+
+    __slots__ = ("_group_key", "found")
+
+    def __init__(self, group_key: str | None) -> None:
+        self._group_key = group_key
+        self.found: dict[str, list[str]] = {}
+
+    def add(self, row: Row) -> None:
+        key = row.id
+        if self._group_key is not None:
+            values = row.values_at(self._group_key)
+            key = str(values[0]) if values else key
+        memory.hold(3 * memory.VALUE_SIZE_BYTES)  # key, list and reason
+        self.found.setdefault(key, []).append(_reason(row))
+
+
+def _reason(row: Row) -> str:
+    if row.score is not None:
+        return f"{row.score:.6g} = score: the sum of the BM25 weights of the words found, and of vector similarity"
+    if row.distance is not None:
+        return f"{row.distance:.6g} = distance to the point that the query orders by"
+    return "1 = matches every condition; nothing in the query ranks the results"
+
+
+def explanations_of(query: Query, values: Values) -> Explanations | None:
+    """Explanations, if the query includes them. Raises InvalidQuery."""
+    calls = included(query, "explanations")
+    if not calls:
+        return None
+    arguments = calls[0].arguments
+    return Explanations(Options(values.of(arguments[0]) if arguments else None, "explanations()").text("GroupKey"))
+
+
+class Distinct:
+    """The results of `select distinct` so far. Only finished results can be compared, by a hash of 16 bytes."""
+
+    __slots__ = ("_known",)
+
+    def __init__(self) -> None:
+        self._known: set[bytes] = set()
+
+    def __len__(self) -> int:
+        return len(self._known)
+
+    def is_new(self, result: bytes) -> bool:
+        """Take in a result; returns whether it is the first of its kind. Raises LimitExceeded."""
+        known = len(self._known)
+        self._known.add(xxh3_64_of(result).to_bytes(8, "little") + xxh3_64_of(result, 1).to_bytes(8, "little"))
+        if known == len(self._known):
+            return False
+        if known >= QUERY_DISTINCT_MAX:
+            raise LimitExceeded(f"more distinct results than QUERY_DISTINCT_MAX ({QUERY_DISTINCT_MAX})")
+        memory.hold(memory.VALUE_SIZE_BYTES)
+        return True
+
 
 Item = TypeVar("Item")
 NOTHING_INCLUDED: Mapping[tuple[str, str], None] = MappingProxyType({})

@@ -121,7 +121,7 @@ def facets_of(query: Query, values: Values, load: Load) -> list[Facet]:
         else:
             found.append(_of_call(call, selected.alias, query.source.alias, values))
     if len(found) > QUERY_FACETS_MAX:
-        raise LimitExceeded(f"{len(found)} facets are more than QUERY_FACETS_MAX ({QUERY_FACETS_MAX})")
+        raise LimitExceeded(f"a query takes at most {QUERY_FACETS_MAX} facets (QUERY_FACETS_MAX), got {len(found)}")
     return found
 
 
@@ -179,9 +179,7 @@ def _own_name(path: Path | None, ranges: Sequence[FacetRange], alias: str | None
         return path.text
     names = {each.without(alias).text for one in ranges for each in _fields(one.condition)}
     if len(names) > 1:
-        raise InvalidQuery(
-            f"the ranges of one facet must be about one field, but were about {', '.join(sorted(names))}"
-        )
+        raise InvalidQuery(f"the ranges of one facet must use one field, got {', '.join(sorted(names))}")
     return names.pop() if names else ALL_RESULTS
 
 
@@ -193,7 +191,7 @@ def _fields(condition: Expression) -> list[Path]:
         return [_path_of(condition.left)]
     if isinstance(condition, Between):
         return [_path_of(condition.value)]
-    raise InvalidQuery("a range is made of comparisons, joined by and")
+    raise InvalidQuery("a facet range must be comparisons joined by `and`")
 
 
 def range_text(condition: Expression, values: Values, alias: str | None = None) -> str:
@@ -207,7 +205,7 @@ def range_text(condition: Expression, values: Values, alias: str | None = None) 
         name = _path_of(condition.value).without(alias).text
         low, high = _value_text(values.scalar(condition.low)), _value_text(values.scalar(condition.high))
         return f"{name} between {low} and {high}"
-    raise InvalidQuery("a range is made of comparisons, joined by and")
+    raise InvalidQuery("a facet range must be comparisons joined by `and`")
 
 
 def _value_text(value: Scalar) -> str:
@@ -236,15 +234,15 @@ def _setup_id(call: Call, values: Values) -> str:
     inner = call.arguments[0]
     if len(call.arguments) != 1 or not isinstance(inner, Call) or len(inner.arguments) != 1:
         raise InvalidQuery("facet(id('...')) takes the id of one document and nothing else")
-    return values.text(inner.arguments[0], "the id of a facet set-up")
+    return values.text(inner.arguments[0], "the id of a facet setup")
 
 
 def _of_setup(id: str, load: Load) -> list[Facet]:
     """The facets of a set-up document: `{Facets: [...], RangeFacets: [...]}`."""
     document = load(id)
     if document is None:
-        raise InvalidQuery(f"the facet set-up '{id}' does not exist")
-    what = f"the facet set-up '{id}'"
+        raise InvalidQuery(f"the facet setup '{id}' does not exist")
+    what = f"the facet setup '{id}'"
     setup = Options(document, what)
     facets = []
     for each in _objects(setup.get("Facets"), what):
@@ -265,7 +263,7 @@ def _objects(value: Any, what: str) -> list[Any]:
     if value is None:
         return []
     if not isinstance(value, list):
-        raise InvalidQuery(f"{what} must hold arrays of facets")
+        raise InvalidQuery(f"{what} must have arrays of facets")
     return value
 
 
@@ -291,7 +289,7 @@ def _setup_aggregates(part: Options) -> tuple[Aggregates, ...]:
     for kind, targets in value.items() if isinstance(value, Mapping) else ():
         kind_name = AGGREGATES.get(kind.lower())
         if kind_name is None:
-            raise InvalidQuery(f"{part.what} has the aggregation '{kind}', which is none of Sum, Average, Min, Max")
+            raise InvalidQuery(f"{part.what} can aggregate by Sum, Average, Min or Max, got '{kind}'")
         for target in targets if isinstance(targets, list) else [targets]:
             inner = Options({"Name": target} if isinstance(target, str) else target, part.what)
             name = inner.text("Name")
@@ -338,7 +336,7 @@ class Facets:
         if len(page) > QUERY_FACET_VALUES_MAX:
             raise LimitExceeded(
                 f"the facet '{facet.name}' has {counted.terms} terms, more than QUERY_FACET_VALUES_MAX "
-                f"({QUERY_FACET_VALUES_MAX}); give it a smaller PageSize"
+                f"({QUERY_FACET_VALUES_MAX}). Use a smaller PageSize."
             )
         values: list[dict[str, Any]] = []
         for text, count, term in page:

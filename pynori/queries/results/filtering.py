@@ -16,8 +16,7 @@ from pynori.errors import InvalidQuery
 from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries import memory
 from pynori.queries.json_text import encode
-from pynori.queries.match.rows import Row
-from pynori.queries.results.loading import load_documents
+from pynori.queries.match.rows import Row, load_documents
 from pynori.queries.results.projection import script_text
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.values import Values
@@ -116,7 +115,7 @@ class Filter:
             return f"[{field}].flat().some(text => typeof text === 'string' && regex(text, {pattern}))"
         if isinstance(node, Call) and node.name in self._scripted:
             return f"({self._value(node)} === true)"
-        raise InvalidQuery("a declared function or regex() cannot stand here in a filter")
+        raise InvalidQuery("a declared function or regex() is not allowed at this position in a filter")
 
     def _value(self, node: Expression) -> str:
         return script_text(node, self._query)

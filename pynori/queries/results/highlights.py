@@ -83,7 +83,7 @@ def _of_call(call: Call, alias: str | None, values: Values) -> Highlight:
         or not 0 < count <= QUERY_HIGHLIGHT_FRAGMENTS_MAX
     ):
         raise InvalidQuery(
-            f"highlight() gives 1 to {QUERY_HIGHLIGHT_FRAGMENTS_MAX} fragments (QUERY_HIGHLIGHT_FRAGMENTS_MAX) "
+            f"highlight() takes 1 to {QUERY_HIGHLIGHT_FRAGMENTS_MAX} fragments (QUERY_HIGHLIGHT_FRAGMENTS_MAX) "
             f"of at least {FRAGMENT_LENGTH_MIN} characters"
         )
     options = Options(values.of(arguments[3]) if len(arguments) == 4 else None, "highlight()")

@@ -19,9 +19,7 @@ from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
 from pynori.queries import memory
 from pynori.queries.json_text import RawObject, cut, decode, fields_of, quoted, split_part
 from pynori.queries.match.rows import Row
-from pynori.queries.results.counters import CounterIncludes
-from pynori.queries.results.revisions import RevisionIncludes
-from pynori.queries.results.series_includes import SeriesIncludes
+from pynori.queries.results.extensions import CounterIncludes, RevisionIncludes, SeriesIncludes
 from pynori.queries.values import Values
 from pynori.rql.ast import Path, Query, as_path, included, split_path
 from pynori.text.filters import lower

@@ -23,7 +23,7 @@ def names_of(fields: Sequence[SelectField], query: Query) -> list[str]:
         if name in names:
             raise InvalidQuery(
                 f"Duplicate alias '{name}' detected: two expressions of select have this name in the result. "
-                "Write `as` and another name behind one of them"
+                "Rename one of them with `as`."
             )
         names.append(name)
     return names
@@ -49,7 +49,7 @@ def _name(selected: SelectField, query: Query) -> str:
         return expression.value if isinstance(expression.value, str) else encode(expression.value).decode()
     if isinstance(expression, Parameter):
         return expression.name
-    raise InvalidQuery("this expression of select needs a name: write `as name` behind it")
+    raise InvalidQuery("this expression of select needs a name. Add `as name` after it.")
 
 
 def _group_name(call: Call, query: Query) -> str:

@@ -6,7 +6,7 @@ metadata, beside the metadata of its document. Rows come in batches, since scrip
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import compress
 from typing import Final, Protocol
@@ -14,6 +14,7 @@ from typing import Final, Protocol
 import msgspec
 
 from pynori.errors import InvalidQuery
+from pynori.indexes.auto import count_field, sum_field
 from pynori.queries import values
 from pynori.queries.json_text import (
     METADATA,
@@ -25,10 +26,9 @@ from pynori.queries.json_text import (
     with_metadata,
 )
 from pynori.queries.match.rows import Row
-from pynori.queries.plan.grouping import grouped_path, is_whole_key, key_names
+from pynori.queries.plan.grouping import grouped_path, is_whole_key, key_names, script_sums
 from pynori.queries.request import ProjectionBehavior
-from pynori.queries.results.counters import counter_getter
-from pynori.queries.results.group_script import field_script, group_script
+from pynori.queries.results.extensions import counter_getter
 from pynori.queries.results.names import names_of
 from pynori.queries.values import Values
 from pynori.rql.ast import (
@@ -44,6 +44,39 @@ from pynori.rql.ast import (
     is_id,
 )
 from pynori.rql.functions import misused
+
+
+def group_script(text: str, query: Query) -> str:
+    """The script that projects a group, with `key()`, `count()` and `sum(x => x.Price)` unless these names are taken.
+
+    The index has added up already. So `sum` calls its function once, with an object that has each sum at its path.
+    """
+    keys = key_names(query)
+    key = field_script(keys[0]) if len(keys) == 1 else _object({name: field_script(name) for name in keys})
+    sums = _nested({path: field_script(sum_field(path, keys)) for path in script_sums(query)})
+    functions = {"key": f"() => ({key})", "count": f"() => {field_script(count_field(keys))}", "sum": f"f => f({sums})"}
+    taken = {query.source.alias, *(load.alias for load in query.loads), *declared_functions(query)}
+    names = [name for name in functions if name in text and name not in taken]
+    return f"(({', '.join(names)}) => ({text}))({', '.join(functions[name] for name in names)})" if names else text
+
+
+def field_script(name: str) -> str:
+    """A field of the group in JavaScript. Its name is a whole path."""
+    return f"this[{quoted(name).decode()}]"
+
+
+def _nested(values: Mapping[str, str]) -> str:
+    """An object that has these expressions at their paths."""
+    below: dict[str, dict[str, str]] = {}
+    for path, value in values.items():
+        name, _, rest = path.partition(".")
+        below.setdefault(name, {})[rest] = value
+    return _object({name: inner.get("") or _nested(inner) for name, inner in below.items()})
+
+
+def _object(values: Mapping[str, str]) -> str:
+    return "{" + ", ".join(f"{quoted(name).decode()}: {value}" for name, value in values.items()) + "}"
+
 
 NULL = b"null"
 OPEN_BRACKET, OPEN_BRACE = b"[{"
@@ -254,7 +287,7 @@ class Fields:
             return lambda row: b"{%b}" % b",".join(head + bytes(row.fields.get(name, NULL)) for head, name in pieces)
         path = grouped_path(expression, query) or as_path(expression)
         if path is None:
-            raise InvalidQuery("a group has its keys, count() and sum()")
+            raise InvalidQuery("a query with group by can select only keys, count() and sum()")
         text = path.without(self._alias).text
         lowered = text.lower()
 

@@ -56,7 +56,7 @@ class SeriesFunctions:
             raise InvalidQuery(f"the query declares no time series {name}()")
         parameters, query = self._declared[name]
         if len(arguments) != len(parameters):
-            raise InvalidQuery(f"{name}() takes {len(parameters)} arguments, but was called with {len(arguments)}")
+            raise InvalidQuery(f"{name}() takes {len(parameters)} arguments, got {len(arguments)}")
         return query.run(snapshot, id, dict(zip(parameters, arguments, strict=True)))
 
     def for_script(self, snapshot: DocumentSnapshot, name: str, arguments: list[Any]) -> msgspec.Raw:
@@ -88,7 +88,7 @@ class SeriesFields:
     def __init__(self, query: Query, functions: SeriesFunctions, sources: Sources, request: QueryRequest) -> None:
         assert query.select is not None
         if query.group_by:
-            raise InvalidQuery("a group of documents has no time series")
+            raise InvalidQuery("a query with group by cannot select time series")
         fields = list(query.select.fields)
         self._is_whole = len(fields) == 1 and fields[0].alias is None and not request.streams
         inline = [at for at, each in enumerate(fields) if isinstance(each.expression, TimeSeriesQuery)]

@@ -50,7 +50,7 @@ class EntryScope:
         if not isinstance(node, Path) or node.quoted:
             return self._values.of(node)
         if split_part(node.parts[0])[0] not in self._bound:
-            raise InvalidQuery(f"'{node.text}' is unknown; an entry has Timestamp, Tag, Value and Values[n]")
+            raise InvalidQuery(f"'{node.text}' is unknown. An entry has Timestamp, Tag, Value and Values[n].")
         return value_at(self._bound, node.parts)
 
     def of_tag(self, node: Expression) -> Callable[[str | None], Any] | None:

@@ -60,7 +60,7 @@ class SeriesQuery:
         self._period = self._period_of(keys.pop(0)) if keys and not isinstance(keys[0], Path) else None
         self._key = keys[0] if keys else None
         if len(keys) > 1:
-            raise InvalidQuery("a time series is grouped by a period and one more key at most")
+            raise InvalidQuery("a time series can be grouped by at most a period and one other key")
         if self._period is None and (query.interpolation or "Slope" in self._aggregations):
             raise InvalidQuery("slope() and interpolation need a period in the group by of the time series")
         if query.edge and query.low is not None:
@@ -72,7 +72,7 @@ class SeriesQuery:
     def _period_of(self, node: Expression) -> Period:
         given = node if isinstance(node, Duration) else duration(self._values.text(node, "the period of a time series"))
         if given is None:
-            raise InvalidQuery(f"{str(self._values.of(node))[:40]!r} is not a period like 1h, 7 days or 1 month")
+            raise InvalidQuery(f"expected a period like 1h, 7 days or 1 month, got {str(self._values.of(node))[:40]!r}")
         return Period(given.count * MILLISECONDS.get(given.unit, 0), given.count * MONTHS.get(given.unit, 0))
 
     def run(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> SeriesResult:
@@ -94,8 +94,8 @@ class SeriesQuery:
             entries, results = entries + count, results + len(shown)
             if results > SERIES_RESULTS_MAX:
                 raise LimitExceeded(
-                    f"time series '{series.name}' of '{series.id}' gives more results than SERIES_RESULTS_MAX "
-                    f"({SERIES_RESULTS_MAX}); ask for a shorter range or longer periods, or stream the series"
+                    f"time series '{series.name}' of '{series.id}' has more results than SERIES_RESULTS_MAX "
+                    f"({SERIES_RESULTS_MAX}). Use a shorter range or longer periods, or stream the series."
                 )
             pieces.append(encode(shown)[1:-1])
         return SeriesResult(entries, b"[%b]" % b",".join(pieces), names)
@@ -104,7 +104,7 @@ class SeriesQuery:
         source = self._query.source
         names_owner = isinstance(source, Path) and len(source.parts) > 1 and source.parts[0] in bound
         if not id and not names_owner:
-            raise InvalidQuery("only a document has time series; load one, and write `from document.name`")
+            raise InvalidQuery("only documents have time series. Load one, and write `from document.name`.")
         if isinstance(source, Parameter):
             return Series(snapshot, id, self._values.text(source, "the name of a time series"))
         parts = source.parts
@@ -166,7 +166,7 @@ class SeriesQuery:
             return None
         of_tag = scope.of_tag(self._key)
         if of_tag is None:
-            raise InvalidQuery("beside a period, a time series is grouped by Tag or by a field of `load Tag as name`")
+            raise InvalidQuery("a time series can be grouped only by a period, Tag, or a field of `load Tag as name`")
         return lambda tag: encode(of_tag(tag))
 
 

@@ -78,17 +78,15 @@ def suggests_of(query: Query, values: Values) -> list[Suggest]:
     """What a query asks suggestions for. Raises InvalidQuery."""
     assert query.select is not None
     if query.where is not None:
-        raise InvalidQuery("suggestions are made of all terms of a field; a query for them has no where")
+        raise InvalidQuery("a query for suggestions cannot have a where clause, since they use all terms of a field")
     found = []
     for selected in query.select.fields:
         call = selected.expression
         if not is_call(call, "suggest") or len(call.arguments) not in (2, 3):
-            raise InvalidQuery(
-                "a query that selects suggestions selects suggest(field, words, options) and nothing else"
-            )
+            raise InvalidQuery("a query for suggestions can select only suggest(field, words, options)")
         path = as_path(call.arguments[0])
         if path is None:
-            raise InvalidQuery("the first argument of suggest() is a field")
+            raise InvalidQuery("the first argument of suggest() must be a field")
         path = path.without(query.source.alias)
         words = values.scalars((call.arguments[1],))
         if not words or not all(isinstance(each, str) and each for each in words):
@@ -96,7 +94,9 @@ def suggests_of(query: Query, values: Values) -> list[Suggest]:
         options = read_options(values.of(call.arguments[2]) if len(call.arguments) == 3 else None)
         found.append(Suggest(selected.alias or path.text, path, tuple(str(each) for each in words), options))
     if sum(len(each.words) for each in found) > QUERY_SUGGEST_WORDS_MAX:
-        raise LimitExceeded(f"a query can ask for {QUERY_SUGGEST_WORDS_MAX} words (QUERY_SUGGEST_WORDS_MAX)")
+        raise LimitExceeded(
+            f"suggest() takes at most {QUERY_SUGGEST_WORDS_MAX} words in a query (QUERY_SUGGEST_WORDS_MAX)"
+        )
     return found
 
 

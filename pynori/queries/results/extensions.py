@@ -1,0 +1,147 @@
+"""Counters, revisions and time series in `include`, and `counter()` and `counterRaw()` in `select`.
+
+Counters and time series take the document first, unless it is the result's own: an alias, or a field that holds its id.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from pynori_core.documents import DocumentSnapshot
+
+from pynori.documents.counters import ALL_COUNTERS, check_included, find_counter, included_counters
+from pynori.documents.revisions import included_revisions, moment_ticks
+from pynori.documents.series.includes import Include, included_series
+from pynori.documents.series.times import Range
+from pynori.errors import InvalidQuery, LimitExceeded
+from pynori.limits import QUERY_INCLUDED_DOCUMENTS_MAX
+from pynori.queries.json_text import METADATA, cut, decode, encode
+from pynori.queries.match.rows import Row
+from pynori.queries.values import Values
+from pynori.rql.ast import Call, Path, Query, included, split_path
+from pynori.rql.functions import misused
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+
+
+def owner_ids(row: Row, path: Path | None, query: Query) -> list[str]:
+    """The ids of the documents that a path leads to; None: the row's own."""
+    if path is None or path.parts == (query.source.alias,):
+        return [row.id] if row.id else []
+    if path.parts[0] in row.loaded:
+        loaded = row.loaded[path.parts[0]]
+        documents = loaded if isinstance(loaded, list) else [] if loaded is None else [loaded]
+        found = [decode(cut(each, path.parts[1:] or (METADATA, "@id")) or b"null") for each in documents]
+    else:
+        found = row.values_at(path.without(query.source.alias).text)
+    return [each for each in found if isinstance(each, str) and each]
+
+
+def counter_getter(call: Call, query: Query, values: Values) -> Callable[[Row], bytes]:
+    """What gives the JSON of a selected counter. Raises InvalidQuery."""
+    *before, last = call.arguments
+    owner = before[0] if before else None
+    if owner is not None and not isinstance(owner, Path):
+        raise misused(call)
+    name = last.text if isinstance(last, Path) else values.text(last, "the name of a counter")
+
+    def get(row: Row) -> bytes:
+        ids = owner_ids(row, owner, query)
+        found = find_counter(row.snapshot, ids[0], name) if ids else None
+        if call.name == "counterRaw":
+            return encode({} if found is None else found.shares)
+        return encode(None if found is None else found.value)
+
+    return get
+
+
+class CounterIncludes:
+    """The counters that the results of one query include."""
+
+    def __init__(self, query: Query, values: Values) -> None:
+        self._query = query
+        self._wanted: list[tuple[Path | None, dict[str, None]]] = []
+        self._names: dict[str, dict[str, None]] = {}  # by the id of the document
+        for call in included(query, "counters"):
+            first = call.arguments[0] if call.arguments else None
+            owner = first if isinstance(first, Path) and not first.quoted else None
+            names = values.scalars(call.arguments if owner is None else call.arguments[1:])
+            if not all(isinstance(name, str) for name in names):
+                raise misused(call)
+            self._wanted.append((owner, dict.fromkeys(map(str, names or [ALL_COUNTERS]))))
+
+    def add(self, row: Row) -> None:
+        for owner, names in self._wanted:
+            for id in owner_ids(row, owner, self._query):
+                self._names.setdefault(id, {}).update(names)
+        check_included(len(self._names))
+
+    def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        names = {id: [] if ALL_COUNTERS in each else list(each) for id, each in self._names.items()}
+        return {"CounterIncludes": included_counters(snapshot, names), "IncludedCounterNames": names}
+
+
+DATE = re.compile(r"\d{4}-\d\d-\d\d")
+
+
+class RevisionIncludes:
+    """The revisions that a query includes. Each argument is a timestamp, or the path of change vectors."""
+
+    def __init__(self, query: Query, values: Values) -> None:
+        self._paths: list[str] = []
+        self._before: int | None = None
+        self._ids: dict[str, None] = {}
+        self._change_vectors: dict[str, None] = {}
+        for given in (each for call in included(query, "revisions") for each in call.arguments):
+            text = given.text if isinstance(given, Path) else values.text(given, "an argument of revisions()")
+            if not DATE.match(text):
+                self._paths.append(Path(split_path(text)).without(query.source.alias).text)
+            elif self._before is None:
+                self._before = moment_ticks(text, "the timestamp of revisions()")
+            else:
+                raise InvalidQuery("a query can include the revisions of only one timestamp")
+
+    def add(self, row: Row) -> None:
+        self._ids[row.id] = None
+        found = (each for path in self._paths for each in row.values_at(path))
+        self._change_vectors.update(dict.fromkeys(each for each in found if isinstance(each, str)))
+
+    def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        return included_revisions(snapshot, self._change_vectors, self._ids, self._before)
+
+
+class SeriesIncludes:
+    """`include timeseries([document,] name [, from, to | last(count) | last(amount, unit)])`."""
+
+    def __init__(self, query: Query, values: Values) -> None:
+        self._query = query
+        self._includes = [_include_of(call, values) for call in included(query, "timeseries")]
+        self._wanted: dict[tuple[str, Include], None] = {}
+
+    def add(self, row: Row) -> None:
+        for owner, include in self._includes:
+            self._wanted.update(dict.fromkeys((id, include) for id in owner_ids(row, owner, self._query)))
+        if len(self._wanted) > QUERY_INCLUDED_DOCUMENTS_MAX:
+            limit = f"QUERY_INCLUDED_DOCUMENTS_MAX ({QUERY_INCLUDED_DOCUMENTS_MAX})"
+            raise LimitExceeded(f"the query includes more time series than {limit}")
+
+    def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
+        return included_series(snapshot, self._wanted)
+
+
+def _include_of(call: Call, values: Values) -> tuple[Path | None, Include]:
+    first = call.arguments[0]
+    owner = first if isinstance(first, Path) and not first.quoted and call.arguments[1:] else None
+    given, *rest = call.arguments if owner is None else call.arguments[1:]
+    name = values.text(given, "the name of a time series")
+    match rest:
+        case []:
+            return owner, Include(name, Range())
+        case [low, high]:
+            return owner, Include(name, Range.parse(values.of(low), values.of(high)))
+        case [Call(function, arguments)] if function.lower() == "last" and len(arguments) in (1, 2):
+            return owner, Include.last(name, *map(values.of, arguments))
+    raise misused(call)
