@@ -26,7 +26,7 @@ def command() -> None:
 @command.command()
 @URL
 def status(url: str) -> None:
-    """Show the leader, the nodes, and which of them the asked node reaches."""
+    """Show the leader, the quorum, and which nodes the node at --url reaches."""
     with server_at(url) as client:
         known = client.get_json("/cluster/topology")
     topology, reached = known["Topology"], known["Status"]
@@ -107,9 +107,9 @@ def suspend(url: str) -> None:
 @command.command()
 @URL
 def resume(url: str) -> None:
-    """Let the supervisor decide again."""
+    """Resume the supervisor."""
     _suspend(url, False)
-    say("the supervisor decides again")
+    say("the supervisor is running again")
 
 
 def _suspend(url: str, value: bool) -> None:

@@ -26,7 +26,7 @@ def command() -> None:
 @command.command("list")
 @URL
 def list_all(url: str) -> None:
-    """Show each database with its state on the asked node, and the nodes that hold it."""
+    """Show each database with its state on the node at --url, and the nodes that hold it."""
     with server_at(url) as client:
         found = client.get_json("/databases")["Databases"]
     for each in found:
@@ -47,7 +47,7 @@ def list_all(url: str) -> None:
 @click.argument("name")
 @click.option("--replication-factor", default=1, show_default=True, help="The number of nodes that hold the database.")
 @click.option("--node", "nodes", multiple=True, help="A node that holds it; repeatable. Clients prefer the first.")
-@click.option("--dynamic", is_flag=True, help="Another node replaces one that stays silent.")
+@click.option("--dynamic", is_flag=True, help="Replace a node that stays unreachable by another one.")
 @key_option("--key-file", "Encrypt the database with this key.")
 def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...], dynamic: bool) -> None:
     """Create database NAME."""
@@ -65,7 +65,7 @@ def create(url: str, name: str, replication_factor: int, nodes: tuple[str, ...],
 @command.command()
 @URL
 @click.argument("name")
-@click.option("--keep-files", is_flag=True, help="The files stay. A new database with this name uses them.")
+@click.option("--keep-files", is_flag=True, help="Keep the files. A new database of this name uses them.")
 def delete(url: str, name: str, keep_files: bool) -> None:
     """Delete database NAME on all nodes."""
     _delete(url, name, None, not keep_files)
@@ -89,7 +89,7 @@ def add_node(url: str, name: str, node: str | None, mentor: str | None) -> None:
 @URL
 @click.argument("name")
 @click.argument("node")
-@click.option("--keep-files", is_flag=True, help="The files on that node stay.")
+@click.option("--keep-files", is_flag=True, help="Keep the files on that node.")
 def remove_node(url: str, name: str, node: str, keep_files: bool) -> None:
     """Delete the copy of database NAME on NODE."""
     _delete(url, name, [node], not keep_files)
@@ -111,7 +111,7 @@ def promote(url: str, name: str, node: str) -> None:
 @URL
 @click.argument("name")
 @click.argument("order", nargs=-1, required=True)
-@click.option("--fixed", is_flag=True, help="The order comes back when a node returns after a failure.")
+@click.option("--fixed", is_flag=True, help="Restore this order when a node returns after a failure.")
 def reorder(url: str, name: str, order: tuple[str, ...], fixed: bool) -> None:
     """Set the ORDER in which clients prefer the members of database NAME, such as: B A C."""
     with server_at(url) as client:
@@ -126,4 +126,4 @@ def _delete(url: str, name: str, nodes: list[str] | None, hard: bool) -> None:
             "DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": hard, "FromNodes": nodes}
         )
     if answer["PendingDeletes"]:
-        say(f"node {', '.join(answer['PendingDeletes'])} does not answer, and deletes its files when it is back")
+        say(f"node {', '.join(answer['PendingDeletes'])} does not respond, and will delete its files when it is back")

@@ -83,7 +83,7 @@ class ContentReceiver:
     def check_complete(self) -> None:
         """Raises: InvalidArgument when a batch may not come yet."""
         if self._wanted:
-            raise InvalidArgument(f"a batch came before the content {self._wanted[0].hash}")
+            raise InvalidArgument(f"a batch arrived before the content {self._wanted[0].hash}")
 
     def release(self) -> None:
         """Let go of the contents: their batch is written, or the link has ended."""
@@ -93,13 +93,13 @@ class ContentReceiver:
         uploads, offset = self._uploads, 0
         while offset < len(data):
             if uploads is None or not self._wanted:
-                raise InvalidArgument("the sender sent bytes of a content that nobody has asked for")
+                raise InvalidArgument("the sender sent bytes of a content that was not requested")
             content = self._wanted[0]
             piece = data[offset : offset + content.size_bytes - uploads.size_bytes]
             offset += len(piece)
             await uploads.write(piece)
             if uploads.size_bytes == content.size_bytes:
                 if (await uploads.finish()).content != self._wanted.popleft():
-                    raise InvalidArgument(f"the bytes of the content {content.hash} have another hash")
+                    raise InvalidArgument(f"the bytes of the content {content.hash} do not match its hash")
                 if not self._wanted:
                     await uploads.store()

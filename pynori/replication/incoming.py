@@ -99,7 +99,7 @@ class IncomingLink:
             self._receipts = payload
             return
         if kind not in (messages.BATCH, messages.OFFER, messages.BYTES) or self._receiver is None or self._asked:
-            raise ValueError(f"a sender does not send frames of kind {kind}")
+            raise ValueError(f"unexpected frame of kind {kind} from the sender")
         if kind == messages.BATCH:
             self._receiver.take(replace(messages.decode_batch(payload), receipts=self._receipts))
             self._receipts = b""

@@ -7,26 +7,29 @@ it. When the receiver accepts items, their tombstones may go, and saves that wai
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from contextlib import closing
 from dataclasses import dataclass
 from datetime import datetime
 from functools import partial
 from typing import Any, TypeVar
+from urllib.parse import quote
+
+import msgspec
 
 from pynori import limits
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
 from pynori.documents import receipts
 from pynori.documents.database import Database, Outgoing
-from pynori.errors import InvalidArgument, PynoriError
+from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.replication import messages
 from pynori.replication.contents import send_contents
 from pynori.replication.delay import Delay
-from pynori.replication.discovery import find_instance
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
-from pynori.runtime.net.address import is_secure
+from pynori.runtime.net.address import Address, is_secure, without_users
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect, packed
 from pynori.runtime.net.sockets import ClientTls, only_nodes
 from pynori.runtime.scheduling import gil
@@ -162,7 +165,7 @@ class OutgoingLink:
 
     async def _link(self, url: str) -> None:
         if self._database.options.key is not None and not is_secure(url):
-            raise InvalidArgument(f"an encrypted database is sent over https only, not to {url}")
+            raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
         destination = self.destination
         kind = INTERNAL if destination.is_internal else EXTERNAL
         hello = {
@@ -187,7 +190,7 @@ class OutgoingLink:
                      db=self._database.name)  # fmt: skip
             await self._stream(channel, sender)
         except TimeoutError:
-            raise ChannelClosed(f"{url} did not tell its position in time") from None
+            raise ChannelClosed(f"{url} did not send its position in time") from None
         finally:
             channel.close()
 
@@ -314,7 +317,7 @@ class _Connection:
         elif kind == messages.REFUSED:
             self.end(messages.decode_refused(payload))
         else:
-            raise ValueError(f"a receiver does not send frames of kind {kind}")
+            raise ValueError(f"unexpected frame of kind {kind} from the receiver")
         self._changed.set()
 
     def end(self, reason: str) -> None:
@@ -324,3 +327,30 @@ class _Connection:
     def raise_if_lost(self) -> None:
         if self.lost:
             raise ChannelClosed(self.lost)
+
+
+async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | None = None) -> str:
+    """The address of the database's first member, from the first node that answers.
+
+    Raises: Unavailable, with the answer of each address.
+    """
+    failures = []
+    for url in map(without_users, urls):  # no request sends them, and a failure goes into the log
+        try:
+            return await asyncio.get_running_loop().run_in_executor(None, _ask, url, database, tls)
+        except (RequestFailed, ServerNotReachable, Unavailable) as error:
+            failures.append(f"{url}: {error}")
+    raise Unavailable(f"database '{database}' was not found: {'; '.join(failures) or 'no address is known'}")
+
+
+def _ask(url: str, database: str, tls: ClientTls | None) -> str:
+    with HttpClient(url, limits.CHANNEL_OPEN_MS, tls) as client:
+        answer = client.request("GET", f"/topology?name={quote(database)}")
+    try:
+        nodes = msgspec.json.decode(answer)["Nodes"]
+        members = [str(node["Url"]) for node in nodes if node.get("ServerRole") == "Member"]
+    except (msgspec.DecodeError, TypeError, KeyError, AttributeError):
+        raise Unavailable("the response is not a topology; redirects are not followed") from None
+    if not members:
+        raise Unavailable(f"no node of database '{database}' is a member now")
+    return str(Address.parse(members[0]).secure()) if client.is_secure else members[0]

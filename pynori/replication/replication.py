@@ -122,9 +122,11 @@ class Replication:
     def accept(self, hello: dict[str, Any]) -> Channel:
         """The channel on which another instance sends. Raises: InvalidArgument, LimitExceeded."""
         if hello.get("version") != VERSION:
-            raise InvalidArgument(f"this node speaks version {VERSION} of replication, not {hello.get('version')}")
+            raise InvalidArgument(f"the replication protocol must have version {VERSION}, got {hello.get('version')}")
         if len(self._incoming) >= limits.REPLICATION_LINKS_MAX:
-            raise LimitExceeded(f"REPLICATION_LINKS_MAX: {limits.REPLICATION_LINKS_MAX} links lead to this database")
+            raise LimitExceeded(
+                f"a database accepts at most {limits.REPLICATION_LINKS_MAX} links (REPLICATION_LINKS_MAX)"
+            )
         own = self._own() if hello.get("kind") == INTERNAL else ""
         link = IncomingLink(self._database, hello, self._clock, self.resolver.found, self._ended, own)
         older = self._incoming.get(link.source)

@@ -126,9 +126,11 @@ class Receiver:
     def take(self, batch: ReplicationBatch) -> None:
         """Add a batch. Raises: InvalidArgument when its position goes back, or when too many batches wait."""
         if batch.position < self.position:
-            raise InvalidArgument(f"the sender sent position {batch.position} behind one at {self.position}")
+            raise InvalidArgument(f"the sender sent position {batch.position} after position {self.position}")
         if len(self._waiting) > limits.REPLICATION_WINDOW:
-            raise InvalidArgument(f"REPLICATION_WINDOW: more than {limits.REPLICATION_WINDOW} batches have no answer")
+            raise InvalidArgument(
+                f"more than {limits.REPLICATION_WINDOW} batches are unacknowledged (REPLICATION_WINDOW)"
+            )
         self.position = batch.position
         self._waiting.append(batch)
 

@@ -14,7 +14,7 @@ from pynori import limits
 from pynori.errors import Unavailable
 from pynori.http.core.access import Permission
 from pynori.http.routes import ROUTES
-from pynori.replication.discovery import find_instance
+from pynori.replication.outgoing import find_instance
 from tests.access.conftest import Node
 
 OWN = "/databases/own"

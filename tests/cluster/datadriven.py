@@ -92,15 +92,16 @@ def _read_expected(lines: list[str], position: int) -> tuple[str, int]:
     return "\n".join(expected) + "\n" if expected else "", position
 
 
-def check_file(path: Path, handle: Callable[[Directive], str]) -> int:
-    """Run a file and compare every output, byte for byte; return the number of its commands."""
+def check_file(path: Path, handle: Callable[[Directive], str], kept: Callable[[str], str] = str) -> int:
+    """Run a file and compare every output with what `kept` keeps of the expected one; return the number of commands."""
     count = 0
     for directive in read_directives(path):
         printed = handle(directive)
         if printed and not printed.endswith("\n"):
             printed += "\n"
         where = f"{path.name}:{directive.line} {directive.command}"
-        assert printed == directive.expected, f"{where} printed\n{printed}\nand not\n{directive.expected}"
+        expected = kept(directive.expected)
+        assert printed == expected, f"{where} printed\n{printed}\nand not\n{expected}"
         count += 1
     return count
 

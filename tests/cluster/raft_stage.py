@@ -1,6 +1,7 @@
 """A stage on which raft stories are played: nodes, their storage, the messages between them, and verbs for all of it.
 
-The verbs and their output are those of etcd's raft scenarios. Nothing happens by itself: a story says who works off its
+The verbs and their output are those of etcd's raft scenarios, without log lines, and with REFUSED for any error.
+ Nothing happens by itself: a story says who works off its
 Ready, whose messages arrive, whose storage gets on. `stabilize` does all of it until nothing is left to do.
 """
 
@@ -8,12 +9,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 
-from pynori.cluster.raft.describe import (
-    Sentence,
-    describe_entries,
-    describe_message,
-    describe_ready,
-)
+from pynori.cluster.raft.describe import Sentence
 from pynori.cluster.raft.membership import ChangeKind, MembershipChange, NodeChange, Transition, decode_change
 from pynori.cluster.raft.node import RaftNode
 from pynori.cluster.raft.options import Options
@@ -33,9 +29,18 @@ from pynori.cluster.raft.types import (
     is_storage_thread,
 )
 from tests.cluster.datadriven import Directive
+from tests.cluster.raft_notation import (
+    MESSAGE_NAMES,
+    ROLE_NAMES,
+    describe_entries,
+    describe_follower,
+    describe_message,
+    describe_ready,
+)
 
 LEVELS = ("DEBUG", "INFO", "WARN", "ERROR", "FATAL", "NONE")
 SILENT = len(LEVELS) - 1
+REFUSED = "refused"
 _STEPS = {"v": ChangeKind.ADD_VOTER, "l": ChangeKind.ADD_LEARNER, "r": ChangeKind.REMOVE, "u": ChangeKind.UPDATE}
 _TRANSITIONS = {
     "auto": Transition.AUTO, "implicit": Transition.JOINT_IMPLICIT, "explicit": Transition.JOINT_EXPLICIT,
@@ -110,10 +115,10 @@ class Stage:
         verb: Callable[[Directive], None] = getattr(self, "verb_" + directive.command.replace("-", "_"))
         try:
             verb(directive)
-        except (RaftError, ValueError) as error:
+        except (RaftError, ValueError):
             if self.level == SILENT:
-                return str(error)
-            self.print(str(error))
+                return REFUSED
+            self.print(REFUSED)
         return "".join(self._printed) or "ok"
 
     def print(self, text: str) -> None:
@@ -122,9 +127,8 @@ class Stage:
             self._printed.append(text)
 
     def listen(self, sentence: Sentence, values: tuple[object, ...]) -> None:
-        """Print what a node says at or above the level."""
-        if self.level <= sentence.level:
-            self.print(f"{sentence.level.name} {sentence.text(values)}\n")
+        """Put together what a node says, which fails when the values do not fit."""
+        sentence.text(values)
 
     @contextmanager
     def indented(self) -> Iterator[None]:
@@ -265,7 +269,7 @@ class Stage:
 
     def verb_deliver_msgs(self, directive: Directive) -> None:
         """deliver-msgs 1 2 drop=(3) type=MsgApp"""
-        kind = next((k for k in MessageKind if str(k) == directive.value("type")), None)
+        kind = next((k for k in MessageKind if MESSAGE_NAMES[k] == directive.value("type")), None)
         count = 0
         for key, values in directive.arguments:
             if not values:
@@ -294,8 +298,8 @@ class Stage:
             if not is_drop:
                 try:
                     self.players[target - 1].node.step(message)
-                except RaftError as error:
-                    self.print(f"{error}\n")
+                except RaftError:
+                    self.print(f"{REFUSED}\n")
         return len(waiting)
 
     def _each(self, directive: Directive, title: str, act: Callable[[Player], None]) -> None:
@@ -437,12 +441,13 @@ class Stage:
             status = player.node.status()
             kind = "(Voter)" if status.node_id in status.membership.all_voters() else "(Non-Voter)"
             soft = status.soft_state
-            self.print(f"{status.node_id}: {soft.role} {kind} Term:{status.hard_state.term} Lead:{soft.leader}\n")
+            role = ROLE_NAMES[soft.role]
+            self.print(f"{status.node_id}: {role} {kind} Term:{status.hard_state.term} Lead:{soft.leader}\n")
 
     def verb_status(self, directive: Directive) -> None:
         """status 1: how far everybody is, as the leader sees it"""
         for node_id, progress in sorted(self.player(directive).node.status().progress.items()):
-            self.print(f"{node_id}: {progress}\n")
+            self.print(f"{node_id}: {describe_follower(progress)}\n")
 
     def verb_content(self, directive: Directive) -> None:
         """content 1: the state of the application"""

@@ -45,7 +45,7 @@ def test_a_mentor_that_was_asked_for() -> None:
     assert dt.mentor(topology, "D") == "B" and "D" in dt.destinations(topology, "B")
     fallen = dt.demote(topology, "B", "gone")
     assert dt.mentor(fallen, "D") in ("A", "C")
-    with pytest.raises(InvalidArgument, match="no member"):
+    with pytest.raises(InvalidArgument, match="not a member"):
         dt.add(of("AB"), "D", "X")
 
 
@@ -124,11 +124,11 @@ def test_placement_of_named_nodes() -> None:
     assert dt.place(1, ["C", "A"], "ABC", [], []) == ["C", "A"]
     assert dt.place(3, ["C"], "ABCD", "A", [of("B")])[:1] == ["C"]
     assert set(dt.place(3, ["C"], "ABCD", "A", [of("B")])) == {"B", "C", "D"}, "who is away comes last"
-    with pytest.raises(InvalidArgument, match="Replication factor 4 is larger than the cluster's 3 nodes"):
+    with pytest.raises(InvalidArgument, match="at most the number of nodes, 3, got 4"):
         dt.place(4, [], "ABC", [], [])
-    with pytest.raises(InvalidArgument, match="Node 'X' is not in the cluster"):
+    with pytest.raises(InvalidArgument, match="node 'X' is not in the cluster"):
         dt.place(1, ["X"], "ABC", [], [])
-    with pytest.raises(InvalidArgument, match="more than once"):
+    with pytest.raises(InvalidArgument, match="named once"):
         dt.place(1, ["A", "A"], "ABC", [], [])
 
 

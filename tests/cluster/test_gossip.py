@@ -102,7 +102,7 @@ def test_a_cut_between_leader_and_one_node_sets_nobody_aside(tmp_path: Path, lin
         assert status["Gossip"]["ReachedBy"] and seen(nodes[1], "C")["Connected"]
         await until(lambda: shape(leader) == "BD//C", 15)
         reason = leader.topology()["DemotionReasons"]["C"]
-        assert reason.startswith("its node was not heard of for 5.") and reason.endswith(("reaches it", "reach it"))
+        assert reason.startswith("its node has not responded for 5.") and reason.endswith(("reaches it", "reach it"))
         links.heal()
         await until(lambda: shape(leader) == "BDC//", 15)
 

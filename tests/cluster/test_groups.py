@@ -47,7 +47,7 @@ def test_every_node_of_a_group_makes_its_files(tmp_path: Path) -> None:
         for node in nodes:
             topology = node.state.shapes.database_topology("db", node.server.url)
             assert [each["ClusterTag"] for each in topology["Nodes"]] == members
-        with pytest.raises(InvalidArgument, match="Replication factor 5 is larger than the cluster's 4 nodes"):
+        with pytest.raises(InvalidArgument, match="at most the number of nodes, 4, got 5"):
             await nodes[0].server.databases.create({"DatabaseName": "x"}, 5)
 
     run(tmp_path, steps)

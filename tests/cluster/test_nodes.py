@@ -209,12 +209,12 @@ def test_who_cannot_join(tmp_path: Path, dead_url: str) -> None:
         nodes = await cluster.of(2)
         owner = await cluster.add()
         await owner.server.databases.create({"DatabaseName": "mine"}, 1)
-        with pytest.raises(OperationFailed, match="has databases"):
+        with pytest.raises(OperationFailed, match="must have no databases"):
             await nodes[0].server.nodes.add(owner.server.url)
         assert owner.state.records.get("mine") is not None and owner.server.node_tag == "A"
         with pytest.raises(OperationFailed, match="several nodes"):
             await owner.server.nodes.add(nodes[1].server.url)
-        with pytest.raises(InvalidArgument, match="in the cluster already"):
+        with pytest.raises(InvalidArgument, match="already in the cluster"):
             await nodes[0].server.nodes.add(nodes[1].server.url)
         for tag in ("B", "b", "TOOLONG", "RAFT"):
             with pytest.raises(InvalidArgument):
@@ -255,9 +255,9 @@ def test_databases_live_on_the_nodes_of_their_topology(tmp_path: Path) -> None:
             nodes[0].server.databases.find("far")
         topology = nodes[1].state.shapes.database_topology("far", nodes[1].server.url)
         assert [(each["ClusterTag"], each["Url"]) for each in topology["Nodes"]] == [("C", nodes[2].server.url)]
-        with pytest.raises(InvalidArgument, match="Node 'X' is not in the cluster"):
+        with pytest.raises(InvalidArgument, match="node 'X' is not in the cluster"):
             await nodes[0].server.databases.create({"DatabaseName": "x", "Topology": {"Members": ["X"]}}, 1)
-        with pytest.raises(InvalidArgument, match="larger than the cluster's 3 nodes"):
+        with pytest.raises(InvalidArgument, match="at most the number of nodes, 3"):
             await nodes[0].server.databases.create({"DatabaseName": "x"}, 4)
         await nodes[2].stop()
         await nodes[2].start()
@@ -377,7 +377,7 @@ def test_a_node_with_a_cluster_of_its_own_is_refused(tmp_path: Path) -> None:
         nodes = await cluster.of(2)
         other = await cluster.add()
         await other.state.client_configuration.put(None, {"MaxNumberOfRequestsPerSession": 7})
-        with pytest.raises(OperationFailed, match="is a cluster of its own"):
+        with pytest.raises(OperationFailed, match="to join a cluster"):
             await nodes[0].server.nodes.add(other.server.url)
         assert other.server.node_tag == "A" and set(roles(nodes[0], "AllNodes")) == {"A", "B"}
 

@@ -100,7 +100,7 @@ def test_a_start_knows_what_was_applied() -> None:
     storage.set_hard_state(HardState(1, 1, 9))
     assert RaftNode(options(), storage).status().hard_state == HardState(1, 1, 10)
     storage.set_hard_state(HardState(1, 1, 14))
-    with pytest.raises(InvariantBroken, match="out of range"):
+    with pytest.raises(InvariantBroken, match="the stored log ends at"):
         RaftNode(options(), storage)
 
 
@@ -111,7 +111,7 @@ def test_messages_that_nobody_may_send_are_refused() -> None:
         node.step(Message(MessageKind.CAMPAIGN, 1, 2))
     with pytest.raises(MessageRefused, match="local"):
         node.step(Message(MessageKind.STORAGE_APPEND_RESPONSE, 1, 2, index=10))
-    with pytest.raises(MessageRefused, match="not found"):
+    with pytest.raises(MessageRefused, match="from a member"):
         node.step(Message(MessageKind.APPEND_RESPONSE, 1, 7, 1, index=10))
     with pytest.raises(ProposalDropped):
         node.propose(b"nobody leads")
@@ -128,7 +128,7 @@ def test_an_append_never_touches_what_is_committed() -> None:
     (answer,) = node.ready().messages
     assert (answer.index, answer.reject) == (12, False)
     node.advance()
-    with pytest.raises(InvariantBroken, match="tocommit"):
+    with pytest.raises(InvariantBroken, match="the log of this node ends at"):
         node.step(Message(MessageKind.HEARTBEAT, 1, 2, 2, commit=20))
 
 

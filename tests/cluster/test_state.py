@@ -235,7 +235,7 @@ def test_a_node_that_cannot_apply_an_entry_stops(reason: str, monkeypatch: pytes
             monkeypatch.delitem(COMMANDS, ("identity.next", 1))
             monkeypatch.setitem(COMMANDS, ("identity.next", 1), COMMANDS[("identity.seed", 1)])
             monkeypatch.delitem(COMMANDS, ("identity.seed", 1))  # the name that the entry bears
-            with pytest.raises(StorageFailed, match="which this version lacks"):
+            with pytest.raises(StorageFailed, match="which this version does not support"):
                 await state.identities.take("shop", "users|")
         else:
 
@@ -332,7 +332,7 @@ def test_a_wrapped_command_that_is_not_known_stops_the_node(monkeypatch: pytest.
     async def steps(state: ClusterState) -> None:
         await create(state)
         monkeypatch.delitem(COMMANDS, ("identity.next", 1))
-        with pytest.raises(StorageFailed, match="which this version lacks"):
+        with pytest.raises(StorageFailed, match="which this version does not support"):
             await state.identities.take("shop", "users", request="one")
         assert state.driver.failure is not None
 

@@ -91,7 +91,7 @@ def test_a_silent_member_is_set_aside_and_taken_back(tmp_path: Path, told: dict[
         await until(lambda: shape(nodes[1]) == "BCA//")
         await until(lambda: shape(nodes[1]) == "BC//A" == shape(nodes[2]))
         reason = nodes[1].topology()["DemotionReasons"]["A"]
-        assert re.fullmatch(r"its node was not heard of for \d+\.\d s; [BC] cannot reach it either", reason)
+        assert re.fullmatch(r"its node has not responded for \d+\.\d s; [BC] cannot reach it either", reason)
         told["A"] = ""
         await nodes[0].start()
         await until(lambda: nodes[1].topology()["PromotablesStatus"].get("A") == "ChangeVectorNotMerged")
@@ -102,7 +102,7 @@ def test_a_silent_member_is_set_aside_and_taken_back(tmp_path: Path, told: dict[
         health = leader(cluster).server.supervision.health()
         assert {tag: each["Status"] for tag, each in health.items()} == dict.fromkeys("ABC", "OK")
         follower = next(node for node in nodes if not node.state.driver.is_leader)
-        with pytest.raises(InvalidArgument, match="Only the leader knows this: node"):
+        with pytest.raises(InvalidArgument, match="must go to the leader: node"):
             follower.server.supervision.health()
 
     run(tmp_path, steps, **PERIODS)

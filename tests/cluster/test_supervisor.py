@@ -223,7 +223,7 @@ def test_nodes_that_others_reach(topology: dt.Topology, nodes: dict[str, NodeHea
 def test_reasons_name_the_evidence(sight: Sight | None, words: str) -> None:
     """How long a node was silent, and what others know of it, is told with the decision."""
     change = decided(group("BA"), {"A": node(silent_s=61, sight=sight), "B": node()})
-    assert change is not None and change.decisions[0].reason == f"its node was not heard of for {words}"
+    assert change is not None and change.decisions[0].reason == f"its node has not responded for {words}"
 
 
 @pytest.mark.parametrize(COLUMNS, [row[1:] for row in DYNAMIC], ids=[row[0] for row in DYNAMIC])

@@ -133,7 +133,7 @@ def test_nodes_by_the_command_line(nodes: list[Process]) -> None:
     assert [line.split()[:2] for line in shown.splitlines()[2:]] == [[tag, "Member"] for tag in "ABC"]
     assert cluster("remove", "C").returncode == 0
     assert "no node 'C' in the cluster" in cluster("remove", "C").stderr
-    assert "in the cluster already" in cluster("add", nodes[0].url).stderr
+    assert "already in the cluster" in cluster("add", nodes[0].url).stderr
     assert len(cluster("status").stdout.splitlines()) == 4
 
 

@@ -77,7 +77,7 @@ def test_from_one_node_to_a_group(nodes: list[Process]) -> None:
             session.save_changes()
     assert first.ask("GET", "/databases/Spade/docs?id=users/2")["Results"][0]["name"] == "bob"
     told = command(third.url, "cluster", "decisions").stdout
-    assert "Rotate of node B" in told and "Demote of node B: its node was not heard of for" in told
+    assert "Rotate of node B" in told and "Demote of node B: its node has not responded for" in told
     status = first.ask("GET", "/topology?name=Spade")["Nodes"]
     assert [(each["ClusterTag"], each["ServerRole"]) for each in status] == [
         ("A", "Member"), ("C", "Member"), ("B", "Rehab"),

@@ -112,7 +112,7 @@ def test_a_receiver_refuses_other_bytes_than_were_offered() -> None:
         await receiver.answer(messages.OFFER, bytes(32) + (3).to_bytes(8, "little"))
         with pytest.raises(InvalidArgument, match="before the content"):
             receiver.check_complete()
-        with pytest.raises(InvalidArgument, match="another hash"):
+        with pytest.raises(InvalidArgument, match="do not match its hash"):
             await receiver.answer(messages.BYTES, b"abc")
         receiver.release()
         await target.close()

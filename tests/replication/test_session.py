@@ -87,7 +87,7 @@ def test_only_what_was_sent_can_be_accepted() -> None:
 def test_a_receiver_takes_batches_in_order_and_within_the_window() -> None:
     """Positions never go back, and batches that wait are bounded."""
     receiver = Receiver(3)
-    with pytest.raises(InvalidArgument, match="position 2 behind one at 3"):
+    with pytest.raises(InvalidArgument, match="position 2 after position 3"):
         receiver.take(ReplicationBatch(2, "", b""))
     for position in range(4, 5 + REPLICATION_WINDOW):
         receiver.take(ReplicationBatch(position, "", b""))

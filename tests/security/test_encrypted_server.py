@@ -286,7 +286,7 @@ def test_nothing_leaves_in_the_clear_unasked(certificates: Certificates, setting
                 ExternalReplications=[{"ConnectionStringName": "open"}],
             )  # fmt: skip
             async with asyncio.timeout(120):
-                while "over https only" not in str(await ok(node, "GET", "/databases/Vault/tasks")):
+                while "replicated over https" not in str(await ok(node, "GET", "/databases/Vault/tasks")):
                     assert plain.server.databases.find("Open").database.get("notes/1") is None
                     await asyncio.sleep(0.02)
             assert "--target-key-file or --in-the-clear" in await copy(node) and not target.exists()

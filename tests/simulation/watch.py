@@ -13,8 +13,8 @@ if TYPE_CHECKING:
 
 # Errors that say what they are to say, in a world where nodes are cut off, crash and are removed.
 EXPECTED = (
-    "goes, with what others lack: its files stay",  # an instance that was deleted while it had more
-    "cannot be applied: The cluster",  # a transaction, while there is no leader
+    "has changes that others lack: its files stay",  # an instance that was deleted while it had more
+    "cannot be applied: the cluster",  # a transaction, while there is no leader
 )
 
 

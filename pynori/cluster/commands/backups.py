@@ -32,9 +32,11 @@ def put_server_wide(view: View, fields: Fields, index: int) -> str:
     name = str(task["Name"] or next(title for title in titles if title.lower() not in by_name))
     earlier = next((each for each in known if each["TaskId"] == task["TaskId"]), by_name.get(name.lower()))
     if by_name.get(name.lower(), earlier) is not earlier:
-        raise InvalidArgument(f"Another server-wide backup has the name '{name[:60]}'")
+        raise InvalidArgument(f"a server-wide backup named '{name[:60]}' already exists")
     if earlier is None and len(known) >= limits.BACKUP_TASKS_MAX:
-        raise LimitExceeded(f"BACKUP_TASKS_MAX: there are {limits.BACKUP_TASKS_MAX} server-wide backups")
+        raise LimitExceeded(
+            f"a cluster can have at most {limits.BACKUP_TASKS_MAX} server-wide backups (BACKUP_TASKS_MAX)"
+        )
     first = earlier or {**task, "TaskId": index}
     stored = {**task, "Name": name, "TaskId": first["TaskId"], "CreatedAt": first["CreatedAt"]}
     _store(view, [stored if each is earlier else each for each in known] if earlier else [*known, stored], index)

@@ -25,7 +25,7 @@ def put(view: View, fields: Fields, index: int) -> None:
     key = PREFIX + registration["identity"]
     earlier = view.get("cluster", key)
     if earlier is None and len(view.keys("cluster", PREFIX)) >= limits.CERTIFICATES_MAX:
-        raise LimitExceeded(f"the cluster has CERTIFICATES_MAX ({limits.CERTIFICATES_MAX}) certificates")
+        raise LimitExceeded(f"a cluster can have at most {limits.CERTIFICATES_MAX} certificates (CERTIFICATES_MAX)")
     _check_clearance(fields, earlier or registration, registration)
     view.put("cluster", key, _with_renewals(registration, _thumbprints(earlier) if earlier else []))
 

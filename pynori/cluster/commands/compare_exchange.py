@@ -79,8 +79,8 @@ def store(view: View, place: str, value: StoredValue) -> None:
     """Put a value in the place of the one that is there, if any. Raises: LimitExceeded."""
     if len(value.value) > limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX:
         raise LimitExceeded(
-            f"COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX: the value of '{value.key}' is longer than "
-            f"{limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX} bytes"
+            f"the value of '{value.key}' must have at most "
+            f"{limits.COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX} bytes (COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX)"
         )
     if view.get(VALUES, place) is None:
         _count(view, place, 1)

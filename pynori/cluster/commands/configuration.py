@@ -35,7 +35,7 @@ def put_definitions(view: View, fields: Fields, index: int) -> None:
         known[each["Name"]] = {"Name": each["Name"], "Code": each["Code"]}
     if len(known) > limits.REGISTERED_DEFINITIONS_MAX:
         raise LimitExceeded(
-            f"REGISTERED_DEFINITIONS_MAX: more than {limits.REGISTERED_DEFINITIONS_MAX} {fields['kind']}"
+            f"at most {limits.REGISTERED_DEFINITIONS_MAX} {fields['kind']} are allowed (REGISTERED_DEFINITIONS_MAX)"
         )
     _store(view, fields, known, index)
 

@@ -48,14 +48,14 @@ def _new_record(view: View, fields: Fields) -> Record:
     if view.get("records", record["DatabaseName"].lower()) is not None:
         raise AlreadyExists(f"Database '{record['DatabaseName']}' already exists!")
     if len(view.keys("records")) >= limits.DATABASES_MAX:
-        raise LimitExceeded(f"DATABASES_MAX: there are {limits.DATABASES_MAX} databases")
+        raise LimitExceeded(f"a cluster can have at most {limits.DATABASES_MAX} databases (DATABASES_MAX)")
     return record
 
 
 def _check_nodes(view: View, tags: Iterable[str]) -> None:
     """Raises: InvalidArgument. An instance on no node would be waited for in vain."""
     for tag in _strangers(view, tags):
-        raise InvalidArgument(f"Node '{tag}' is not in the cluster, so it cannot hold the database")
+        raise InvalidArgument(f"node '{tag}' is not in the cluster, so it cannot hold the database")
 
 
 def _strangers(view: View, tags: Iterable[str]) -> list[str]:
@@ -76,7 +76,7 @@ def update(view: View, fields: Fields, index: int) -> None:
     current = view.record(fields["name"])
     if current["Etag"] != fields["expected_index"]:
         raise RaftConcurrency(
-            f"The record of database '{fields['name']}' has index {current['Etag']}, "
+            f"the record of database '{fields['name']}' has index {current['Etag']}, "
             f"but the change was made from index {fields['expected_index']}"
         )
     record = dict(fields["record"])
@@ -93,7 +93,7 @@ def change_topology(view: View, fields: Fields, index: int) -> None:
     record = view.record(fields["name"])
     if record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
         raise RaftConcurrency(
-            f"The topology of database '{fields['name']}' has index {record['Topology']['Stamp']['Index']}, "
+            f"the topology of database '{fields['name']}' has index {record['Topology']['Stamp']['Index']}, "
             f"but the change was made from index {fields['expected_index']}"
         )
     put_topology(view, record, fields["topology"], index)

@@ -11,7 +11,9 @@ def take(view: View, fields: Fields, index: int) -> int:
     """fields: database, name, count. Returns the first of `count` values in a row."""
     count = fields["count"]
     if not 1 <= count <= limits.IDENTITY_COUNT_MAX:
-        raise LimitExceeded(f"IDENTITY_COUNT_MAX: {count} identities at once, at most {limits.IDENTITY_COUNT_MAX}")
+        raise LimitExceeded(
+            f"a request can take at most {limits.IDENTITY_COUNT_MAX} identities (IDENTITY_COUNT_MAX), got {count}"
+        )
     key = _key(view, fields)
     last = view.get("identities", key) or 0
     view.put("identities", key, last + count)
@@ -38,6 +40,7 @@ def _spelling(name: str) -> str:
     plain = name.removesuffix("|").lower()
     if not plain or len(plain.encode("utf-8")) > limits.IDENTITY_NAME_SIZE_BYTES_MAX:
         raise InvalidArgument(
-            f"An identity's name has 1 to IDENTITY_NAME_SIZE_BYTES_MAX = {limits.IDENTITY_NAME_SIZE_BYTES_MAX} bytes"
+            f"an identity name must have 1 to {limits.IDENTITY_NAME_SIZE_BYTES_MAX} bytes "
+            "(IDENTITY_NAME_SIZE_BYTES_MAX)"
         )
     return plain + "|"

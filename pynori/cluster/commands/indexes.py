@@ -26,7 +26,7 @@ def put(view: View, fields: Fields, index: int) -> bool:
     known = find_name(record["Indexes"], definition["Name"])
     if known is None:
         if len(record["Indexes"]) + len(record["AutoIndexes"]) >= limits.INDEXES_MAX:
-            raise LimitExceeded(f"INDEXES_MAX: the database has {limits.INDEXES_MAX} indexes")
+            raise LimitExceeded(f"a database can have at most {limits.INDEXES_MAX} indexes (INDEXES_MAX)")
         name = str(definition["Name"])
     else:
         current = record["Indexes"][known]
@@ -70,7 +70,7 @@ def put_auto(view: View, fields: Fields, index: int) -> bool:
     if find_name(record["AutoIndexes"], definition["Name"]) is not None:
         return False
     if len(record["Indexes"]) + len(record["AutoIndexes"]) >= limits.INDEXES_MAX:
-        raise LimitExceeded(f"INDEXES_MAX: the database has {limits.INDEXES_MAX} indexes")
+        raise LimitExceeded(f"a database can have at most {limits.INDEXES_MAX} indexes (INDEXES_MAX)")
     record["AutoIndexes"] = {**record["AutoIndexes"], definition["Name"]: dict(definition)}
     view.put_record(record, index)
     return True
@@ -179,5 +179,5 @@ def _check_output(record: Mapping[str, Any], name: str, definition: Mapping[str,
         theirs = each["OutputReduceToCollection"]
         if other != name and theirs is not None and theirs.lower() == collection.lower():
             raise OperationFailed(
-                f"Index '{name}' cannot write its results to the collection '{collection}': index '{other}' does so"
+                f"index '{name}' cannot write its results to collection '{collection}': index '{other}' already does"
             )

@@ -12,7 +12,7 @@ from pynori.errors import RaftConcurrency
 def bootstrap(view: View, fields: Fields, index: int) -> None:
     """The first command of a new cluster. fields: topology_id, topology."""
     if view.get("cluster", "identity") is not None:
-        raise RaftConcurrency("The cluster exists already")
+        raise RaftConcurrency("the cluster already exists")
     view.put("cluster", "identity", {"topology_id": fields["topology_id"]})
     view.put(*topology.KEY, fields["topology"])
 

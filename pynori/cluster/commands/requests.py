@@ -37,7 +37,7 @@ def check_id(request: str) -> str:
     """The id itself when it may be one. Raises: InvalidArgument."""
     if len(request.encode("utf-8", "surrogatepass")) > limits.REQUEST_ID_SIZE_BYTES_MAX:
         raise InvalidArgument(
-            f"A raft-request-id has at most REQUEST_ID_SIZE_BYTES_MAX = {limits.REQUEST_ID_SIZE_BYTES_MAX} bytes"
+            f"a raft-request-id must have at most {limits.REQUEST_ID_SIZE_BYTES_MAX} bytes (REQUEST_ID_SIZE_BYTES_MAX)"
         )
     return request
 

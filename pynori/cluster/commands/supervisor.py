@@ -24,12 +24,12 @@ def change(view: View, fields: Fields, index: int) -> None:
     Raises: RaftConcurrency, OperationFailed.
     """
     if view.term != fields["term"]:
-        raise RaftConcurrency(f"The decision was made in term {fields['term']}; this is term {view.term}")
+        raise RaftConcurrency(f"the decision was made in term {fields['term']}, but the current term is {view.term}")
     if (view.get("cluster", SETTINGS) or {}).get("suspended"):
-        raise OperationFailed("The supervisor is suspended")
+        raise OperationFailed("the supervisor is suspended")
     record = view.record(fields["name"])
     if record["Topology"]["Stamp"]["Index"] != fields["expected_index"]:
-        raise RaftConcurrency(f"The topology of database '{fields['name']}' has changed since the decision")
+        raise RaftConcurrency(f"the topology of database '{fields['name']}' has changed since the decision")
     databases.put_topology(view, record, fields["topology"], index)
     if fields["deleted"]:
         instance_files.note_unremoved(view, record, fields["deleted"], index, fields["deleted"])

@@ -30,6 +30,7 @@ from pynori.cluster.consensus.state_transfer import StateReceiver, StateSender
 from pynori.cluster.consensus.storage_orders import StorageOrders, stored_by
 from pynori.cluster.consensus.store import Changed, Loaded, Round, Store
 from pynori.cluster.consensus.transport import Transport
+from pynori.cluster.raft.describe import Level, Sentence
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.raft.node import RaftNode
 from pynori.cluster.raft.options import Options
@@ -81,7 +82,7 @@ class Leaders:
         """Raise NoLeader when there has been none for a while."""
         if self._gone_since is not None and now - self._gone_since > self._wait_s:
             raise NoLeader(
-                f"The cluster has no leader: a majority of its {voters} voting members cannot be reached from here"
+                f"the cluster has no leader: this node cannot reach a majority of its {voters} voting members"
             )
 
     def is_cut_off(self, leader: int, now: float) -> bool:
@@ -110,7 +111,7 @@ class Driver:
                 heartbeat_ticks=limits.RAFT_HEARTBEAT_TICKS,
                 applied=loaded.applied, asynchronous_storage=True, pre_vote=True, check_quorum=True,
                 uncommitted_bytes_max=limits.RAFT_UNCOMMITTED_BYTES_MAX, step_down_on_removal=True,
-                window_count_max=limits.RAFT_WINDOW_COUNT_MAX,
+                window_count_max=limits.RAFT_WINDOW_COUNT_MAX, listener=_log_sentence,
             ),
             self._log,
         )  # fmt: skip
@@ -169,7 +170,7 @@ class Driver:
 
     @property
     def role(self) -> str:
-        return str(self._node.status().soft_state.role).removeprefix("State")
+        return self._node.status().soft_state.role.name.title().replace("_", "")
 
     @property
     def membership(self) -> Membership:
@@ -238,7 +239,7 @@ class Driver:
                 index = await future
                 await self.wait_for_index(index, limits.PROPOSAL_WAIT_MS / 1_000)
         except TimeoutError:
-            raise RequestTimeout("The cluster's leader did not confirm within the time that it leads") from None
+            raise RequestTimeout("the cluster's leader did not confirm the read in time. Try again.") from None
 
     def propose_change(self, change: MembershipChange) -> None:
         """Propose a change of the membership; whether it came about shows in the topology. Raises: NoLeader."""
@@ -246,7 +247,7 @@ class Driver:
         try:
             self._node.propose_change(change)
         except ProposalDropped:
-            raise NoLeader("The cluster has no leader at present: the membership cannot change") from None
+            raise NoLeader("the cluster has no leader, so its membership cannot change") from None
         self._pump()
 
     def step_down(self) -> bool:
@@ -262,9 +263,9 @@ class Driver:
 
     def _check_open(self) -> None:
         if self._closed:
-            raise Unavailable("The server is stopping")
+            raise Unavailable("the server is stopping")
         if self._failure is not None:
-            raise StorageFailed(f"The cluster's state takes no changes since a write failed: {self._failure}")
+            raise StorageFailed(f"the cluster's state cannot be changed, because a write failed: {self._failure}")
 
     def _check_leader(self) -> None:
         """Raise NoLeader when there has been none for a while."""
@@ -582,7 +583,7 @@ class Driver:
     def give_up(self) -> None:
         """Answer those who wait for an agreement: this node is about to stop. Alone it agrees at once, and need not."""
         if not self.is_alone:
-            self._proposals.give_up(Unavailable("The server is stopping"))
+            self._proposals.give_up(Unavailable("the server is stopping"))
 
     async def leave(self) -> None:
         """Take no part any more and leave the store open: another driver is to take it over."""
@@ -611,3 +612,8 @@ class Driver:
                     break
         await self.leave()
         await self._loop.run_in_executor(None, self._store.close)
+
+
+def _log_sentence(sentence: Sentence, values: tuple[object, ...]) -> None:
+    if sentence.level > Level.DEBUG:
+        log.debug("raft", sentence.text(values))

@@ -56,13 +56,15 @@ class Proposals:
     def add(self, name: str, version: int, fields: Fields) -> int:
         """Have the core take a command; returns the number of the proposal. Raises: Overloaded, LimitExceeded."""
         if len(self._waiting) >= limits.STATE_COMMANDS_WAITING_MAX:
-            raise Overloaded(f"STATE_COMMANDS_WAITING_MAX: {limits.STATE_COMMANDS_WAITING_MAX} changes are waiting")
+            raise Overloaded(
+                f"{limits.STATE_COMMANDS_WAITING_MAX} changes are already waiting (STATE_COMMANDS_WAITING_MAX)"
+            )
         self._last_number = number = self._last_number + 1
         proposal = Proposal(self._process, number, 0, COMMANDS[(name, version)].name, version, dict(fields))
         data = encode_proposal(proposal)
         if len(data) > limits.STATE_COMMAND_SIZE_BYTES_MAX:
             raise LimitExceeded(
-                f"STATE_COMMAND_SIZE_BYTES_MAX: the change has {len(data)} bytes, "
+                f"a change of {len(data)} bytes exceeds STATE_COMMAND_SIZE_BYTES_MAX: "
                 f"at most {limits.STATE_COMMAND_SIZE_BYTES_MAX} are allowed"
             )
         self._waiting[number] = _Waiting(proposal, asyncio.get_running_loop().create_future())
@@ -85,9 +87,9 @@ class Proposals:
                 raise  # what the command itself ended with
             seconds = f"{self._wait_s:g} s"
             if not waiting.sent_at:
-                raise NoLeader(f"The cluster had no leader for {seconds}: nothing was changed") from None
+                raise NoLeader(f"the cluster had no leader for {seconds}: nothing was changed") from None
             raise OutcomeNotKnown(
-                f"The cluster did not agree on '{waiting.proposal.name}' within {seconds}; "
+                f"the cluster did not agree on '{waiting.proposal.name}' within {seconds}; "
                 "it is not known whether it will"
             ) from None
         finally:

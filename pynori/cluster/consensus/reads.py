@@ -32,7 +32,9 @@ class ReadBarriers:
     def add(self, future: asyncio.Future[int]) -> None:
         """`future` gets the index that must be applied. Raises: Overloaded."""
         if len(self._waiting) >= READ_BARRIERS_MAX:
-            raise Overloaded(f"READ_BARRIERS_MAX: {READ_BARRIERS_MAX} reads wait for the cluster's leader")
+            raise Overloaded(
+                f"{READ_BARRIERS_MAX} reads are already waiting for the leader (READ_BARRIERS_MAX). Try again."
+            )
         self._waiting.append(future)
 
     def ask(self, now: float, again_after_s: float) -> None:

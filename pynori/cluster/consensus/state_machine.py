@@ -71,13 +71,13 @@ class StateMachine:
         if not is_known(proposal.name, proposal.version, proposal.fields):
             # Passing over it would leave this node with another state than those that know it.
             raise StorageFailed(
-                f"entry {entry.index} is '{proposal.name}' {proposal.version}, which this version lacks"
+                f"entry {entry.index} is '{proposal.name}' {proposal.version}, which this version does not support"
             )
         self._recent.add(entry.index, proposal.proposer, proposal.number)
         view = View(self.tables, applied.changes, self._store, entry.term)
         try:
             if proposal.since and self._recent.is_too_old(proposal, entry.index):
-                raise OutcomeNotKnown(f"Whether the cluster agreed on '{proposal.name}' is not known any more")
+                raise OutcomeNotKnown(f"it is too late to tell whether the cluster agreed on '{proposal.name}'")
             command = COMMANDS[(proposal.name, proposal.version)]
             result = entry.index, command.apply(view, proposal.fields, entry.index)
         except (EngineError, OSError, MemoryError) as error:
@@ -100,7 +100,7 @@ class StateMachine:
         except Superseded:
             return  # the state as a whole is on its way, and has this change
         except ChangeRefused as error:
-            log.warn("cluster", f"a change of the membership does not fit: {error}")
+            log.warn("cluster", f"a membership change was refused: {error}")
             return
         view = View(self.tables, applied.changes, self._store, entry.term)
         change_membership(view, change, entry.index)

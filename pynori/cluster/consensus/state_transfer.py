@@ -84,7 +84,7 @@ class StateSender:
             await self._send(message)
             is_there = True
         except (PynoriError, EngineError, TimeoutError) as error:
-            log.warn("cluster", f"the state did not reach node {target}: {error or 'it accepts nothing any more'}")
+            log.warn("cluster", f"the state did not reach node {target}: {error or 'it stopped responding'}")
         finally:
             del self._running[target]
             self._ended(target, is_there)
@@ -148,7 +148,7 @@ class StateReceiver:
     def accept(self, sender: str) -> Channel:
         """A channel on which another node sends its state; it ends an earlier one. Raises: Unavailable."""
         if self._is_installing:
-            raise Unavailable("a state is being put in the place of this node's")
+            raise Unavailable("this node is installing another snapshot of the cluster's state")
         if self._incoming is not None:
             self._incoming.channel.close("another transfer has begun")
         self._incoming = incoming = _Incoming(sender)
@@ -167,7 +167,7 @@ class StateReceiver:
                 await self._take_in(incoming)
         except (PynoriError, EngineError, ValueError, msgspec.MsgspecError) as error:
             incoming.channel.close(str(error))
-            log.warn("cluster", f"the state of node {incoming.sender} did not come whole: {error}")
+            log.warn("cluster", f"the state of node {incoming.sender} arrived incomplete: {error}")
         finally:
             if self._incoming is incoming:
                 self._incoming = None
@@ -184,9 +184,9 @@ class StateReceiver:
             incoming.accepted(count)
         message = decode_message(payload)
         if message.kind != MessageKind.SNAPSHOT or message.snapshot is None:
-            raise ValueError(f"a state ends with {message.kind.name}")
+            raise ValueError(f"a state transfer must end with a snapshot, got {message.kind.name}")
         if _decode_totals(message.snapshot.data) != (count, size_bytes):
-            raise ValueError(f"{count} parts of {size_bytes} bytes came, which are not all")
+            raise ValueError(f"only {count} parts with {size_bytes} bytes arrived")
         self._is_installing = True
         self._is_installing = self._deliver(message)
         incoming.accepted(count + 1)
@@ -214,7 +214,7 @@ class _Sending:
 
     def take(self, kind: int, payload: bytes) -> None:
         if kind != _ACCEPTED or len(payload) != 4:
-            raise ValueError(f"a frame of kind {kind}")
+            raise ValueError(f"unexpected frame of kind {kind}")
         self._accepted = int.from_bytes(payload, "little")
         self._changed.set()
 
@@ -256,7 +256,7 @@ class _Incoming:
 
     def _take(self, kind: int, payload: bytes) -> None:
         if kind not in (_PART, _END) or len(self._frames) > limits.STATE_PARTS_WINDOW:
-            raise InvalidArgument(f"a frame of kind {kind} behind {len(self._frames)} others")
+            raise InvalidArgument(f"unexpected frame of kind {kind} after {len(self._frames)} others")
         self._frames.append((kind, payload))
         self._changed.set()
 

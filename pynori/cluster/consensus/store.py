@@ -218,7 +218,7 @@ class Store:
         return Dump(self._env.read(), self._tables, self._generation)
 
     def clear_next(self) -> bool:
-        """Remove some of what lies beside the state: of one that was replaced, or of one that did not come whole.
+        """Remove some of what lies beside the state: of one that was replaced, or of one that arrived incomplete.
 
         Returns whether that was all.
         """

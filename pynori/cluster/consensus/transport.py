@@ -220,7 +220,7 @@ class Transport:
             return
         message = decode_message(payload)
         if kind != _MESSAGE or message.kind in _NEVER_SENT:
-            raise ValueError(f"a frame of kind {kind} with {message.kind.name}")
+            raise ValueError(f"unexpected frame of kind {kind} with {message.kind.name}")
         self._receive(message)
 
     def _open(self, node_id: int, peer: _Peer) -> None:
@@ -237,7 +237,7 @@ class Transport:
                 only_nodes(self.tls),
             )  # fmt: skip
             if earlier is not None and earlier.is_open:
-                earlier.close("another channel takes its place")
+                earlier.close("another channel replaces it")
             peer.pause_s = 0.0
             peer.lost_at = None
             if self._peers.get(node_id) is not peer:
@@ -265,7 +265,7 @@ class Transport:
 
     def _answered(self, kind: int, payload: bytes) -> None:
         if kind != _REMOVED:
-            raise ValueError("nobody sends on this side of the channel")
+            raise ValueError("unexpected frame from the receiving node")
         asyncio.get_running_loop().call_soon(self.on_removed)
 
 

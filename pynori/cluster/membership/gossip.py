@@ -64,7 +64,7 @@ def decode(payload: bytes, target: int) -> SwimMessage:
     """The message of a frame that came to `target`. Raises: ValueError, msgspec.DecodeError."""
     frame = _decoder.decode(payload)
     if len(frame.news) > limits.CLUSTER_NODES_MAX:
-        raise ValueError(f"{len(frame.news)} pieces of news in one message")
+        raise ValueError(f"a gossip message has too many updates: {len(frame.news)}")
     news = tuple(News(each.subject, each.state, each.incarnation, each.accuser) for each in frame.news)
     return SwimMessage(frame.kind, target, frame.source, frame.number, frame.subject, news)
 
@@ -204,10 +204,10 @@ class Gossip:
         tag = self._tags.get(member.id, "")
         others = ", ".join(sorted(self._tags.get(each, "this node") for each in member.accusers))
         if member.state is Liveness.FAILED:
-            log.warn("gossip", f"node {tag} has failed: {others} could not reach it, and it did not answer to that")
+            log.warn("gossip", f"node {tag} has failed: {others} could not reach it, and it has not refuted that")
         elif before is Liveness.FAILED:
             log.info("gossip", f"node {tag} is back")
         else:
-            log.debug("gossip", f"node {tag} is taken to be {member.state.name.lower()}, by {others or 'its own word'}")
+            log.debug("gossip", f"node {tag} is {member.state.name.lower()} according to {others or 'itself'}")
         if member.state is Liveness.ALIVE and self._transport is not None:
             self._transport.hurry(member.id)

@@ -22,7 +22,7 @@ def read(vector: str) -> Counts:
         tag, _, rest = entry.strip().partition(":")
         number, _, id = rest.partition("-")
         if not tag or not id or not (number.isascii() and number.isdigit()):
-            raise InvalidArgument(f"'{vector[:80]}' is no change vector")
+            raise InvalidArgument(f"'{vector[:80]}' is not a change vector")
         counts[id] = max(int(number), counts.get(id, 0))
     return counts
 

@@ -97,11 +97,11 @@ def guard_index(change_vector: str, transactions_id: str) -> int:
 def check_key(key: str) -> str:
     """The key itself when it may be one. Raises: InvalidArgument, CompareExchangeKeyTooBig."""
     if not key:
-        raise InvalidArgument("A compare exchange key must not be empty")
+        raise InvalidArgument("a compare-exchange key must not be empty")
     size_bytes = len(key.encode("utf-8", "surrogatepass"))
     if size_bytes > limits.COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX:
         raise CompareExchangeKeyTooBig(
-            f"The compare exchange key '{key[:40]}...' has {size_bytes} bytes, at most "
+            f"the compare-exchange key '{key[:40]}...' has {size_bytes} bytes, at most "
             f"COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX = {limits.COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX} are allowed"
         )
     return key

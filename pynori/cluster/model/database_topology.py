@@ -97,9 +97,9 @@ def is_retired(topology: Mapping[str, Any], tag: str) -> bool:
 def add(topology: Mapping[str, Any], tag: str, asked_mentor: str | None = None, grows: bool = True) -> Topology:
     """A new instance, to be fed; without any other it is a Member. grows: the replication factor follows."""
     if tag in instances(topology):
-        raise InvalidArgument(f"Node '{tag}' has an instance of the database already")
+        raise InvalidArgument(f"node '{tag}' already has an instance of the database")
     if asked_mentor and asked_mentor not in topology["Members"]:
-        raise InvalidArgument(f"Node '{asked_mentor}' is no member of the database, so it cannot be the mentor")
+        raise InvalidArgument(f"node '{asked_mentor}' is not a member of the database, so it cannot be the mentor")
     changed = dict(topology)
     if not instances(topology):
         changed["Members"] = [tag]
@@ -116,7 +116,7 @@ def add(topology: Mapping[str, Any], tag: str, asked_mentor: str | None = None, 
 def remove(topology: Mapping[str, Any], tag: str, shrinks: bool = True) -> Topology:
     """Without the instance on `tag`; a Rehab takes the place of the last Member. shrinks: the factor follows."""
     if tag not in instances(topology):
-        raise InvalidArgument(f"Node '{tag}' has no instance of the database")
+        raise InvalidArgument(f"node '{tag}' has no instance of the database")
     changed = _without(topology, tag)
     left = instances(changed)
     if shrinks:
@@ -132,7 +132,7 @@ def promote(topology: Mapping[str, Any], tag: str) -> Topology:
     if tag in topology["Members"]:
         return dict(topology)
     if tag not in instances(topology):
-        raise InvalidArgument(f"Node '{tag}' has no instance of the database")
+        raise InvalidArgument(f"node '{tag}' has no instance of the database")
     changed = _without(topology, tag)
     changed["Members"] = ordered([*topology["Members"], tag], topology["PriorityOrder"])
     return changed
@@ -141,9 +141,9 @@ def promote(topology: Mapping[str, Any], tag: str) -> Topology:
 def demote(topology: Mapping[str, Any], tag: str, reason: str) -> Topology:
     """Make a Member a Rehab; never the last one."""
     if tag not in topology["Members"]:
-        raise InvalidArgument(f"Node '{tag}' is no member of the database")
+        raise InvalidArgument(f"node '{tag}' is not a member of the database")
     if len(topology["Members"]) == 1:
-        raise InvalidArgument(f"Node '{tag}' is the last member of the database")
+        raise InvalidArgument(f"node '{tag}' is the last member of the database")
     changed = _without(topology, tag)
     changed["Rehabs"] = [*topology["Rehabs"], tag]
     changed["DemotionReasons"] = {**changed["DemotionReasons"], tag: reason}
@@ -152,7 +152,9 @@ def demote(topology: Mapping[str, Any], tag: str, reason: str) -> Topology:
 
 def retire(topology: Mapping[str, Any], tag: str) -> Topology:
     """A Member that is one too many: clients and siblings leave it, while it hands over what it has."""
-    return set_status(demote(topology, tag, ""), tag, RETIRED, "there are members enough; it goes when it has sent all")
+    return set_status(
+        demote(topology, tag, ""), tag, RETIRED, "there are enough members; it is removed once it has sent everything"
+    )
 
 
 def recall(topology: Mapping[str, Any], tag: str) -> Topology:
@@ -188,12 +190,12 @@ def given(topology: Mapping[str, Any], asked: Mapping[str, Any], nodes: Iterable
             changed[field] = {str(tag): text for tag, text in asked[field].items()}
     tags = instances(changed)
     if len(set(tags)) != len(tags):
-        raise InvalidArgument(f"A node is named more than once among {', '.join(tags)}")
+        raise InvalidArgument(f"each node must be named once, got {', '.join(tags)}")
     unknown = [tag for tag in tags if tag not in set(nodes)]
     if unknown:
-        raise InvalidArgument(f"Node '{unknown[0]}' is not in the cluster, so it cannot hold the database")
+        raise InvalidArgument(f"node '{unknown[0]}' is not in the cluster, so it cannot hold the database")
     if not changed["Members"]:
-        raise InvalidArgument("A database needs a member")
+        raise InvalidArgument("a database must have at least one member")
     for field in ("PredefinedMentors", "DemotionReasons", "PromotablesStatus"):
         changed[field] = {tag: text for tag, text in changed[field].items() if tag in tags}
     changed["DynamicNodesDistribution"] = bool(
@@ -239,7 +241,7 @@ def named_members(asked: Mapping[str, Any]) -> list[str]:
 def check_stays(topology: Mapping[str, Any]) -> None:
     """For an encrypted database, whose key goes only where an operator sends it. Raises: InvalidArgument."""
     if topology.get("DynamicNodesDistribution"):
-        raise InvalidArgument("An encrypted database cannot have 'DynamicNodesDistribution': other nodes lack its key")
+        raise InvalidArgument("an encrypted database cannot have 'DynamicNodesDistribution': other nodes lack its key")
 
 
 def place(
@@ -255,12 +257,14 @@ def place(
     """
     for tag in named:
         if tag not in candidates:
-            raise InvalidArgument(f"Node '{tag}' is not in the cluster, so it cannot hold the database")
+            raise InvalidArgument(f"node '{tag}' is not in the cluster, so it cannot hold the database")
     if len(set(named)) != len(named):
-        raise InvalidArgument(f"A node is named more than once among {', '.join(named)}")
+        raise InvalidArgument(f"each node must be named once, got {', '.join(named)}")
     wanted = max(factor, len(named), 1)
     if wanted > len(candidates):
-        raise InvalidArgument(f"Replication factor {wanted} is larger than the cluster's {len(candidates)} nodes")
+        raise InvalidArgument(
+            f"the replication factor must be at most the number of nodes, {len(candidates)}, got {wanted}"
+        )
     if wanted == len(named) or len(candidates) == 1:
         return list(named or candidates)
     load = dict.fromkeys(candidates, 0)

@@ -85,10 +85,10 @@ def check_name(name: object) -> str:
     Raises: InvalidName.
     """
     if not isinstance(name, str) or not name.strip():
-        raise InvalidName("The database name must not be empty")
+        raise InvalidName("the database name must not be empty")
     if len(name) > limits.DATABASE_NAME_SIZE_MAX or len(name.encode("utf-8", "replace")) > 240:
         raise InvalidName(
-            f"The database name '{name[:40]}...' is longer than DATABASE_NAME_SIZE_MAX = "
+            f"the database name '{name[:40]}...' is longer than DATABASE_NAME_SIZE_MAX = "
             f"{limits.DATABASE_NAME_SIZE_MAX} characters"
         )
     if not all(character.isalnum() or character in "_-." for character in name):
@@ -105,7 +105,7 @@ def check_name(name: object) -> str:
 def checked_lock_mode(lock_mode: object) -> str:
     """Raises: InvalidArgument."""
     if lock_mode not in _LOCK_MODES:
-        raise InvalidArgument(f"LockMode '{lock_mode}' is not one of {', '.join(_LOCK_MODES)}")
+        raise InvalidArgument(f"LockMode must be one of {', '.join(_LOCK_MODES)}, got '{lock_mode}'")
     return str(lock_mode)
 
 

@@ -72,7 +72,9 @@ def next_tag(topology: Mapping[str, Any]) -> str:
 def check_tag(tag: str) -> str:
     """The tag itself when a node may have it."""
     if not 1 <= len(tag) <= limits.NODE_TAG_SIZE_MAX or not (tag.isascii() and tag.isalpha() and tag.isupper()):
-        raise InvalidArgument(f"Node tag '{tag[:40]}' must be 1 to {limits.NODE_TAG_SIZE_MAX} letters from A to Z")
+        raise InvalidArgument(
+            f"a node tag must be 1 to {limits.NODE_TAG_SIZE_MAX} letters from A to Z, got '{tag[:40]}'"
+        )
     if tag in ("RAFT", "TRXN"):
         raise InvalidArgument(f"It is not allowed to use the tag '{tag}', it is reserved")
     return tag
@@ -134,4 +136,4 @@ def quorum(voters: int) -> int:
 
 def check_room(topology: Mapping[str, Any]) -> None:
     if len(nodes(topology)) >= limits.CLUSTER_NODES_MAX:
-        raise LimitExceeded(f"CLUSTER_NODES_MAX: a cluster has at most {limits.CLUSTER_NODES_MAX} nodes")
+        raise LimitExceeded(f"a cluster can have at most {limits.CLUSTER_NODES_MAX} nodes (CLUSTER_NODES_MAX)")

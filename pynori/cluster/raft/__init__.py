@@ -1,5 +1,7 @@
 """Raft, pure: agreement of a group of nodes on one log, as a function of what goes in.
 
+Its design follows etcd's raft library (see NOTICE), and the tests play that project's published scenarios.
+
 A `RaftNode` has no clock, no network, no disk, no thread and no chance of its own. Ticks, messages and proposals go in;
 what is to be stored, sent and applied comes out as one value, `Ready`. The same calls in the same order give the same
 values, so a driver, a transcript and a simulation run the very same code.
@@ -58,7 +60,7 @@ Where things are
     election, leader, replication, follower, reconfigure: the acts of each role over `state`
     log, unstable, storage: the log  tracker, progress: the followers               read_only: reads
     membership   changes of voters   quorum         majorities                       types    the vocabulary
-    describe     everything as text  options        settings
+    describe     the lines of its log  options        settings
 
 Invariants, checked after every step by tests/cluster/simulation
     R1  At most one node leads at a term.

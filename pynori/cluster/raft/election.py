@@ -135,11 +135,7 @@ def learn_commit(raft: RaftState, message: Message) -> None:
 
 
 def _say_vote(raft: RaftState, sentence: Sentence, message: Message, *more: object) -> None:
-    last, last_term = raft.log.last_id()
-    raft.say(
-        sentence, raft.node_id, last_term, last, raft.vote, message.kind, message.source, message.log_term,
-        message.index, raft.term, *more,
-    )  # fmt: skip
+    raft.say(sentence, raft.node_id, message.kind, message.source, raft.term, *more)
 
 
 def step_candidate(raft: RaftState, message: Message) -> None:

@@ -34,9 +34,7 @@ def take_append(raft: RaftState, message: Message) -> None:
         raft.send(answer)
         return
     own_term = log.term(message.index) or 0
-    raft.say(
-        Sentence.APPEND_REFUSED, raft.node_id, own_term, message.index, message.log_term, message.index, message.source
-    )
+    raft.say(Sentence.APPEND_REFUSED, raft.node_id, own_term, message.index, message.log_term, message.source)
     # The leader's log has no term above log_term up to there, so ours agrees at none of its entries of a later term.
     answer.index = message.index
     answer.reject = True
@@ -70,8 +68,6 @@ def _restore(raft: RaftState, snapshot: RaftSnapshot) -> bool:
         raft.say(Sentence.SNAPSHOT_WITHOUT_US, raft.node_id, text)
         return False
     if log.matches(snapshot.index, snapshot.term):
-        last, last_term = log.last_id()
-        raft.say(Sentence.SNAPSHOT_FORWARD, raft.node_id, log.committed, last, last_term, snapshot.index, snapshot.term)
         log.commit_to(snapshot.index)
         return False
     log.restore(snapshot)
@@ -79,8 +75,6 @@ def _restore(raft: RaftState, snapshot: RaftSnapshot) -> bool:
     raft.tracker.clear()
     raft.membership_index = snapshot.index
     switch_membership(raft, snapshot.membership)
-    last, last_term = log.last_id()
-    raft.say(Sentence.SNAPSHOT_TAKEN, raft.node_id, log.committed, last, last_term, snapshot.index, snapshot.term)
     return True
 
 

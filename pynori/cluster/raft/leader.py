@@ -2,7 +2,7 @@
 
 from collections.abc import Callable
 
-from pynori.cluster.raft.describe import Sentence, describe_change, describe_membership
+from pynori.cluster.raft.describe import Sentence, describe_membership
 from pynori.cluster.raft.membership import decode_change
 from pynori.cluster.raft.progress import Progress, ProgressState
 from pynori.cluster.raft.quorum import joint_committed
@@ -34,7 +34,7 @@ def become_leader(raft: RaftState) -> None:
     That entry commits whatever older leaders left on a quorum, and shows where the log stands.
     """
     if raft.role == Role.FOLLOWER:
-        raise InvariantBroken("invalid transition [follower -> leader]")
+        raise InvariantBroken("a follower must win an election before it leads")
     raft.restart(raft.term)
     raft.leader = raft.node_id
     raft.role = Role.LEADER
@@ -94,7 +94,7 @@ def _on_propose(raft: RaftState, message: Message) -> None:
     Raises: ProposalDropped if this node is no member any more, hands its lead over, or too much is uncommitted.
     """
     if not message.entries:
-        raise InvariantBroken(f"{raft.node_id:x} stepped empty MsgProp")
+        raise InvariantBroken("a proposal must have at least one entry")
     if raft.node_id not in raft.tracker.progress:
         raise ProposalDropped
     if raft.transferee != NO_NODE:
@@ -119,14 +119,14 @@ def _admit_change(raft: RaftState, entry: Entry, index: int) -> Entry:
     applied = raft.log.applied
     reason = ""
     if raft.pending_change_index > applied:
-        reason = f"possible unapplied conf change at index {raft.pending_change_index} (applied to {applied})"
+        reason = f"entry {raft.pending_change_index} may be another change, and only {applied} is applied"
     elif membership.is_joint() and change.changes:
-        reason = "must transition out of joint config first"
+        reason = "the joint membership has to end first"
     elif not membership.is_joint() and not change.changes:
-        reason = "not in joint state; refusing empty conf change"
+        reason = "there is no joint membership to end"
     if reason and raft.options.validate_changes:
         text = describe_membership(membership)
-        raft.say(Sentence.CHANGE_IGNORED, raft.node_id, describe_change(change), text, reason)
+        raft.say(Sentence.CHANGE_IGNORED, raft.node_id, text, reason)
         return Entry()
     raft.pending_change_index = index
     return entry
@@ -300,7 +300,7 @@ def _on_transfer(raft: RaftState, message: Message, progress: Progress) -> None:
         raft.say(Sentence.TRANSFER_TO_LEARNER, raft.node_id)
         return
     if raft.transferee == target:
-        raft.say(Sentence.TRANSFER_REPEATED, raft.node_id, raft.term, target, target)
+        raft.say(Sentence.TRANSFER_REPEATED, raft.node_id, raft.term, target)
         return
     if raft.transferee != NO_NODE:
         raft.say(Sentence.TRANSFER_REPLACED, raft.node_id, raft.term, raft.transferee)
@@ -314,7 +314,7 @@ def _on_transfer(raft: RaftState, message: Message, progress: Progress) -> None:
     raft.transferee = target
     if progress.match == raft.log.last_index():
         _order_election(raft, target)
-        raft.say(Sentence.TRANSFER_AT_ONCE, raft.node_id, target, target)
+        raft.say(Sentence.TRANSFER_CAUGHT_UP, raft.node_id, target)
     else:
         send_append(raft, target)
 

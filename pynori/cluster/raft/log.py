@@ -44,14 +44,6 @@ class RaftLog:
         self.is_applying_paused = False
         self._listener = listener
 
-    def __str__(self) -> str:
-        unstable = self.unstable
-        return (
-            f"committed={self.committed}, applied={self.applied}, applying={self.applying}, "
-            f"unstable.offset={unstable.offset}, unstable.offsetInProgress={unstable.write_offset}, "
-            f"len(unstable.Entries)={len(unstable.entries)}"
-        )
-
     def first_index(self) -> int:
         """Return the index of the first entry that is there."""
         snapshot = self.unstable.snapshot
@@ -101,7 +93,7 @@ class RaftLog:
         if position is not None:
             if entries[position].index <= self.committed:
                 raise InvariantBroken(
-                    f"entry {entries[position].index} conflict with committed entry [committed({self.committed})]"
+                    f"the leader would replace entry {entries[position].index}, but {self.committed} is committed"
                 )
             self.append(entries[position:] if position else entries)
         last = index + len(entries)
@@ -125,7 +117,7 @@ class RaftLog:
         """Put entries behind the committed ones; return the index of the last."""
         if entries:
             if entries[0].index <= self.committed:
-                raise InvariantBroken(f"append at {entries[0].index} over committed {self.committed}")
+                raise InvariantBroken(f"entry {entries[0].index} cannot be written: {self.committed} is committed")
             self.unstable.append(entries)
         return self.last_index()
 
@@ -148,8 +140,7 @@ class RaftLog:
         if index > self.committed:
             if index > self.last_index():
                 raise InvariantBroken(
-                    f"tocommit({index}) is out of range [lastIndex({self.last_index()})]. "
-                    "Was the raft log corrupted, truncated, or lost?"
+                    f"entry {index} is committed, but the log of this node ends at {self.last_index()}"
                 )
             self.committed = index
 
@@ -191,7 +182,7 @@ class RaftLog:
         """Note that the entries were handed out; pause when the bound is reached or has cut them short."""
         index = entries[-1].index
         if index > self.committed:
-            raise InvariantBroken(f"applying({index}) is behind committed({self.committed})")
+            raise InvariantBroken(f"entry {index} cannot be applied: only {self.committed} is committed")
         self.applying = index
         self.applying_bytes += size_bytes(entries)
         is_cut = index < self._appliable_to(may_be_unstable)
@@ -200,9 +191,7 @@ class RaftLog:
     def end_applying(self, index: int, applied_bytes: int) -> None:
         """Note that the application has everything up to `index`."""
         if not self.applied <= index <= self.committed:
-            raise InvariantBroken(
-                f"applied({index}) is out of range [prevApplied({self.applied}), committed({self.committed})]"
-            )
+            raise InvariantBroken(f"the applied index must be between {self.applied} and {self.committed}, got {index}")
         self.applied = index
         self.applying = max(self.applying, index)
         self.applying_bytes = max(0, self.applying_bytes - applied_bytes)
@@ -210,8 +199,6 @@ class RaftLog:
 
     def restore(self, snapshot: RaftSnapshot) -> None:
         """Replace the whole log by a snapshot."""
-        if self._listener is not None:
-            self._listener(Sentence.LOG_RESTORES, (self, snapshot.index, snapshot.term))
         self.committed = snapshot.index
         self.unstable.restore(snapshot)
 

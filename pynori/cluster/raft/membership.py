@@ -21,9 +21,6 @@ class ChangeKind(IntEnum):
     UPDATE = 2
     ADD_LEARNER = 3
 
-    def __str__(self) -> str:
-        return ("ConfChangeAddNode", "ConfChangeRemoveNode", "ConfChangeUpdateNode", "ConfChangeAddLearnerNode")[self]
-
 
 class Transition(IntEnum):
     """How a change is carried out.
@@ -35,10 +32,6 @@ class Transition(IntEnum):
     AUTO = 0
     JOINT_IMPLICIT = 1
     JOINT_EXPLICIT = 2
-
-    def __str__(self) -> str:
-        names = ("ConfChangeTransitionAuto", "ConfChangeTransitionJointImplicit", "ConfChangeTransitionJointExplicit")
-        return names[self]
 
 
 @dataclass(slots=True, frozen=True)
@@ -83,9 +76,9 @@ def encode_change(change: MembershipChange) -> tuple[EntryKind, bytes]:
     The change that leaves a joint membership has no data, so that no bound on sizes can ever refuse it.
     """
     if len(change.changes) > CHANGES_MAX:
-        raise ChangeRefused(f"{len(change.changes)} steps in one change, at most {CHANGES_MAX}")
+        raise ChangeRefused(f"a change must have at most {CHANGES_MAX} steps, got {len(change.changes)}")
     if change.is_single and (len(change.changes) != 1 or change.transition != Transition.AUTO):
-        raise ChangeRefused("v1 conf change can only have one operation and no transition")
+        raise ChangeRefused("a change with is_single must have exactly one step and the transition AUTO")
     kind = EntryKind.CHANGE if change.is_single else EntryKind.CHANGE_V2
     if change.leaves_joint() and not change.context:
         return kind, b""
@@ -106,9 +99,9 @@ def decode_change(kind: EntryKind, data: bytes) -> MembershipChange:
         steps = [NodeChange(ChangeKind(step), node_id) for step, node_id in _STEP.iter_unpack(data[_HEAD.size : end])]
         change = MembershipChange(tuple(steps), Transition(transition), data[end:], kind == EntryKind.CHANGE)
     except (struct.error, ValueError) as error:
-        raise ChangeRefused(f"entry of kind {kind} with data that is no change: {error}") from None
+        raise ChangeRefused(f"the data of an entry of kind {kind} is not a membership change: {error}") from None
     if len(steps) != count or (change.is_single and count != 1):
-        raise ChangeRefused(f"entry of kind {kind} with {count} steps announced, {len(steps)} there")
+        raise ChangeRefused(f"an entry of kind {kind} announces {count} steps, and has {len(steps)}")
     return change
 
 
@@ -128,10 +121,10 @@ def simple(membership: Membership, changes: Iterable[NodeChange]) -> Membership:
     """Return the membership after changes that move at most one voter."""
     check_membership(membership)
     if membership.is_joint():
-        raise ChangeRefused("can't apply simple config change in joint config")
+        raise ChangeRefused("a joint membership must end before the next change")
     changed = _after_steps(membership, changes)
     if len(membership.voters ^ changed.voters) > 1:
-        raise ChangeRefused("more than one voter changed without entering joint config")
+        raise ChangeRefused("a change of several voters must go through a joint membership")
     return check_membership(changed)
 
 
@@ -139,9 +132,9 @@ def enter_joint(membership: Membership, changes: Iterable[NodeChange], auto_leav
     """Return the joint membership: today's voters as the outgoing ones, the changes made to the others."""
     check_membership(membership)
     if membership.is_joint():
-        raise ChangeRefused("config is already joint")
+        raise ChangeRefused("a joint membership must end before another one begins")
     if not membership.voters:
-        raise ChangeRefused("can't make a zero-voter config joint")
+        raise ChangeRefused("a joint membership must begin with at least one voter")
     changed = _after_steps(replace(membership, outgoing=membership.voters), changes)
     return check_membership(replace(changed, auto_leave=auto_leave))
 
@@ -150,7 +143,7 @@ def leave_joint(membership: Membership) -> Membership:
     """Return the membership in which the new voters decide alone, and learners that had to wait are learners."""
     check_membership(membership)
     if not membership.is_joint():
-        raise ChangeRefused("can't leave a non-joint config")
+        raise ChangeRefused("there is no joint membership to end")
     return check_membership(Membership(membership.voters, learners=membership.learners | membership.learners_next))
 
 
@@ -160,15 +153,15 @@ def check_membership(membership: Membership) -> Membership:
     Raises: ChangeRefused with the number that breaks a rule of Membership.
     """
     for node_id in sorted(membership.learners_next - membership.outgoing):
-        raise ChangeRefused(f"{node_id} is in LearnersNext, but not Voters[1]")
+        raise ChangeRefused(f"node {node_id:x} waits to become a learner, so it must be an outgoing voter")
     for node_id in sorted(membership.learners & membership.outgoing):
-        raise ChangeRefused(f"{node_id} is in Learners and Voters[1]")
+        raise ChangeRefused(f"node {node_id:x} cannot be both a learner and an outgoing voter")
     for node_id in sorted(membership.learners & membership.voters):
-        raise ChangeRefused(f"{node_id} is in Learners and Voters[0]")
+        raise ChangeRefused(f"node {node_id:x} cannot be both a learner and a voter")
     if membership.auto_leave and not membership.is_joint():
-        raise ChangeRefused("AutoLeave must be false when not joint")
+        raise ChangeRefused("only a joint membership can have auto_leave")
     if NO_NODE in membership.members():
-        raise ChangeRefused("node 0 is a member")
+        raise ChangeRefused("a member must have a positive id, got 0")
     return membership
 
 
@@ -190,7 +183,7 @@ def _after_steps(membership: Membership, changes: Iterable[NodeChange]) -> Membe
             # A voter of the outgoing half cannot be a learner too: it waits until that half is gone.
             (waiting if node_id in membership.outgoing else learners).add(node_id)
     if not voters:
-        raise ChangeRefused("removed all voters")
+        raise ChangeRefused("a membership must keep at least one voter")
     return Membership(
         frozenset(voters), membership.outgoing, frozenset(learners), frozenset(waiting), membership.auto_leave
     )

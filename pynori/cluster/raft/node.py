@@ -66,8 +66,7 @@ class RaftNode:
         if not stored.is_empty():
             if stored.commit > log.last_index():
                 raise InvariantBroken(
-                    f"{raft.node_id:x} state.commit {stored.commit} is out of range "
-                    f"[{log.committed}, {log.last_index()}]"
+                    f"the stored commit index is {stored.commit}, but the stored log ends at {log.last_index()}"
                 )
             # The commit index is stored without a sync, so snapshot and log may know better.
             raft.term, raft.vote, log.committed = stored.term, stored.vote, max(stored.commit, log.committed)
@@ -136,9 +135,9 @@ class RaftNode:
         """
         kind, source = message.kind, message.source
         if kind in LOCAL_KINDS and not is_storage_thread(source):
-            raise MessageRefused("raft: cannot step raft local message")
+            raise MessageRefused(f"a message of kind {kind} is local, and must not come from another node")
         if kind in RESPONSE_KINDS and source not in self._raft.tracker.progress and not is_storage_thread(source):
-            raise MessageRefused("raft: cannot step as peer not found")
+            raise MessageRefused(f"a response must come from a member, got one from node {source:x}")
         step(self._raft, message)
 
     def read_index(self, context: bytes) -> None:
@@ -191,7 +190,7 @@ class RaftNode:
     def ready(self) -> Ready:
         """Return the work that is due, and take it as accepted; end with advance(), unless storage is asynchronous."""
         if self._is_ready_out:
-            raise InvariantBroken("two accepted Ready structs without call to Advance")
+            raise InvariantBroken("advance() must be called before the next ready()")
         raft = self._raft
         log = raft.log
         is_asynchronous = raft.options.asynchronous_storage
@@ -221,7 +220,7 @@ class RaftNode:
     def advance(self) -> None:
         """Say that everything in the last Ready is done: stored durably, sent, applied."""
         if self._raft.options.asynchronous_storage:
-            raise InvariantBroken("Advance must not be called when using AsyncStorageWrites")
+            raise InvariantBroken("with asynchronous_storage, responses of the storage replace advance()")
         messages, self._after_advance = self._after_advance, []
         self._is_ready_out = False
         for message in messages:

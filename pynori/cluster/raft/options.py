@@ -54,17 +54,17 @@ class Options:
     def check(self) -> None:
         """Raise ValueError for settings under which the node could not work."""
         if not NO_NODE < self.node_id <= NODE_ID_MAX:
-            raise ValueError(f"node id {self.node_id} is not between 1 and {NODE_ID_MAX}")
+            raise ValueError(f"node_id must be between 1 and {NODE_ID_MAX}, got {self.node_id}")
         if self.heartbeat_ticks <= 0:
-            raise ValueError("heartbeat tick must be greater than 0")
+            raise ValueError(f"heartbeat_ticks must be positive, got {self.heartbeat_ticks}")
         if self.election_ticks <= self.heartbeat_ticks:
-            raise ValueError("election tick must be greater than heartbeat tick")
+            raise ValueError(f"election_ticks must exceed heartbeat_ticks, got {self.election_ticks}")
         if self.window_count_max <= 0:
-            raise ValueError("max inflight messages must be greater than 0")
+            raise ValueError(f"window_count_max must be positive, got {self.window_count_max}")
         if 0 < self.window_bytes_max < self.message_bytes_max:
-            raise ValueError("max inflight bytes must be >= max message size")
+            raise ValueError(f"window_bytes_max must be 0 or at least message_bytes_max, got {self.window_bytes_max}")
         if self.lease_reads and not self.check_quorum:
-            raise ValueError("CheckQuorum must be enabled when ReadOnlyOption is ReadOnlyLeaseBased")
+            raise ValueError("lease_reads requires check_quorum")
 
     def applying_bytes(self) -> int:
         """Return the bound on what is being applied; with a bound of 1 entries are applied one at a time."""

@@ -22,7 +22,7 @@ class ProgressState(IntEnum):
     SNAPSHOT = 2
 
     def __str__(self) -> str:
-        return ("StateProbe", "StateReplicate", "StateSnapshot")[self]
+        return self.name.lower()
 
 
 class Window:
@@ -170,15 +170,4 @@ class Progress:
         return self.is_flow_paused or self.state == ProgressState.SNAPSHOT
 
     def __str__(self) -> str:
-        parts = [f"{self.state} match={self.match} next={self.next}"]
-        if self.is_learner:
-            parts.append("learner")
-        if self.is_paused():
-            parts.append("paused")
-        if self.pending_snapshot:
-            parts.append(f"pendingSnap={self.pending_snapshot}")
-        if not self.recent_active:
-            parts.append("inactive")
-        if len(self.window):
-            parts.append(f"inflight={len(self.window)}" + ("[full]" if self.window.is_full() else ""))
-        return " ".join(parts)
+        return f"{self.state}, matched up to entry {self.match}, entry {self.next} is next"

@@ -3,7 +3,7 @@
 An empty majority agrees with everything, so that a joint quorum with one empty half is the other half.
 """
 
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from enum import IntEnum
 
 from pynori.cluster.raft.types import NO_LIMIT
@@ -18,9 +18,6 @@ class VoteResult(IntEnum):
     PENDING = 1
     LOST = 2
     WON = 3
-
-    def __str__(self) -> str:
-        return ("", "VotePending", "VoteLost", "VoteWon")[self]
 
 
 def majority_committed(voters: Collection[int], acknowledged: Callable[[int], int]) -> int:
@@ -60,25 +57,3 @@ def joint_vote(voters: Collection[int], outgoing: Collection[int], votes: Mappin
     if VoteResult.LOST in results:
         return VoteResult.LOST
     return VoteResult.PENDING if VoteResult.PENDING in results else VoteResult.WON
-
-
-def describe_ids(ids: Iterable[int]) -> str:
-    """Return ids as `(1 2 3)`, ascending, in hex."""
-    return "(" + " ".join([f"{node_id:x}" for node_id in sorted(ids)]) + ")"
-
-
-def describe_progress(voters: Collection[int], acknowledged: Mapping[int, int]) -> str:
-    """Draw how far each voter is: the longer the bar, the further; `?` for one that has not answered."""
-    if not voters:
-        return "<empty majority quorum>"
-    count = len(voters)
-    ranked = sorted((acknowledged.get(voter, 0), voter) for voter in voters)
-    bars: dict[int, int] = {}
-    for position, (index, voter) in enumerate(ranked):
-        level = position > 0 and ranked[position - 1][0] == index
-        bars[voter] = bars[ranked[position - 1][1]] if level else position
-    lines = [" " * count + "    idx"]
-    for voter in sorted(voters):
-        bar = "x" * bars[voter] + ">" + " " * (count - bars[voter]) if voter in acknowledged else "?" + " " * count
-        lines.append(f"{bar} {acknowledged.get(voter, 0):5d}    (id={voter:x})")
-    return "\n".join(lines) + "\n"

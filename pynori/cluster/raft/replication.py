@@ -62,12 +62,8 @@ def _send_snapshot(raft: RaftState, node_id: int, progress: Progress) -> bool:
     if snapshot is None or snapshot.is_empty():
         raft.say(Sentence.SNAPSHOT_NOT_READY, raft.node_id, node_id)
         return False
-    raft.say(
-        Sentence.SNAPSHOT_SENT, raft.node_id, raft.log.first_index(), raft.log.committed, snapshot.index,
-        snapshot.term, node_id, progress,
-    )  # fmt: skip
+    raft.say(Sentence.SNAPSHOT_SENT, raft.node_id, snapshot.index, snapshot.term, node_id)
     progress.become_snapshot(snapshot.index)
-    raft.say(Sentence.SNAPSHOT_PAUSES, raft.node_id, node_id, progress)
     raft.send(Message(MessageKind.SNAPSHOT, node_id, snapshot=snapshot))
     return True
 

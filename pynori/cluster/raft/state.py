@@ -103,15 +103,15 @@ class RaftState:
         if kind in _VOTE_KINDS:
             # These carry the term that is being voted for, which may be ahead of ours.
             if not message.term:
-                raise InvariantBroken(f"term should be set when sending {kind}")
+                raise InvariantBroken(f"a message of kind {kind} must name the term of its election")
         elif message.term:
-            raise InvariantBroken(f"term should not be set when sending {kind} (was {message.term})")
+            raise InvariantBroken(f"a message of kind {kind} gets its term from send(), but has {message.term}")
         elif kind not in _TERMLESS_KINDS:
             message.term = self.term
         if kind is _APPEND_RESPONSE or kind is _VOTE_RESPONSE or kind is _PRE_VOTE_RESPONSE:
             self.durable_outbox.append(message)
         elif message.target == self.node_id:
-            raise InvariantBroken(f"message should not be self-addressed when sending {kind}")
+            raise InvariantBroken(f"a message of kind {kind} must go to another node")
         else:
             self.outbox.append(message)
 
@@ -130,7 +130,7 @@ class RaftState:
     def become_candidate(self) -> None:
         """Go to the next term and vote for ourselves."""
         if self.role == Role.LEADER:
-            raise InvariantBroken("invalid transition [leader -> candidate]")
+            raise InvariantBroken("a leader must step down before it becomes a candidate")
         self.restart(self.term + 1)
         self.vote = self.node_id
         self.role = Role.CANDIDATE
@@ -139,7 +139,7 @@ class RaftState:
     def become_pre_candidate(self) -> None:
         """Ask whether an election could be won; term and vote stay as they are."""
         if self.role == Role.LEADER:
-            raise InvariantBroken("invalid transition [leader -> pre-candidate]")
+            raise InvariantBroken("a leader must step down before it becomes a pre-candidate")
         self.tracker.votes = {}
         self.leader = NO_NODE
         self.role = Role.PRE_CANDIDATE

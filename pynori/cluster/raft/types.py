@@ -27,7 +27,7 @@ class ProposalDropped(RaftError):
     """The proposal was not taken: no leader, a transfer in progress, or too much uncommitted. It may be tried again."""
 
     def __init__(self) -> None:
-        super().__init__("raft proposal dropped")
+        super().__init__("the proposal cannot be accepted at the moment")
 
 
 class MessageRefused(RaftError):
@@ -59,7 +59,7 @@ class Role(IntEnum):
     PRE_CANDIDATE = 3
 
     def __str__(self) -> str:
-        return ("StateFollower", "StateCandidate", "StateLeader", "StatePreCandidate")[self]
+        return self.name.lower().replace("_", "-")
 
 
 class EntryKind(IntEnum):
@@ -70,7 +70,7 @@ class EntryKind(IntEnum):
     CHANGE_V2 = 2
 
     def __str__(self) -> str:
-        return ("EntryNormal", "EntryConfChange", "EntryConfChangeV2")[self]
+        return self.name.lower().replace("_", "-")
 
 
 class MessageKind(IntEnum):
@@ -102,15 +102,8 @@ class MessageKind(IntEnum):
     FORGET_LEADER = 23
 
     def __str__(self) -> str:
-        return MESSAGE_NAMES[self]
+        return self.name.lower().replace("_", "-")
 
-
-MESSAGE_NAMES = (
-    "MsgHup", "MsgBeat", "MsgProp", "MsgApp", "MsgAppResp", "MsgVote", "MsgVoteResp", "MsgSnap", "MsgHeartbeat",
-    "MsgHeartbeatResp", "MsgUnreachable", "MsgSnapStatus", "MsgCheckQuorum", "MsgTransferLeader", "MsgTimeoutNow",
-    "MsgReadIndex", "MsgReadIndexResp", "MsgPreVote", "MsgPreVoteResp", "MsgStorageAppend", "MsgStorageAppendResp",
-    "MsgStorageApply", "MsgStorageApplyResp", "MsgForgetLeader",
-)  # fmt: skip
 
 # Kinds that a node says to itself or hears from its own storage: from the network they are refused.
 LOCAL_KINDS = frozenset({

@@ -71,7 +71,7 @@ class Unstable:
         elif index < self.offset:
             self._say(Sentence.UNSTABLE_IS_SNAPSHOT, index)
         elif own_term != term:
-            self._say(Sentence.UNSTABLE_OTHER_TERM, index, term, index, own_term)
+            self._say(Sentence.UNSTABLE_OTHER_TERM, index, term, own_term)
         else:
             self.entries = self.entries[index + 1 - self.offset :]
             self.offset = index + 1

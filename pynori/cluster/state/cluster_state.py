@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, Generic, ParamSpec
 
 from pynori import limits
 from pynori.cluster.commands import certificates
@@ -26,7 +26,6 @@ from pynori.cluster.state.decisions import Decisions
 from pynori.cluster.state.definitions import Definitions
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.instance_files import InstanceFiles
-from pynori.cluster.state.listeners import Listeners
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.cluster.state.shapes import Shapes
 from pynori.cluster.state.transactions import ClusterWideTransactions
@@ -40,6 +39,29 @@ from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 
 LEVEL = 3  # of the commands, tasks and frames that this version knows; a hello without one has level 1
+P = ParamSpec("P")
+
+
+class Listeners(Generic[P]):
+    """Those who want to know of one thing. A listener that fails writes a log line; the others are called all the same.
+
+    Listeners stay as long as what they listen to.
+    """
+
+    __slots__ = ("_listeners",)
+
+    def __init__(self) -> None:
+        self._listeners: list[Callable[P, None]] = []
+
+    def add(self, listener: Callable[P, None]) -> None:
+        self._listeners.append(listener)
+
+    def call(self, *args: P.args, **kwargs: P.kwargs) -> None:
+        for listener in tuple(self._listeners):
+            try:
+                listener(*args, **kwargs)
+            except Exception as error:
+                log.error("cluster", f"a listener failed: {error}", error=error)
 
 
 class ClusterState(Replica):
@@ -200,15 +222,15 @@ class ClusterState(Replica):
         old = self.driver
         waits = not old.membership.members() and not old.hears_leader
         if not waits and old.membership.members() != {old.node_id}:
-            raise OperationFailed("This node belongs to a cluster of several nodes, or is joining one, already")
+            raise OperationFailed("this node already belongs to a cluster of several nodes, or is joining one")
         if self.tables["records"]:
             count = len(self.tables["records"])
-            raise OperationFailed(f"This node has databases, {count} of them: it is a cluster of its own")
+            raise OperationFailed(f"a node must have no databases to join a cluster, and this one has {count}")
         keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
         if keys - {"identity", "topology", certificates.KEY, SETTINGS}:
-            raise OperationFailed("This node has server-wide settings: it is a cluster of its own")
+            raise OperationFailed("a node must have no server-wide settings to join a cluster")
         if self._is_moving or old.is_busy:
-            raise OperationFailed("This node is being changed at the moment; try again")
+            raise OperationFailed("this node is being reconfigured. Try again.")
         is_same = waits and old.term == 0 and self._node["topology_id"] == topology_id
         node_id = old.node_id if is_same else _new_id(self._rand)
         node = {**self._node, "tag": tag, "topology_id": topology_id, "id": node_id}

@@ -76,12 +76,12 @@ class Nodes:
         url = url.rstrip("/")
         if is_secure(url) != (state.tls is not None):
             kind, scheme = ("is secured", "https") if state.tls else ("has no certificates", "http")
-            raise InvalidArgument(f"This cluster {kind}, so a node's address must begin with {scheme}: {url}")
+            raise InvalidArgument(f"this cluster {kind}, so a node's address must begin with {scheme}: {url}")
         if url in topology.urls(known).values():
-            raise InvalidArgument(f"A node with the address {url} is in the cluster already")
+            raise InvalidArgument(f"a node with the address {url} is already in the cluster")
         tag = topology.tag_for(known, url) if tag is None else topology.check_tag(tag)
         if tag in topology.nodes(known):
-            raise InvalidArgument(f"There is a node '{tag}' in the cluster already")
+            raise InvalidArgument(f"node '{tag}' is already in the cluster")
         if not self._node(state.node_tag)["url"]:
             await self._tell_address()
         if self.admit is not None:
@@ -99,7 +99,7 @@ class Nodes:
         """Take a node out of the cluster and of all groups of databases. It is passive then, and keeps its files."""
         node = self._node(tag)
         if len(topology.urls(self._state.topology, topology.MEMBER)) == 1 and node["role"] == topology.MEMBER:
-            raise OperationFailed(f"Node '{tag}' is the last voting member of the cluster")
+            raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
         await self._change(topology.removal(tag, node["id"]), lambda: tag not in topology.nodes(self._state.topology))
         log.info("cluster", f"node {tag} was removed")
 
@@ -110,7 +110,7 @@ class Nodes:
             return
         members = topology.urls(self._state.topology, topology.MEMBER)
         if role == topology.WATCHER and tag in members and len(members) == 1:
-            raise OperationFailed(f"Node '{tag}' is the last voting member of the cluster")
+            raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
         ends = (topology.PROMOTABLE, topology.MEMBER) if role == topology.PROMOTABLE else (role,)
         await self._change(
             topology.addition(tag, node["id"], node["url"], role),
@@ -120,7 +120,7 @@ class Nodes:
     def _node(self, tag: str) -> topology.Node:
         node = topology.nodes(self._state.topology).get(tag)
         if node is None:
-            raise InvalidArgument(f"There is no node '{tag}' in the cluster")
+            raise InvalidArgument(f"there is no node '{tag}' in the cluster")
         return node
 
     async def _tell_when_moved(self) -> None:
@@ -149,7 +149,7 @@ class Nodes:
             hello["certificates"] = self.introductions.fingerprints()
         answer = await ask_node(url, OPERATION, hello, self._state.tls)
         if "id" not in answer:
-            raise OperationFailed(f"The node at {url} cannot join: {answer.get('error')}")
+            raise OperationFailed(f"the node at {url} cannot join: {answer.get('error')}")
         if self.introductions is not None:
             await self.introductions.meet_node(int(answer["id"]), str(answer.get("certificate")))
         return int(answer["id"])
@@ -166,9 +166,11 @@ class Nodes:
         while not done():
             now = loop.time()
             if self._state.driver is not driver:
-                raise OperationFailed("This node has left the cluster; it is not known whether that will agree")
+                raise OperationFailed(
+                    "this node has left the cluster; it is not known whether the change will be applied"
+                )
             if now > deadline:
-                raise OutcomeNotKnown("The cluster did not agree on the change; it is not known whether it will")
+                raise OutcomeNotKnown("the cluster did not agree on the change; it is not known whether it will")
             if now >= next_try:
                 driver.propose_change(change)
                 next_try = now + limits.MEMBERSHIP_RETRY_MS / 1_000
@@ -234,14 +236,14 @@ async def ask_node(url: str, operation: str, hello: dict[str, Any], tls: ClientT
 
     def lost(reason: str) -> None:
         if not answered.done():
-            answered.set_exception(OperationFailed(f"The node at {url} did not answer: {reason}"))
+            answered.set_exception(OperationFailed(f"the node at {url} did not respond: {reason}"))
 
     channel = await connect(url, operation, hello, receive, lost, tls)
     try:
         async with asyncio.timeout(limits.PROPOSAL_WAIT_MS / 1_000):
             return await answered
     except TimeoutError:
-        raise RequestTimeout(f"The node at {url} did not answer in time") from None
+        raise RequestTimeout(f"the node at {url} did not respond in time") from None
     finally:
         channel.close()
 

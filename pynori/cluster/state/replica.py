@@ -108,7 +108,7 @@ class Replica:
             await self.driver.wait_for_index(index, timeout)
         except TimeoutError as error:
             raise RequestTimeout(
-                f"Waited {timeout:g} s for raft index {index}, but this node has applied {self.raft_index}"
+                f"waited {timeout:g} s for raft index {index}, but this node has applied {self.raft_index}"
             ) from error
 
     async def propose_once(self, request: str, name: str, fields: dict[str, Any], version: int = 1) -> tuple[int, Any]:

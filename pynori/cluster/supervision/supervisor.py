@@ -5,7 +5,7 @@ proposal comes to nothing, and the next round decides anew. A group is the insta
 group at a time:
 
 1. When all Members are lost and a Rehab answers, the Rehab becomes a Member again.
-2. A Member that is lost becomes a Rehab, if another Member answers. A Member is lost when its node was not heard of for
+2. A Member that is lost becomes a Rehab, if another Member answers. A Member is lost when its node was silent for
    the rehab period, or when the instance itself says for the rotation period that it cannot serve. The other databases
    of its node are not touched.
 3. When the preferred Member was not heard of for the (shorter) rotation period, the others come before it.
@@ -43,11 +43,11 @@ from pynori.errors import InvalidArgument
 NOT_SEEN, NOT_OPEN, NO_MENTOR = "NotResponding", "DatabaseNotLoaded", "WaitingForMentor"
 BEHIND, INDEXING = "ChangeVectorNotMerged", "IndexNotUpToDate"
 _SENTENCES = {
-    NOT_SEEN: "its node is not heard of",
+    NOT_SEEN: "its node does not respond",
     NOT_OPEN: "the database is not open there",
-    NO_MENTOR: "its mentor is not heard of",
-    BEHIND: "it has not yet got everything that its mentor has",
-    INDEXING: "it has the documents, and its indexes are still to read them",
+    NO_MENTOR: "its mentor does not respond",
+    BEHIND: "it has not caught up with its mentor yet",
+    INDEXING: "it has the documents, but its indexes are still stale",
 }
 
 
@@ -186,7 +186,7 @@ class _Group:
             return None
         if self.now_ms - found.since_ms <= self.periods.rotate_ms:
             return None
-        state = "it takes no documents" if found.report.state == FULL else "it cannot be served"
+        state = "it refuses documents" if found.report.state == FULL else "it cannot be served"
         return f"{state}: {found.report.reason}" if found.report.reason else state
 
     def is_spared(self, tag: str) -> bool:
@@ -199,8 +199,8 @@ class _Group:
         """That the node is silent, for how long, and what others know of it."""
         node = self.nodes.get(tag)
         if node is None:
-            return "its node is none of the cluster's"
-        told = f"its node was not heard of for {self.silent_ms(tag) / 1_000:.1f} s"
+            return "its node is not in the cluster"
+        told = f"its node has not responded for {self.silent_ms(tag) / 1_000:.1f} s"
         return "; ".join(filter(None, (told, others_say(node))))
 
     def fresh_members(self) -> list[str]:
@@ -235,7 +235,7 @@ class _Group:
         best = max(
             waiting, key=lambda tag: (sum(change_vectors.covers(counts[tag], each) for each in counts.values()), tag)
         )
-        self.done(groups.promote(self.topology, best), "Promote", best, "all members are lost, and it answers")
+        self.done(groups.promote(self.topology, best), "Promote", best, "all members are lost, and it responds")
 
     def demote_the_lost(self) -> None:
         for tag in list(self.topology["Members"]):
@@ -274,7 +274,12 @@ class _Group:
         members, order = self.topology["Members"], self.topology["PriorityOrder"]
         wanted = groups.ordered(members, order)
         if order and wanted != members and all(self.is_fresh(tag) for tag in members):
-            self.done({**self.topology, "Members": wanted}, "Reorder", wanted[0], "the order is fixed, and all answer")
+            self.done(
+                {**self.topology, "Members": wanted},
+                "Reorder",
+                wanted[0],
+                "the order is fixed, and all members respond",
+            )
 
     # ---- groups that may move
 
@@ -295,7 +300,7 @@ class _Group:
             lost = ", ".join(tag for tag in there if tag not in present) or "nobody"
             chosen = groups.place(1, [], free, [], self.topologies.values())[0]
             added = groups.add(self.topology, chosen, grows=False)
-            self.done(added, "Add", chosen, f"it takes the place of {lost}, not heard of for too long")
+            self.done(added, "Add", chosen, f"it replaces {lost}, which has not responded for too long")
 
     def is_gone(self, tag: str) -> bool:
         """Whether nobody waits for the instance any more."""
@@ -310,10 +315,10 @@ class _Group:
         factor = self.topology["ReplicationFactor"]
         fresh = self.fresh_members()
         if len(fresh) > factor:
-            self.done(groups.retire(self.topology, fresh[-1]), "Retire", fresh[-1], "there are members enough")
+            self.done(groups.retire(self.topology, fresh[-1]), "Retire", fresh[-1], "there are enough members")
         elif len(fresh) == factor and self.topology["Promotables"]:
             # It was to become what another one already is; it got its documents from a Member and has none alone.
-            self.delete(self.topology["Promotables"][-1], "there are members enough")
+            self.delete(self.topology["Promotables"][-1], "there are enough members")
 
     def delete_the_retired(self) -> None:
         """All of them must have known of the retirement when they told what they have: until then clients may come."""

@@ -69,7 +69,7 @@ class DatabaseFiles:
         if path is None or (may_make and not path.exists()):
             return await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
         if not path.exists():
-            raise DatabaseLoadFailure(f"The files of database '{name}' are missing: there is no folder {path}")
+            raise DatabaseLoadFailure(f"the files of database '{name}' are missing: there is no folder {path}")
         return await Database.open(path, name, self._options_now(name), clock=self._clock)
 
     async def make(self, name: str, fill: Callable[[DocumentStore], Awaitable[None]] | None = None) -> Database:
@@ -116,7 +116,7 @@ class DatabaseFiles:
             await database.close()
             return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(mine))
         except (EngineError, PynoriError, OSError) as error:
-            log.warn("databases", f"what the deleted instance of {name} has cannot be read: {error}", db=name)
+            log.warn("databases", f"the deleted instance of {name} cannot be read: {error}", db=name)
             return True
 
     async def remove(self, name: str, database: Database | None) -> None:
@@ -146,13 +146,13 @@ class DatabaseFiles:
 
 
 def no_key(name: str, tag: str) -> WrongKey:
-    return WrongKey(f"Node {tag} has no key for the encrypted database '{name}'; POST it to /admin/secrets?name={name}")
+    return WrongKey(f"node {tag} has no key for the encrypted database '{name}'. POST it to /admin/secrets?name={name}")
 
 
 def _sweep(directory: Path) -> None:
     for entry in [*leftovers(directory), *leftovers(directory.with_name("Indexes"))]:
         try:
             finish_removal(entry)
-            log.info("databases", f"removed {entry.name}, left over from a creation or deletion that was cut short")
+            log.info("databases", f"removed {entry.name}, left over from an interrupted creation or deletion")
         except OSError as error:
             log.error("databases", f"{entry.name}, left over from an earlier run, cannot be removed: {error}")

@@ -160,7 +160,9 @@ class Instances:
             await self._files.remove(name, database)
         else:
             # The next instance of the database on this node takes these files over.
-            log.error("databases", f"the instance of {name} goes, with what others lack: its files stay", db=name)
+            log.error(
+                "databases", f"the deleted instance of {name} has changes that others lack: its files stay", db=name
+            )
 
     # ------------------------------------------------------------ start and end of the server
 

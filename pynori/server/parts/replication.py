@@ -25,8 +25,8 @@ from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
 
 CUT_OFF = (
-    "paused: this node hears of no majority of its cluster, so another one may do this task by now; "
-    "it goes on when there is a majority"
+    "paused: this node reaches no majority of its cluster, so another node may be running this task; "
+    "it resumes when there is a majority"
 )
 
 
@@ -84,5 +84,5 @@ class DatabaseReplication(Replication, Part):
         """As `Replication.accept`. Raises: Forbidden, for an instance of another database that has the same name."""
         if hello.get("kind") == INTERNAL and hello.get("group") != self._group:
             name, node = self._database.name, hello.get("node")
-            raise Forbidden(f"database '{name}' of node {node} is another one than that of this name here")
+            raise Forbidden(f"database '{name}' of node {node} is not the same as the database of that name here")
         return super().accept(hello)

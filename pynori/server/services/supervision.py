@@ -35,7 +35,7 @@ async def run_expiry(state: ClusterState, every_seconds: int) -> None:
             try:
                 await state.compare_exchange.expire()
             except PynoriError as error:
-                log.warn("cluster", f"expired compare-exchange values stay until the next look: {error}")
+                log.warn("cluster", f"expired compare-exchange values could not be removed yet: {error}")
 
 
 class Supervision(Service):
@@ -170,8 +170,10 @@ class Supervision(Service):
         late = (tag for tag in silent if now_ms - self._nodes[tag].seen_ms > self._periods.rotate_ms)
         unheard = {tag for tag in late if lives_unheard(self._nodes[tag], now_ms, self._periods)}
         for tag in sorted(unheard - self._unheard):
-            others = others_say(self._nodes[tag]) or "it answers"
-            log.warn("supervisor", f"node {tag} does not report, but lives: {others}. Its databases stay as they are")
+            others = others_say(self._nodes[tag]) or "it responds"
+            log.warn(
+                "supervisor", f"node {tag} sends no reports, but is alive: {others}. Its databases stay as they are"
+            )
         self._unheard = unheard
 
     async def _decide(self) -> None:
@@ -185,7 +187,7 @@ class Supervision(Service):
         try:
             await self._state.decisions.propose(change, wire_time(self._clock.now()), term)
         except PynoriError as error:
-            log.info("supervisor", f"the cluster did not take a decision about {change.name}: {error.message}")
+            log.info("supervisor", f"the cluster did not accept a decision about {change.name}: {error.message}")
             return
         for each in change.decisions:
             log.info("supervisor", f"{each.kind} of {each.tag} in {change.name}: {each.reason}", db=change.name)
@@ -199,7 +201,7 @@ class Supervision(Service):
             leader = self._state.leader_tag
             url = topology.urls(self._state.topology).get(leader, "")
             who = f"node {leader} at {url}" if leader else "there is none at present"
-            raise InvalidArgument(f"Only the leader knows this: {who}")
+            raise InvalidArgument(f"this request must go to the leader: {who}")
         now_ms = self._clock.monotonic_ms()
         return {tag: self._node_shape(tag, node, now_ms) for tag, node in self._nodes.items()}
 

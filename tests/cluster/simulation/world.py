@@ -26,8 +26,8 @@ from pynori.cluster.raft import (
     Ready,
     Sentence,
 )
-from pynori.cluster.raft.describe import describe_message, describe_ready
 from pynori.cluster.raft.quorum import VoteResult, joint_vote
+from tests.cluster.raft_notation import describe_message, describe_ready
 from tests.cluster.simulation.disk import AppState
 from tests.cluster.simulation.faults import Faults, Plan
 from tests.cluster.simulation.machine import Machine
