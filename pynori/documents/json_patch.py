@@ -46,9 +46,11 @@ class JsonPatch:
             raise from_engine(error) from error
         listed = body.get("Operations") if isinstance(body, Document) else None
         if isinstance(listed, Items) and len(listed) > JSON_PATCH_OPERATIONS_MAX:
-            raise LimitExceeded(f"more operations than JSON_PATCH_OPERATIONS_MAX ({JSON_PATCH_OPERATIONS_MAX})")
+            raise LimitExceeded(
+                f"the patch has more operations than JSON_PATCH_OPERATIONS_MAX ({JSON_PATCH_OPERATIONS_MAX})"
+            )
         if not isinstance(listed, Items) or not all(isinstance(one, Document) for one in listed):
-            raise InvalidArgument("a JSON patch must hold 'Operations', a list of objects")
+            raise InvalidArgument("a JSON patch must contain 'Operations', a list of objects")
         return cls([parse_operation(one) for one in listed], len(text))
 
     def apply(self, document: bytes) -> bytes:
@@ -73,7 +75,7 @@ class JsonPatch:
 def parse_operation(given: Document | Mapping[str, Any]) -> PatchOperation:
     kind = given.get("op")
     if not isinstance(kind, str) or kind not in APPLY:
-        raise InvalidArgument(f"the JSON patch operation '{str(kind)[:40]}' is not known")
+        raise InvalidArgument(f"the JSON patch operation '{str(kind)[:40]}' is unknown")
     if kind in ("add", "replace", "test") and "value" not in given:
         raise InvalidArgument(f"the JSON patch operation '{kind}' has no 'value'")
     source = parse_pointer(given.get("from"), "from") if kind in ("move", "copy") else ()
@@ -127,7 +129,9 @@ def apply_test(document: Any, operation: PatchOperation) -> Any:
     there, wanted = (closed(each).to_python()[""] for each in (resolve(document, operation.path), operation.value))
     # True equals 1 in Python, not in JSON.
     if there != wanted or isinstance(there, bool) != isinstance(wanted, bool):
-        raise InvalidArgument(f"the JSON patch test of '{spelt(operation.path)}' failed: another value is there")
+        raise InvalidArgument(
+            f"the JSON patch test of '{spelt(operation.path)}' failed: the document has a different value"
+        )
     return document
 
 
@@ -206,7 +210,7 @@ def position(path: tuple[str, ...], end: int) -> int:
 
 
 def missing(path: tuple[str, ...]) -> InvalidArgument:
-    return InvalidArgument(f"the document has nothing at '{spelt(path)}', which a JSON patch names")
+    return InvalidArgument(f"the document has no value at '{spelt(path)}', which a JSON patch names")
 
 
 def spelt(path: tuple[str, ...]) -> str:

@@ -78,7 +78,9 @@ class Preparer:
         if self._closed:
             raise DatabaseClosed(f"the database '{self._database.name}' is closed")
         if len(self._waiting) >= PREPARE_REQUESTS_WAITING_MAX:
-            raise Overloaded(f"more patches wait than PREPARE_REQUESTS_WAITING_MAX ({PREPARE_REQUESTS_WAITING_MAX})")
+            raise Overloaded(
+                f"more patches are waiting than PREPARE_REQUESTS_WAITING_MAX ({PREPARE_REQUESTS_WAITING_MAX})"
+            )
         request = PatchRequest(commands, self._loop.create_future(), job=job)
         self._waiting.append(request)
         if self._running is None:
@@ -224,7 +226,7 @@ class Preparer:
                 except PynoriError as error:
                     refusal = error
             raise ConcurrencyError(
-                f"a document of the patch was changed by somebody else PREPARE_TRIES_MAX ({PREPARE_TRIES_MAX}) times "
+                f"a document of the patch was changed by other writers PREPARE_TRIES_MAX ({PREPARE_TRIES_MAX}) times "
                 "while it was being patched"
             )
         except BaseException as error:

@@ -37,7 +37,7 @@ def readable_size_bytes(snapshot: DocumentSnapshot, id: str) -> int:
 def _text(snapshot: DocumentSnapshot, hash: str, size_bytes: int, encoding: str) -> str:
     codec = ENCODINGS.get(encoding.lower().replace("-", ""))
     if codec is None:
-        raise InvalidArgument(f"the encoding '{encoding[:40]}' is none of {', '.join(ENCODINGS)}")
+        raise InvalidArgument(f"the encoding must be one of {', '.join(ENCODINGS)}, got '{encoding[:40]}'")
     return _content(snapshot, hash, size_bytes).decode(codec, "replace").removeprefix("\ufeff")
 
 

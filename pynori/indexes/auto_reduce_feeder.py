@@ -39,7 +39,7 @@ class AutoReduceFeeder:
         unknown = [each for each in definition.fields.values() if each.aggregation not in ("None", "Sum", "Count")]
         if unknown:
             raise CompilationError(
-                f"An automatic index can only sum and count. For '{unknown[0].aggregation}' of '{unknown[0].path}', "
+                f"an auto index can only sum and count. For '{unknown[0].aggregation}' of '{unknown[0].path}', "
                 "define an index",
                 "Fields",
             )

@@ -98,7 +98,7 @@ class IndexDefinition:
         scripts = {is_script(text) for text in self.maps}
         if len(scripts) > 1:
             raise CompilationError(
-                f"Index '{self.name}' has maps in JavaScript and in C#; they must be of one language", "Maps"
+                f"Index '{self.name}' has maps in JavaScript and in C#; all must use one language", "Maps"
             )
         if len({source_of(text) for text in self.maps}) > 1:
             raise CompilationError(f"Index '{self.name}' cannot contain maps with different source types.", "Maps")
@@ -238,16 +238,18 @@ class IndexDefinition:
 def check_index_name(name: object) -> str:
     """The name itself when an index may be called so. Raises: InvalidArgument."""
     if not isinstance(name, str) or not name.strip():
-        raise InvalidArgument("the index's name must not be empty")
+        raise InvalidArgument("the index name must not be empty")
     if len(name.encode("utf-8", "replace")) > limits.INDEX_NAME_SIZE_BYTES_MAX:
         raise InvalidArgument(
-            f"the index's name '{name[:40]}...' is longer than INDEX_NAME_SIZE_BYTES_MAX = "
+            f"the index name '{name[:40]}...' is longer than INDEX_NAME_SIZE_BYTES_MAX = "
             f"{limits.INDEX_NAME_SIZE_BYTES_MAX} bytes"
         )
     if name.lower().startswith(REPLACEMENT_PREFIX.lower()):
-        raise InvalidArgument(f"the name '{name}' is not permitted: '{REPLACEMENT_PREFIX}' is for indexes being built")
+        raise InvalidArgument(
+            f"the name '{name}' is not permitted: '{REPLACEMENT_PREFIX}' is reserved for replacements"
+        )
     if name.lower().startswith(AUTO_PREFIX.lower()):
-        raise InvalidArgument(f"the name '{name}' is not permitted: '{AUTO_PREFIX}' is for indexes that queries make")
+        raise InvalidArgument(f"the name '{name}' is not permitted: '{AUTO_PREFIX}' is reserved for auto indexes")
     return name
 
 
@@ -300,12 +302,12 @@ def _lines(text: str) -> str:
 def _maps(given: object) -> tuple[str, ...]:
     maps = [given] if isinstance(given, str) else given
     if not isinstance(maps, Sequence) or not maps:
-        raise CompilationError("An index needs at least one map", "Maps")
+        raise CompilationError("an index must have at least one map", "Maps")
     for text in maps:
         if not isinstance(text, str) or not text.strip():
-            raise CompilationError("A map must be a text that is not empty", "Maps", str(text)[:200])
+            raise CompilationError("a map must be a non-empty string", "Maps", str(text)[:200])
     if len(maps) > limits.INDEX_MAPS_MAX:
-        raise InvalidArgument(f"INDEX_MAPS_MAX: an index has at most {limits.INDEX_MAPS_MAX} maps")
+        raise InvalidArgument(f"an index can have at most {limits.INDEX_MAPS_MAX} maps (INDEX_MAPS_MAX)")
     return tuple(maps)
 
 
@@ -315,7 +317,7 @@ def _fields(given: object) -> dict[str, FieldOptions]:
     if not isinstance(given, Mapping):
         raise ValueError("'Fields' must be an object")
     if len(given) > limits.INDEX_FIELDS_MAX:
-        raise InvalidArgument(f"INDEX_FIELDS_MAX: an index has at most {limits.INDEX_FIELDS_MAX} fields")
+        raise InvalidArgument(f"an index can have at most {limits.INDEX_FIELDS_MAX} fields (INDEX_FIELDS_MAX)")
     return {str(name): FieldOptions.from_json(str(name), options) for name, options in given.items()}
 
 
@@ -324,7 +326,7 @@ def _text(given: Mapping[str, Any], key: str) -> str | None:
     if value is None or value == "":
         return None
     if not isinstance(value, str):
-        raise ValueError(f"'{key}' must be a text")
+        raise ValueError(f"'{key}' must be a string")
     return value
 
 
@@ -333,7 +335,7 @@ def _texts(given: Mapping[str, Any], key: str) -> dict[str, str]:
     if value is None:
         return {}
     if not isinstance(value, Mapping):
-        raise ValueError(f"'{key}' must be an object of texts")
+        raise ValueError(f"'{key}' must be an object of strings")
     # Settings may come as numbers and booleans; they are kept as the texts that they stand for.
     return {str(name): _setting(each) for name, each in value.items() if each is not None}
 
@@ -349,7 +351,7 @@ def _whole_number(given: Mapping[str, Any], key: str) -> int | None:
     if value is None:
         return None
     if isinstance(value, bool) or not isinstance(value, int):
-        raise ValueError(f"'{key}' must be a whole number")
+        raise ValueError(f"'{key}' must be an integer")
     return value
 
 

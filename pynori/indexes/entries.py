@@ -161,7 +161,7 @@ class EntryWriter:
         found = self._options.get(name)
         if found is None:
             if len(self._options) >= limits.INDEX_FIELDS_MAX:
-                raise InvalidArgument(f"INDEX_FIELDS_MAX: an index has at most {limits.INDEX_FIELDS_MAX} fields")
+                raise InvalidArgument(f"an index can have at most {limits.INDEX_FIELDS_MAX} fields (INDEX_FIELDS_MAX)")
             found = self._options[name] = self._options_of(name) if own is None else own.over(self._options_of(name))
         return found
 

@@ -85,7 +85,7 @@ class VectorFieldOptions:
         values = {key.lower(): value for key, value in given.items()}
         dimensions = values.get("dimensions")
         if dimensions is not None and not (type(dimensions) is int and 1 <= dimensions <= VECTOR_DIMENSIONS_MAX):
-            raise ValueError(f"Dimensions must be a whole number, 1 to VECTOR_DIMENSIONS_MAX ({VECTOR_DIMENSIONS_MAX})")
+            raise ValueError(f"Dimensions must be an integer from 1 to VECTOR_DIMENSIONS_MAX ({VECTOR_DIMENSIONS_MAX})")
         return cls(
             choice(values.get("sourceembeddingtype"), (*BITS, TEXT), SINGLE, "SourceEmbeddingType"),
             choice(values.get("destinationembeddingtype"), tuple(BITS), SINGLE, "DestinationEmbeddingType"),
@@ -123,7 +123,7 @@ class FieldOptions:
         if given is None:
             return cls()
         if not isinstance(given, Mapping):
-            raise CompilationError(f"The options of field '{name}' must be an object", "Fields", name)
+            raise CompilationError(f"the options of field '{name}' must be an object", "Fields", name)
         values = {str(key).lower(): value for key, value in given.items()}
         spatial = values.get("spatial")
         vector = values.get("vector")
@@ -193,7 +193,7 @@ def _optional_choice(value: object, allowed: tuple[str, ...], what: str) -> str 
     for word in allowed:
         if isinstance(value, str) and value.lower() == word.lower():
             return word
-    raise ValueError(f"{what} must be one of {', '.join(allowed)}, but is {str(value)[:40]!r}")
+    raise ValueError(f"{what} must be one of {', '.join(allowed)}, got {str(value)[:40]!r}")
 
 
 def _number(values: Mapping[str, Any], key: str, default: float) -> float:

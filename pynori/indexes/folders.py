@@ -96,11 +96,11 @@ class IndexFolders:
             with store.read() as snapshot:
                 stored = snapshot.meta(OWNER_KEY)
             if stored is None:
-                raise CorruptError(f"the index in {path} does not say what it belongs to")
+                raise CorruptError(f"the index in {path} has no owner record")
             try:
                 return store, msgspec.json.decode(stored, type=Owner)
             except msgspec.DecodeError as error:
-                raise CorruptError(f"what the index in {path} belongs to cannot be read: {error}") from None
+                raise CorruptError(f"the owner record of the index in {path} cannot be read: {error}") from None
         except BaseException:
             store.close()
             raise
@@ -150,7 +150,7 @@ class IndexFolders:
         aside = path.with_name(f"{DAMAGED}{path.name}")
         shutil.rmtree(aside, ignore_errors=True)
         shutil.move(path, aside)  # copies where a folder cannot be renamed
-        log.error("indexes", f"the index in {path} is damaged and was put aside as {aside.name}: {why}")
+        log.error("indexes", f"the index in {path} is damaged and was renamed to {aside.name}: {why}")
 
 
 def remove_indexes(directory: Path | None) -> None:

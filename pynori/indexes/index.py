@@ -273,7 +273,7 @@ class Index:
 
     def staleness_reasons(self, cutoff_etag: int | None = None) -> list[str]:
         """The reasons why the index is stale, for people; none when it is not."""
-        values = ["There are still some compare-exchange values to look at."] if self._misses_values(None) else []
+        values = ["There are still some compare-exchange values to process."] if self._misses_values(None) else []
         return values + self._behind(cutoff_etag, first_only=False)
 
     def _misses_values(self, value_changes: int | None) -> bool:
@@ -295,7 +295,7 @@ class Index:
             if wanted > reached:
                 reasons.append(
                     f"There are still some documents to process from collection '{name}'. "
-                    f"The last document etag in that collection is '{last}', the index has come to '{reached}'."
+                    f"The last document etag in that collection is '{last}', the index has reached '{reached}'."
                 )
                 if first_only:
                     return reasons
@@ -308,7 +308,7 @@ class Index:
             if wanted > reached:
                 reasons.append(
                     f"There are still some document references to process from collection '{name}'. "
-                    f"The last document etag in that collection is '{last}', the index has come to '{reached}'."
+                    f"The last document etag in that collection is '{last}', the index has reached '{reached}'."
                 )
                 if first_only:
                     return reasons

@@ -480,7 +480,7 @@ class Indexes:
         key = index.definition.name.lower()
         if index.is_auto and index.is_damaged and self._rebuilds[key] < limits.INDEX_REBUILDS_MAX:
             self._rebuilds[key] += 1
-            self._tasks.start(f"building index {index.name} anew", self._rebuild(index, self._rebuilds[key]))
+            self._tasks.start(f"rebuilding index {index.name}", self._rebuild(index, self._rebuilds[key]))
             return
         has_failed = index.broken is not None or index.progress.failure is not None
         # One that has failed takes the place too: that is what was asked for, and it says why.
@@ -530,7 +530,7 @@ class Indexes:
                 index.is_idle = index.is_auto and now_ms - index.queried_ms > index.settings.idle_ms
                 kept_ms = index.settings.idle_ms + index.settings.idle_kept_ms
                 if index.is_auto and now_ms - index.queried_ms > kept_ms:
-                    log.info("indexes", f"index {index.name} is deleted: no query uses it", db=self._database.name)
+                    log.info("indexes", f"index {index.name} was deleted: no query uses it", db=self._database.name)
                     await self.delete(index.name)
             self._tell_watcher()
 
@@ -560,7 +560,7 @@ class Indexes:
             owners = [each for each in (self._indexes, self._replacements) if each.get(key) is index]
             if self._closed or not owners:
                 return True
-            index.broken = "its files are being opened again after a write that failed"
+            index.broken = "its files are being reopened after a failed write"
             worker = self._workers.pop(index, None)
             if worker is not None:
                 await worker.stop()
@@ -584,7 +584,7 @@ class Indexes:
             key = index.definition.name.lower()
             if self._closed or self._indexes.get(key) is not index:
                 return
-            why = f"its files were damaged, it is built anew ({attempt} of at most {limits.INDEX_REBUILDS_MAX} times)"
+            why = f"its files were damaged and it is rebuilt ({attempt} of at most {limits.INDEX_REBUILDS_MAX} times)"
             log.error("indexes", f"index {index.name}: {why}", db=self._database.name)
             fresh = await self._opener.make(index.definition)
             await self._opener.note_error(fresh, "Rebuild", f"{why}: {index.broken}")

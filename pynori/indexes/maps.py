@@ -140,8 +140,8 @@ class LinqMaps:
         for text, each in zip(definition.maps, self.maps, strict=True):
             if set(each.fields) != set(first.fields):
                 raise CompilationError(
-                    f"Map and Reduce functions of the index '{definition.name}' must return the same fields: one gives "
-                    f"{', '.join(sorted(first.fields))}, another {', '.join(sorted(each.fields))}",
+                    f"Map and Reduce functions of the index '{definition.name}' must return the same fields: "
+                    f"one returns {', '.join(sorted(first.fields))}, another {', '.join(sorted(each.fields))}",
                     "Maps",
                     text,
                 )

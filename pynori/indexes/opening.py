@@ -91,7 +91,7 @@ class IndexOpener:
         try:
             yield
         except OSError as error:
-            log.error("indexes", f"the folder {path} is of no use, and has to stay: {error}", db=self._database.name)
+            log.error("indexes", f"the folder {path} is unused but cannot be removed: {error}", db=self._database.name)
 
     async def discard(self, found: Environment) -> None:
         """Remove an environment that no index uses."""
@@ -161,7 +161,7 @@ class IndexOpener:
         except CorruptError as error:
             return f"{type(error).__name__}: {path}/{error}"
         except (EngineError, OSError) as error:
-            log.error("indexes", f"the index in {path} does not open: {error}", db=self._database.name)
+            log.error("indexes", f"the index in {path} cannot be opened: {error}", db=self._database.name)
             return None
 
     async def note_error(self, index: Index, action: str, message: str) -> None:

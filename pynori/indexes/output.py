@@ -128,8 +128,8 @@ def check_no_others(database: Database, collection: str) -> None:
             id = _id_of(json) or ""
             if not re.fullmatch(re.escape(collection) + "/[0-9a-f]{32}", id, re.IGNORECASE):
                 raise IndexInvalid(
-                    f"Results of an index cannot be written to the collection '{collection}': it has documents that no "
-                    f"index has made, such as '{id}'"
+                    f"index results cannot be written to the collection '{collection}': it has documents that no "
+                    f"index created, such as '{id}'"
                 )
 
 
@@ -151,7 +151,7 @@ def check_output(
             if name == definition.name.lower():
                 raise IndexInvalid(
                     f"Index '{definition.name}' is defined to output the Reduce results to documents in Collection "
-                    f"'{definition.output_collection}', which it reads itself, directly or by other indexes"
+                    f"'{definition.output_collection}', which it reads itself, directly or through other indexes"
                 )
             written = outputs.get(name)
             if written is not None and written not in reached:

@@ -65,7 +65,7 @@ class LinqReducer:
             if given != taken:
                 raise CompilationError(
                     f"Map and Reduce functions of the index '{definition.name}' must return the same fields: the map "
-                    f"gives {', '.join(sorted(given))}, the reduce {', '.join(sorted(taken))}",
+                    f"returns {', '.join(sorted(given))}, the reduce {', '.join(sorted(taken))}",
                     "Reduce",
                     definition.reduce,
                 )
@@ -127,7 +127,7 @@ class ScriptReducer:
         return [key if isinstance(key, JavaScriptError) else key.encode() for key in found]
 
     def reduce(self, jobs: Jobs) -> list[bytes | BaseException]:
-        nothing = OperationFailed("the reduce gave no object")
+        nothing = OperationFailed("the reduce must return an object")
         return [nothing if each is None else each for each in self._reduce.reduce_batch([rows for _, rows in jobs])]
 
     def entry(self, row: bytes) -> Result:

@@ -34,14 +34,14 @@ class ReferencePattern:
             end = found.end()
         self._parts.append(text[end:])
         if any("{" in part or "}" in part for part in self._parts if isinstance(part, str)):
-            raise CompilationError(f"The pattern '{text}' has a brace without its other half", PROPERTY, text)
+            raise CompilationError(f"the pattern '{text}' has an unmatched brace", PROPERTY, text)
         if not any(isinstance(part, tuple) for part in self._parts):
-            raise CompilationError(f"The pattern '{text}' names no field in braces", PROPERTY, text)
+            raise CompilationError(f"the pattern '{text}' must name a field in braces", PROPERTY, text)
         for part in self._parts:
             form = part[1] if isinstance(part, tuple) else ""
             rest = _DATE_PART.sub("", form)
             if form and not _NUMBER.fullmatch(form) and (rest == form or re.search("[A-Za-z]", rest)):
-                said = f"The pattern '{text}' has the format '{form}', which is not known"
+                said = f"the pattern '{text}' has the unknown format '{form}'"
                 raise CompilationError(said, PROPERTY, text)
 
     def id_of(self, result: Mapping[str, Any]) -> str | None:

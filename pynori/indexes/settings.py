@@ -15,7 +15,6 @@ from typing import Final
 
 from pynori import limits
 from pynori.errors import IndexNotCreated, InvalidArgument
-from pynori.indexes.setting_names import SETTING_NAMES
 
 _CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
 _SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
@@ -103,7 +102,7 @@ def check_database_settings(settings: Mapping[str, str | None]) -> None:
 def skipped_settings(settings: Mapping[str, object]) -> list[str]:
     """A sentence for each setting of a database that `work_settings` cannot obey."""
     skipped = (_why_unusable(key, value) for key, value in settings.items() if _is_unusable(key, value))
-    return [f"{why}; its default holds" for why in skipped]
+    return [f"{why}; the default is used" for why in skipped]
 
 
 def _is_unusable(key: str, value: object) -> bool:
@@ -113,7 +112,7 @@ def _is_unusable(key: str, value: object) -> bool:
 
 def _why_unusable(key: str, value: object) -> str:
     least, most = _NUMBERS[key.lower()]
-    return f"the setting '{key}' must be a whole number from {least} to {most}, but is '{str(value)[:40]}'"
+    return f"the setting '{key}' must be an integer from {least} to {most}, got '{str(value)[:40]}'"
 
 
 def check_configuration(index: str, configuration: Mapping[str, str]) -> None:
@@ -128,7 +127,7 @@ def _check_value(index: str, key: str, value: str) -> None:
         raise InvalidArgument(f"Index '{index}': {_why_unusable(key, value)}")
     allowed = _WORDS.get(key.lower())
     if allowed is not None and not allowed[0](value.strip().lower()):
-        raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {allowed[1]}, but is '{value[:40]}'")
+        raise InvalidArgument(f"Index '{index}': the setting '{key}' must be {allowed[1]}, got '{value[:40]}'")
 
 
 def check_names(index: str, configuration: Mapping[str, str]) -> None:
@@ -162,8 +161,42 @@ _WORDS: Final[dict[str, tuple[Callable[[str], bool], str]]] = {
     MISSING_AS_NULL: (_is_switch, "true or false"),
     EMPTY_ENTRIES: (_is_switch, "true or false"),
     _SIMILARITY: (lambda value: not value or _share(value) is not None, "a number from 0 to 1, such as 0.75"),
-    EXACT_ANALYZER: (_is_keyword, "KeywordAnalyzer: exact fields hold whole texts"),
+    EXACT_ANALYZER: (_is_keyword, "KeywordAnalyzer: exact fields hold whole strings"),
     # Both engines of RavenDB name the same meaning of queries, which is the one here.
     "indexing.static.searchenginetype": (lambda value: value in ("lucene", "corax", "none", ""), "Corax or Lucene"),
     "indexing.auto.searchenginetype": (lambda value: value in ("lucene", "corax", "none", ""), "Corax or Lucene"),
 }
+
+
+# The settings that RavenDB knows, whatever they mean here; each name follows "Indexing.".
+_NAMES: Final = """
+    AllowStringCompilation Analyzers.Default Analyzers.Exact.Default Analyzers.NGram.MaxGram Analyzers.NGram.MinGram
+    Analyzers.Search.Default Auto.ArchivedDataProcessingBehavior Auto.DeploymentMode Auto.SearchEngineType
+    Corax.DocumentsLimitForCompressionDictionaryCreation Corax.IncludeDocumentScore Corax.IncludeSpatialDistance
+    Corax.MaxAllocationsAtDictionaryTrainingInMb Corax.MaxMemoizationSizeInMb Corax.Static.ComplexFieldIndexingBehavior
+    Corax.UnmanagedAllocationsBatchSizeLimitInMb Corax.VectorSearch.CacheSizeInMb
+    Corax.VectorSearch.DefaultMinimumSimilarity Corax.VectorSearch.DefaultNumberOfCandidatesForIndexing
+    Corax.VectorSearch.DefaultNumberOfCandidatesForQuerying Corax.VectorSearch.DefaultNumberOfEdges
+    Corax.VectorSearch.MaximumConcurrentBatchesForHnswAcceleration Corax.VectorSearch.OrderByScoreAutomatically
+    Corax.VectorSearch.VectorSearchScanningThreshold Disable DisableQueryOptimizerGeneratedIndexes
+    ElapsedSinceQueriedPersistIntervalInMin Encrypted.TransactionSizeLimitInMb ErrorIndexStartupBehavior
+    History.NumberOfRevisions IndexEmptyEntries IndexMissingFieldsAsNull IndexStartupBehavior
+    LargeSegmentSizeToMergeInMb Lucene.Analyzers.NGram.MaxGram Lucene.Analyzers.NGram.MinGram Lucene.IndexInputType
+    Lucene.LargeSegmentSizeToMergeInMb Lucene.MaxTimeForMergesToKeepRunningInSec Lucene.MaximumSizePerSegmentInMb
+    Lucene.MergeFactor Lucene.NumberOfLargeSegmentsToMergeInSingleBatch Lucene.ReaderTermsIndexDivisor
+    Lucene.UseCompoundFileInMerging ManagedAllocationsBatchSizeLimitInMb MapBatchSize MapTimeoutAfterEtagReachedInMin
+    MapTimeoutInSec MaxStepsForScript MaxTimeForDocumentTransactionToRemainOpenInSec MaxTimeForMergesToKeepRunningInSec
+    MaxTimeToWaitAfterFlushAndSyncWhenReplacingSideBySideIndexInSec MaximumSizePerSegmentInMb MergeFactor
+    Metrics.Enabled MinNumberOfMapAttemptsAfterWhichBatchWillBeCanceledIfRunningLowOnMemory
+    MinimumTotalSizeOfJournalsToRunFlushAndSyncWhenReplacingSideBySideIndexInMb
+    NumberOfConcurrentStoppedBatchesIfRunningLowOnMemory NumberOfLargeSegmentsToMergeInSingleBatch
+    OrderByScoreAutomaticallyWhenBoostingIsInvolved OrderByTicksAutomaticallyWhenDatesAreInvolved
+    QueryClauseCache.Disabled QueryClauseCache.RepeatedQueriesTimeFrameInSec Querying.Corax.NullFirst
+    Querying.Corax.NullsSortMode Querying.UseSearchAnalyzerForDynamicFieldsIfNotSetExplicitlyInSearchQuery ResetMode
+    RunInMemory ScratchSpaceLimitInMb SkipDatabaseIdValidationOnIndexOpening Static.ArchivedDataProcessingBehavior
+    Static.DeploymentMode Static.RequireAdminToDeployJavaScriptIndexes Static.SearchEngineType TempPath
+    Throttling.TimeIntervalInMs TimeBeforeDeletionOfSupersededAutoIndexInSec
+    TimeSinceLastQueryAfterWhichDeepCleanupCanBeExecutedInMin TimeToWaitBeforeDeletingAutoIndexMarkedAsIdleInHrs
+    TimeToWaitBeforeMarkingAutoIndexAsIdleInMin TransactionSizeLimitInMb UseCompoundFileInMerging
+"""
+SETTING_NAMES: Final = {f"indexing.{name.lower()}": f"Indexing.{name}" for name in _NAMES.split()}

@@ -148,5 +148,5 @@ def _item(given: Any, source: str) -> Vector | str:
     if source != TEXT:
         return read_vector(given, source)
     if not isinstance(given, str):
-        raise ValueError(f"a text was expected for the embedding model, but this is {repr(given)[:60]}")
+        raise ValueError(f"the embedding model requires a string, got {repr(given)[:60]}")
     return given

@@ -34,7 +34,7 @@ from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.threads import stand_back
 
 RANKS = {"High": 0, "Normal": 1, "Low": 2}
-STOPS = "the index stops"
+STOPS = "the index is stopping"
 
 
 class IndexThreads:

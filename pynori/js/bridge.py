@@ -226,7 +226,7 @@ def supply_values(input: Input, asked: Sequence[str], value_of: Load | None) -> 
     if len(input.values) + len(asked) > SCRIPT_LOADS_MAX:
         return JavaScriptError(f"the script reads more than SCRIPT_LOADS_MAX ({SCRIPT_LOADS_MAX}) values")
     if asked and value_of is None:
-        return JavaScriptError("cmpxchg is not available in a reduce, nor in what merges conflicts")
+        return JavaScriptError("cmpxchg is not available in a reduce or a conflict resolution script")
     for key in asked:
         input.values[key] = (value_of and value_of(key)) or b"null"
         if failure := _count_loaded(input, input.values[key]):

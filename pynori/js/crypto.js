@@ -135,7 +135,7 @@ let drawn = 0;
 
 function draw(count) {
   if (!Number.isInteger(count) || count < 1 || count > DRAWN_BYTES_MAX)
-    throw new RangeError(`crypto draws 1 to ${DRAWN_BYTES_MAX} random bytes at once`);
+    throw new RangeError(`crypto can generate 1 to ${DRAWN_BYTES_MAX} random bytes at once`);
   let bytes = new Uint8Array(0);
   while (bytes.length < count) bytes = joined(bytes, sha(kinds['SHA-512'], bytes_of(seed + ':' + drawn++)));
   return bytes.slice(0, count);

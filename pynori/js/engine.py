@@ -93,11 +93,11 @@ class Program:
             try:
                 size += len(source.encode())
             except UnicodeEncodeError:
-                raise JavaScriptError("a script is not valid Unicode text") from None
+                raise JavaScriptError("a script must be valid Unicode") from None
             if "\0" in source:
-                raise JavaScriptError("a script holds a NUL character")
+                raise JavaScriptError("a script must not contain a NUL character")
         if self.kind in NAMING_KINDS and not all(name.replace("$", "_").isidentifier() for name in self.names):
-            raise JavaScriptError("a name that a script uses is not an identifier")
+            raise JavaScriptError("an alias that a script uses must be a JavaScript identifier")
         if size > SCRIPT_SIZE_BYTES_MAX:
             raise JavaScriptError(f"a script is larger than SCRIPT_SIZE_BYTES_MAX ({SCRIPT_SIZE_BYTES_MAX})")
 

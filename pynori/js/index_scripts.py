@@ -71,7 +71,7 @@ class JavaScriptMap:
             for one in runner.define(self._program)
         ]
         if len({one.source for one in self.descriptions}) > 1:
-            raise JavaScriptError("the maps of one index must be of one kind: documents, counters or time series")
+            raise JavaScriptError("all maps of an index must read the same source: documents, counters or time series")
 
     @property
     def source(self) -> str:

@@ -285,7 +285,7 @@ function toStringWithFormat(value, ...options) {
     refuse("toStringWithFormat : 'format' and 'culture' must be string arguments");
   const culture = options.length === 2 ? options.pop() : /^[a-z]{2}-[A-Z]{2}$/.test(options[0] ?? '') ? options.pop() : '';
   if (!INVARIANT.includes(culture.toLowerCase()))
-    refuse(`toStringWithFormat writes in the invariant culture, not in '${culture}'`);
+    refuse(`toStringWithFormat supports only the invariant culture, got '${culture}'`);
   const format = options[0] ?? '';
   if (typeof value === 'number') return format_number(value, format);
   if (typeof value === 'boolean') return value ? 'True' : 'False';
@@ -307,7 +307,7 @@ function distance(latitude, longitude, other_latitude, other_longitude, unit = '
   if (!places.every(Number.isFinite)) return null;
   const name = typeof unit === 'string' ? unit.toLowerCase() : 'kilometers';
   if (name === 'cartesian') return Math.hypot(latitude - other_latitude, longitude - other_longitude);
-  if (name !== 'kilometers' && name !== 'miles') refuse(`spatial.distance counts kilometers, miles or cartesian, not '${unit}'`);
+  if (name !== 'kilometers' && name !== 'miles') refuse(`the unit of spatial.distance must be kilometers, miles or cartesian, got '${unit}'`);
   const [a, b, c, d] = places.map(degrees => degrees * Math.PI / 180);
   const half = Math.sin((c - a) / 2) ** 2 + Math.cos(a) * Math.cos(c) * Math.sin((d - b) / 2) ** 2;
   const length_miles = 2 * Math.asin(Math.min(1, Math.sqrt(half))) * 180 / Math.PI * DEGREE_MILES;

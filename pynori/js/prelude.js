@@ -173,7 +173,7 @@ function loadPath(document, path) {
 function note(kind, id, expected, text) {
   if (typeof id !== 'string') throw new TypeError(kind + '(id) takes a string');
   if (call.writes.length >= WRITES_MAX)
-    throw new RangeError(`a script writes at most SCRIPT_WRITES_MAX (${WRITES_MAX}) documents`);
+    throw new RangeError(`a script can write at most SCRIPT_WRITES_MAX (${WRITES_MAX}) documents`);
   call.writes.push('[' + stringify(kind) + ',' + stringify(id) + ',' +
     (typeof expected === 'string' ? stringify(expected) : 'null') + ',' + text + ']');
   if (kind === 'put' || kind === 'del') call.written.set(keyOf(id), kind === 'put' ? text : null);
@@ -222,7 +222,7 @@ function noteIncluded(kind, values) {
   for (const value of values.flat(Infinity)) {
     if (typeof value !== 'string' || value === '') continue;
     if (call.includes.length >= INCLUDES_MAX)
-      throw new RangeError(`a script includes at most SCRIPT_INCLUDES_MAX (${INCLUDES_MAX}) items`);
+      throw new RangeError(`a script can include at most SCRIPT_INCLUDES_MAX (${INCLUDES_MAX}) items`);
     call.includes.push([kind, value]);
   }
 }
@@ -237,7 +237,7 @@ function output(...values) {
   const line = values.map(value => typeof value === 'string' ? value : write(value)).join(' ');
   call.output_characters += line.length;
   if (call.output_characters > OUTPUT_CHARACTERS_MAX)
-    throw new RangeError(`a script puts out at most SCRIPT_OUTPUT_SIZE_MAX (${OUTPUT_CHARACTERS_MAX}) characters`);
+    throw new RangeError(`a script can output at most SCRIPT_OUTPUT_SIZE_MAX (${OUTPUT_CHARACTERS_MAX}) characters`);
   call.output.push(line);
 }
 
@@ -282,7 +282,7 @@ const forExtensions = Object.freeze({
 
   // Note a change of what a document carries. Only a patch brings new_ids.
   order(topic, owner, ...values) {
-    if (call.new_ids === null) throw new TypeError(`${topic} writes, which only a patch may do`);
+    if (call.new_ids === null) throw new TypeError(`${topic} writes data, which only a patch can do`);
     note(topic, owner, null, write(values));
   },
 
@@ -502,9 +502,9 @@ function defined(source, additional, wanted) {
     compile(['(function(){"use strict";', ...additional.flatMap(text => [text, '']), source, '})'])();
     const found = wanted === 'map' ? definition.maps[0] : definition.reduce;
     if (!found)
-      throw new SyntaxError(wanted === 'map' ? "the text of a map must call map('Collection', function)"
-        : 'the text of a reduce must be groupBy(function).aggregate(function)');
-    if (definition.maps.length > 1) throw new SyntaxError('the text of a map must call map(...) once');
+      throw new SyntaxError(wanted === 'map' ? "a map must call map('Collection', function)"
+        : 'a reduce must be groupBy(function).aggregate(function)');
+    if (definition.maps.length > 1) throw new SyntaxError('a map must call map(...) once');
     if (wanted === 'reduce' && !found.aggregate) throw new SyntaxError('groupBy(...) lacks .aggregate(function)');
     return found;
   } finally {
@@ -514,7 +514,7 @@ function defined(source, additional, wanted) {
 
 function mapping(source, with_name) {
   return function map(...given) {
-    if (definition === null) throw new TypeError('map(...) belongs to the text of an index');
+    if (definition === null) throw new TypeError('map(...) can only be called in an index definition');
     const run = given.pop();
     if (typeof run !== 'function') throw new TypeError('the last argument of map(...) must be a function');
     let collections = given.shift() ?? null;
@@ -525,7 +525,7 @@ function mapping(source, with_name) {
 }
 
 function groupBy(key) {
-  if (definition === null) throw new TypeError('groupBy(...) belongs to the text of an index');
+  if (definition === null) throw new TypeError('groupBy(...) can only be called in an index definition');
   if (typeof key !== 'function') throw new TypeError('groupBy(...) takes a function');
   const reduce = definition.reduce = { key, aggregate: null };
   return {
@@ -657,7 +657,7 @@ Object.defineProperty(Object, 'map', {
 });
 // A text never becomes code.
 function Refused() {
-  throw new EvalError('String compilation is not available: no text becomes a function');
+  throw new EvalError('String compilation is not available: a script cannot turn a string into a function');
 }
 for (const made of [function () {}, function* () {}, async function () {}, async function* () {}]) {
   const prototype = Object.getPrototypeOf(made);

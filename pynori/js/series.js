@@ -12,7 +12,7 @@ function timeOf(given, usage) {
   const time = is_text ? Date.parse(/T[\d:.]+$/.test(given) ? given + 'Z' : given)
     : given instanceof Date ? given.getTime() : NaN;
   if (!(time >= FIRST && time <= LAST))
-    throw new TypeError(`${usage}: '${given}' is not a Date, or a text like 2026-12-31T23:59:59Z`);
+    throw new TypeError(`${usage}: '${given}' is not a Date or a string like 2026-12-31T23:59:59Z`);
   return time;
 }
 

@@ -258,7 +258,7 @@ class ScriptWorkers:
         try:
             return self._order(program, [], [])
         except WorkerDied:
-            raise JavaScriptError("the script worker ended while it compiled the script") from None
+            raise JavaScriptError("the script worker exited while compiling the script") from None
 
     def run(self, program: Program, calls: Sequence[ProgramCall]) -> list[bytes | JavaScriptError]:
         """The text that each call gives, or how it failed. Raises JavaScriptError when the program does not compile."""
@@ -345,7 +345,7 @@ class ScriptWorkers:
     def check(self) -> None:
         """Raise when the scripts of this thread have to end."""
         if self._is_stopped:
-            raise OperationCanceled("the script was ended, because the server stops")
+            raise OperationCanceled("the script was ended, because the server is stopping")
         jobs.check()
 
     def stop(self) -> None:

@@ -73,14 +73,14 @@ class CallLowering(Scope):
         for argument in arguments:
             if isinstance(argument, Closure | Option):
                 what = "a lambda" if isinstance(argument, Closure) else argument.kind
-                self.fail(f"'{name}' with {what} is not part of the subset", place)
+                self.fail(f"'{name}' with {what} is not supported", place)
         return tuple(map(self.force, arguments))
 
     def found(self, made: Expression | str, name: str, place: Place) -> Expression:
         """What a table of `functions` gave, unless that is a refusal."""
         if isinstance(made, str):
             how = " with these arguments" if name in library.NAMES else ""
-            self.fail(made or f"the method '{name}' is not part of the subset{how}", place)
+            self.fail(made or f"the method '{name}' is not supported{how}", place)
         return made
 
     # ---- methods
@@ -103,7 +103,9 @@ class CallLowering(Scope):
             case "DateTime.ParseExact", (_, Literal(str(pattern))):
                 parser = library.exact_parser(pattern)
                 if parser is None:
-                    self.fail("the format of ParseExact is o, s, or yyyy MM dd HH mm ss fff with separators", place)
+                    self.fail(
+                        "the format of ParseExact must be o, s, or yyyy MM dd HH mm ss fff with separators", place
+                    )
                 return self.expand(parser, values, place)
         return self.found(functions.static_call(path, values, place.position), path, place)
 
@@ -124,12 +126,12 @@ class CallLowering(Scope):
             return made
         values = self.plain_arguments(name, arguments, place)
         if name == "ToString" and values and isinstance(values[0], Literal) and not _is_format(values[0]):
-            self.fail(f"the format '{values[0].value}' is not part of the subset", place)
+            self.fail(f"the format '{values[0].value}' is not supported", place)
         return self.found(functions.plain_call(name, source, values, place.position), name, place)
 
     def culture(self, arguments: Sequence[Value], place: Place) -> Option:
         if list(arguments) not in ([Literal("en-US")], [Literal("en")]):
-            self.fail("the cultures of the subset are CultureInfo.InvariantCulture and en-US", place)
+            self.fail("the culture must be CultureInfo.InvariantCulture or en-US", place)
         return ENGLISH
 
     def boosted(self, target: Known, factor: Expression, place: Place) -> Known:
@@ -156,7 +158,7 @@ class CallLowering(Scope):
             case _, () if name in functions.LAMBDAS:
                 function, is_needed = functions.LAMBDAS[name]
                 if is_needed:
-                    self.fail(f"'{name}' needs a lambda", place)
+                    self.fail(f"'{name}' requires a lambda", place)
                 return tree.Sequence(function, source, position=place.position)
             case _, (body,) if name in functions.LAMBDAS:
                 return self.sequence(functions.LAMBDAS[name][0], source, body, place)
@@ -189,7 +191,7 @@ class CallLowering(Scope):
     def then_by(self, function: str, ordered: Expression, key: Value, place: Place) -> Expression:
         """Sorting is stable, so the items are sorted by the last key first."""
         if not (isinstance(ordered, tree.Sequence) and ordered.function.startswith("order")):
-            self.fail("'ThenBy' has to follow 'OrderBy' directly", place)
+            self.fail("'ThenBy' must follow 'OrderBy' directly", place)
         inner = ordered.source
         if isinstance(inner, tree.Sequence) and inner.parameters[0] in self.later_keys:
             return replace(ordered, source=self.then_by(function, inner, key, place))
@@ -234,9 +236,7 @@ class CallLowering(Scope):
             case "TryConvert", (value,) if type_argument in functions.CASTS:
                 type_ = Literal(tree.CASTS[functions.CASTS[type_argument]])
                 return tree.Call("try_cast", (value, type_), position=position)
-        raise self.error(
-            f"the function '{name}' is not part of the subset, or not with {len(arguments)} arguments", place
-        )
+        raise self.error(f"the function '{name}' is unknown or does not take {len(arguments)} arguments", place)
 
     def with_options(self, field: tree.Mark, options: Sequence[Expression], place: Place) -> tree.Mark:
         """options: none, `stored` and `analyzed`, or one value that is `stored` or a CreateFieldOptions."""

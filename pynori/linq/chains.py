@@ -121,7 +121,7 @@ class ChainLowering(ValueLowering):
             self.filter(tree.Compare("!=", entry, Literal(None)), place)
             value = Known({name: Member(entry, name) for name in self.fields_of(entry, place)}, place)
         if not value.members:
-            self.fail("an index without fields cannot be used: 'new { }' is empty", place)
+            self.fail("an index must have at least one field, got an empty 'new { }'", place)
         output = tuple((name, self.force(inner)) for name, inner in value.members.items())
         return tuple(value.members), self.staged(tree.Output(output, place.position), place)
 
@@ -129,9 +129,9 @@ class ChainLowering(ValueLowering):
         shapes = shapes_of(entry, self.staged(tree.Output((("", entry),)), place))
         known = sorted(each for each in shapes if each)
         if not known or len(known) < len(shapes):
-            self.fail("a map and a reduce end with 'new { }': the fields of the index", place)
+            self.fail("a map or reduce must end with 'new { }', which lists the fields of the index", place)
         if len({frozenset(each) for each in known}) > 1:
-            self.fail("all entries of an index need the same fields", place)
+            self.fail("all entries of an index must have the same fields", place)
         return known[0]
 
     def staged(self, stage: Stage, place: ast.Place) -> Stage:

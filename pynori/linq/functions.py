@@ -245,7 +245,7 @@ def plain_call(name: str, target: Expression, arguments: tuple[Expression, ...],
         return ""
     function, least, most = found
     if not least <= len(arguments) <= most:
-        return f"'{name}' is not part of the subset with {len(arguments)} arguments"
+        return f"'{name}' is not supported with {len(arguments)} arguments"
     return Call(function, (target, *arguments), position=position)
 
 
@@ -256,7 +256,7 @@ def static_call(name: str, arguments: tuple[Expression, ...], position: int) -> 
         return ""
     function, least, most = found
     if not least <= len(arguments) <= most:
-        return f"'{name}' is not part of the subset with {len(arguments)} arguments"
+        return f"'{name}' is not supported with {len(arguments)} arguments"
     if function.startswith("cast:"):
         return Cast(function[5:], arguments[0], position)
     if name == "String.Format":

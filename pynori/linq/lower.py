@@ -119,7 +119,7 @@ class _MapLowering(ChainLowering):
         given = functions.spread(tuple(map(self.force, step.arguments)))
         names = [each.value for each in given if isinstance(each, Literal) and isinstance(each.value, str)]
         if not names or len(names) < len(given):
-            self.fail("'WhereEntityIs' takes the names of collections in quotes", step.place)
+            self.fail("'WhereEntityIs' requires collection names in quotes", step.place)
         return names
 
     def source(self, node: ast.Expression) -> tuple[MapSource, list[str]]:
@@ -134,11 +134,11 @@ class _MapLowering(ChainLowering):
                 names.append(here.key.value)
                 here = here.target
             else:
-                self.fail("a map begins with docs, counters or timeSeries", here.place)
+                self.fail("a map must begin with docs, counters or timeSeries", here.place)
         kind = ROOTS.get(here.name) or (ROOTS.get(here.name.lower()) if here.name.lower() != "docs" else None)
         if kind is None:
-            self.fail(f"a map begins with docs, counters or timeSeries, not with '{here.name}'", here.place)
+            self.fail(f"a map must begin with docs, counters or timeSeries, got '{here.name}'", here.place)
         names.reverse()
         if len(names) > (1 if kind is MapSource.DOCUMENTS else 2):
-            self.fail(f"'{names[-1]}' is one name too many", node.place)
+            self.fail(f"the source of the map has too many parts: remove '{names[-1]}'", node.place)
         return kind, names

@@ -48,7 +48,7 @@ def _marked(value: Any) -> Any:
         case {"@mark": ["options", {"@mark": ["field", _, _]} as inner, options]}:
             return WithOptions(_marked(inner), options)
         case {"@mark": ["boost" | "field", _, _]}:
-            raise ValueError("Boost takes a number, and CreateField the name of a field")
+            raise ValueError("Boost requires a number, and CreateField requires a field name")
     return value
 
 

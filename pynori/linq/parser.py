@@ -86,14 +86,14 @@ class _Parser:
 
     def expect(self, symbol: str) -> None:
         if not self.take(symbol):
-            self.fail(f"'{symbol}' is expected, not {self.shown()}")
+            self.fail(f"expected '{symbol}', got {self.shown()}")
 
     def shown(self) -> str:
         return "the end" if self.token.kind == END else f"'{self.token.text}'"
 
     def name(self) -> str:
         if self.token.kind != NAME:
-            self.fail(f"a name is expected, not {self.shown()}")
+            self.fail(f"expected a name, got {self.shown()}")
         return self.next().text
 
     def is_word(self, word: str) -> bool:
@@ -128,7 +128,7 @@ class _Parser:
         clauses: list[Clause] = []
         while True:
             if len(clauses) > LINQ_MEMBERS_MAX:
-                self.fail(f"a query has at most {LINQ_MEMBERS_MAX} clauses")
+                self.fail(f"a query can have at most {LINQ_MEMBERS_MAX} clauses")
             start = self.place()
             word = self.name()
             if word == "from":
@@ -159,7 +159,7 @@ class _Parser:
 
     def behind(self, word: str) -> Expression:
         if not self.take_word(word):
-            self.fail(f"'{word}' is expected, not {self.shown()}")
+            self.fail(f"expected '{word}', got {self.shown()}")
         return self.expression()
 
     def from_clause(self, start: Place) -> Clause:
@@ -208,7 +208,7 @@ class _Parser:
             operator = ">>" if self.text.startswith(">>", token.offset) and self.ahead().text == ">" else token.text
             precedence = PRECEDENCE.get(operator, 0) if token.kind == SYMBOL else 0
             if self.is_word("is") or self.is_word("as"):
-                self.fail(f"'{token.text}' is not part of the subset; use a cast or a comparison")
+                self.fail(f"'{token.text}' is not supported; use a cast or a comparison")
             if precedence < least:
                 return left
             links += 1
@@ -302,7 +302,7 @@ class _Parser:
                 return ast.TypeOf(name, place) if token.text == "typeof" else ast.Default(short_name(name), place)
             return ast.Name(token.text, place)
         self.at -= token.kind != END
-        raise self.error(f"an expression is expected, not {self.shown()}")
+        raise self.error(f"expected an expression, got {self.shown()}")
 
     # ---- new
 
@@ -358,7 +358,7 @@ class _Parser:
                 if self.take("}"):
                     break
             if len(members) >= LINQ_MEMBERS_MAX:
-                self.fail(f"an object has at most {LINQ_MEMBERS_MAX} members")
+                self.fail(f"an object can have at most {LINQ_MEMBERS_MAX} members")
             token = self.token
             if token.kind == NAME and self.is_symbol("=", self.ahead()):
                 name = self.name()
@@ -368,7 +368,7 @@ class _Parser:
                 value = self.expression()
                 name = self.implied_name(value, token)
             if any(name == other for other, _ in members):
-                self.fail(f"the member '{name}' is there twice", token)
+                self.fail(f"the member '{name}' is declared twice", token)
             members.append((name, value))
         return ast.NewObject(tuple(members), place)
 
@@ -383,7 +383,7 @@ class _Parser:
         """A type with its name space, `?` and `[]`, without its arguments. `Nullable<A>` gives `A?`."""
         end = self.type_end(self.at)
         if end < 0:
-            self.fail(f"a type is expected, not {self.shown()}")
+            self.fail(f"expected a type, got {self.shown()}")
         text = "".join(token.text for token in self.tokens[self.at : end])
         self.at = end
         return re.sub("<.*>", "", re.sub(r"^(?:System\.)?Nullable<(.*)>", r"\1?", text))
@@ -471,5 +471,5 @@ class _Parser:
             return None
         self.expect("=>")
         if self.is_symbol("{"):
-            self.fail("lambdas with statements are not part of the subset")
+            self.fail("lambdas with statements are not supported")
         return ast.Lambda(tuple(names), self.expression(), place)

@@ -73,7 +73,7 @@ class ReduceLowering(ChainLowering):
     def definition(self, node: ast.Expression) -> ReduceDefinition:
         root, steps = self.chain(node)
         if not (isinstance(root, ast.Name) and root.name == "results"):
-            self.fail("a reduce begins with results: 'from result in results', or results.GroupBy", root.place)
+            self.fail("a reduce must begin with results: 'from result in results', or results.GroupBy", root.place)
         key = self.key_of(steps, node.place)
         in_parts = self.in_parts(steps)
         names, stages, partial = in_parts or self.keeping_rows(steps)
@@ -99,7 +99,7 @@ class ReduceLowering(ChainLowering):
                 key = self.force(row)
                 self.check_size(key, place)
                 return key
-        raise self.error("a reduce groups: 'group result by ... into g', or results.GroupBy(r => ...)", place)
+        raise self.error("a reduce must group its input: 'group r by ... into g', or results.GroupBy(r => ...)", place)
 
     def in_parts(self, steps: Sequence[Step]) -> tuple[tuple[str, ...], Stage, Stage] | None:
         """The fields, the stages, and the stages for a part; None when the reduce has to keep its rows."""

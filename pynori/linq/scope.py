@@ -103,10 +103,10 @@ class Scope(ABC):
     def closure(self, value: Value, counts: tuple[int, ...], place: ast.Place) -> Closure:
         """The value, which has to be a lambda with one of these numbers of parameters."""
         if not isinstance(value, Closure):
-            self.fail("a lambda is expected: x => ...", place)
+            self.fail("expected a lambda: x => ...", place)
         parameters = value.node.parameters
         if len(parameters) not in counts:
-            self.fail(f"a lambda with {counts[0]} parameter{'s' * (counts[0] > 1)} is expected", value.node.place)
+            self.fail(f"expected a lambda with {counts[0]} parameter{'s' * (counts[0] > 1)}", value.node.place)
         if len(set(parameters)) != len(parameters):
             self.fail("two parameters of a lambda have the same name", value.node.place)
         return value

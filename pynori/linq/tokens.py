@@ -64,7 +64,7 @@ def failure(text: str, offset: int, message: str, property_name: str) -> Compila
 def tokenize(text: str, property_name: str) -> list[Token]:
     """The tokens of a definition, END last. Raises: CompilationError."""
     if len(text) > LINQ_SIZE_MAX:
-        raise CompilationError(f"A definition has at most {LINQ_SIZE_MAX} characters", property_name, text[:80])
+        raise CompilationError(f"a definition can have at most {LINQ_SIZE_MAX} characters", property_name, text[:80])
     scanner = _Scanner(text)
     try:
         while scanner.offset < len(text):
@@ -123,7 +123,7 @@ class _Scanner:
             pattern += f"{{{count}{self.interpolated_value(depth)}"
             count += 1
         if not self.text.startswith('"', self.offset):
-            raise ValueError("the interpolated string does not end, or has a single '}'")
+            raise ValueError("the interpolated string is not terminated, or has a single '}'")
         kind, text = ("verbatim", f'@"{pattern}"') if is_verbatim else ("string", f'"{pattern}"')
         self.tokens[slot] = _token(kind, text, start.start(), self.tokens[slot].position)
         self.add(SYMBOL, ")")
@@ -145,8 +145,8 @@ class _Scanner:
 
 def _strange(text: str, offset: int) -> str:
     if offset == len(text) or text[offset] in "\"'":
-        return "a string or character does not end"
-    return f"the character '{text[offset]}' has no meaning here"
+        return "a string or character literal is not terminated"
+    return f"unexpected character '{text[offset]}'"
 
 
 def _token(kind: str, piece: str, offset: int, position: int) -> Token:
@@ -161,9 +161,9 @@ def _token(kind: str, piece: str, offset: int, position: int) -> Token:
         try:  # two escapes may make one character
             value = value.encode("utf-16", "surrogatepass").decode("utf-16")
         except UnicodeError:
-            raise ValueError("this escape is not the code of a character") from None
+            raise ValueError("the escape sequence is not a valid character code") from None
         if kind == "char" and len(value) != 1:
-            raise ValueError("quotes hold exactly one character")
+            raise ValueError("a character literal must contain exactly one character")
         return Token(TEXT, piece, offset, position, value)
     return Token(SYMBOL, piece, offset, position)
 
@@ -173,11 +173,11 @@ def _unescape(match: re.Match[str]) -> str:
     if code is not None:
         number = int(code, 16)
         if number > 0x10FFFF:
-            raise ValueError("this escape is not the code of a character")
+            raise ValueError("the escape sequence is not a valid character code")
         return chr(number)
     found = _ESCAPES.get(match.group(4))
     if found is None:
-        raise ValueError(f"\\{match.group(4)} is no escape")
+        raise ValueError(f"\\{match.group(4)} is not a valid escape sequence")
     return found
 
 
@@ -201,5 +201,5 @@ def _number(piece: str) -> int | float | Decimal:
 
 def _integer(value: int) -> int:
     if value >= 1 << 64:
-        raise ValueError("an integer has at most 64 bits")
+        raise ValueError("an integer must fit in 64 bits")
     return value

@@ -57,7 +57,7 @@ class ValueLowering(CallLowering):
         if node.name in ("Now", "UtcNow", "Today"):
             self.fail(f"Cannot use {path} during a map or reduce phase: entries depend on documents alone", node.place)
         if path not in functions.CONSTANTS:
-            self.fail(f"'{path}' is not part of the subset", node.place)
+            self.fail(f"'{path}' is not supported", node.place)
         return functions.CONSTANTS[path]
 
     def item(self, node: ast.Item, environment: Environment) -> Value:
@@ -131,10 +131,10 @@ class ValueLowering(CallLowering):
         if name == "CreateFieldOptions" and not arguments:
             members = node.initializer.members if isinstance(node.initializer, ast.NewObject) else ()
             if not {member for member, _ in members} <= FIELD_OPTIONS:
-                self.fail(f"CreateFieldOptions has the members {', '.join(sorted(FIELD_OPTIONS))}", node.place)
+                self.fail(f"CreateFieldOptions has only the members {', '.join(sorted(FIELD_OPTIONS))}", node.place)
             return self.lower(ast.NewObject(members, node.place), environment)
         if node.initializer is not None:
-            self.fail(f"'new {node.type} {{ }}' is not part of the subset; use 'new {{ }}'", node.initializer.place)
+            self.fail(f"'new {node.type} {{ }}' is not supported; use 'new {{ }}'", node.initializer.place)
         if name == "CultureInfo":
             return self.culture(arguments, node.place)
         if name.endswith("?") and len(arguments) <= 1:
@@ -143,13 +143,13 @@ class ValueLowering(CallLowering):
             return functions.DEFAULTS[name]
         made = self.from_library(f"new {functions.CLASSES.get(name, name)}", arguments, node.place)
         if made is None:
-            self.fail(f"'new {node.type}' with {len(arguments)} arguments is not part of the subset", node.place)
+            self.fail(f"'new {node.type}' with {len(arguments)} arguments is not supported", node.place)
         return made
 
     def type_of(self, node: ast.TypeOf, environment: Environment) -> Value:
         space, _, name = node.type.rpartition(".")
         if not any(space == assembly or space.startswith(assembly + ".") for assembly in self.assemblies):
-            self.fail(f"the type '{node.type}' is not known: no assembly of that name space is given", node.place)
+            self.fail(f"the type '{node.type}' is unknown: AdditionalAssemblies lacks its namespace", node.place)
         names = {"Name": Literal(name), "FullName": Literal(node.type)}
         return Known(dict(names), node.place)
 
@@ -157,7 +157,7 @@ class ValueLowering(CallLowering):
         return Closure(node, environment)
 
     def named(self, node: ast.Named, environment: Environment) -> Value:
-        self.fail(f"the named argument '{node.name}' is not part of the subset; give it by its position", node.place)
+        self.fail(f"the named argument '{node.name}' is not supported; pass it by position", node.place)
 
     def query(self, node: ast.Query, environment: Environment) -> Value:
         return self.lower(as_methods(node), environment)
@@ -179,7 +179,7 @@ class ValueLowering(CallLowering):
             return self.static_method(class_, function.name, self.arguments(node.arguments, environment), node.place)
         target = self.lower(function.target, environment)
         if function.name == "GetValueOrDefault" and node.type_argument:
-            self.fail("'GetValueOrDefault' of a dictionary is not part of the subset; use [key] ?? value", node.place)
+            self.fail("'GetValueOrDefault' of a dictionary is not supported; use [key] ?? value", node.place)
         return self.method(function.name, target, self.arguments(node.arguments, environment), node.place)
 
     def function_call(self, name: str, node: ast.Invocation, environment: Environment) -> Value:

@@ -85,7 +85,7 @@ def vector_fields(index: IndexSnapshot | IndexWriter) -> dict[str, VectorField]:
     """The fields that have had a vector, by name. Raises: OperationFailed for a later format."""
     fields = _decode(index.meta(FIELDS_KEY) or b"{}")
     if any(each.format != FORMAT for each in fields.values()):
-        raise OperationFailed("A later version of Pynori has written the vectors of this index; reset the index")
+        raise OperationFailed("the vectors of this index were written by a later version of Pynori. Reset the index.")
     return fields
 
 

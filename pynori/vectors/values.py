@@ -25,7 +25,7 @@ CREATED: Final = "$vector"  # CreateVector gives an object with this one propert
 _WRAPPERS: Final = ({CREATED}, {"@vector"})
 _MAGNITUDE_SIZE: Final = 4  # the float with which the clients' quantizers end a vector of Int8
 _NUMBERS: Final = {
-    SINGLE: ("f", "numbers"), INT8: ("b", "whole numbers from -128 to 127"), BINARY: ("B", "bytes from 0 to 255"),
+    SINGLE: ("f", "numbers"), INT8: ("b", "integers from -128 to 127"), BINARY: ("B", "bytes from 0 to 255"),
 }  # fmt: skip
 
 
@@ -69,15 +69,16 @@ def read_vector(item: Any, source: str) -> Vector:
             raise TypeError
         data = array(code, item if isinstance(item, list) else base64.b64decode(item, validate=True)).tobytes()
     except (TypeError, ValueError, OverflowError):
-        hint = "; words need embedding.text(), or the source type Text" if isinstance(item, str) else ""
+        hint = ". For text, use embedding.text() or the source type Text." if isinstance(item, str) else ""
         raise ValueError(
-            f"a vector of {type} is an array of {numbers} or their Base64, but this is {repr(item)[:60]}{hint}"
+            f"a vector of {type} must be an array of {numbers} or their Base64, got {repr(item)[:60]}{hint}"
         ) from None
     if type == INT8 and len(data) <= _MAGNITUDE_SIZE:
-        raise ValueError("a vector of Int8 has its numbers, and behind them the four bytes of its magnitude")
+        raise ValueError("a vector of Int8 must have its numbers followed by the four bytes of its magnitude")
     vector = Vector(type, data[:-_MAGNITUDE_SIZE] if type == INT8 else data)
     if not 1 <= vector.dimensions <= VECTOR_DIMENSIONS_MAX:
         raise ValueError(
-            f"a vector has 1 to VECTOR_DIMENSIONS_MAX ({VECTOR_DIMENSIONS_MAX}) dimensions, not {vector.dimensions}"
+            f"a vector must have 1 to {VECTOR_DIMENSIONS_MAX} dimensions (VECTOR_DIMENSIONS_MAX), "
+            f"got {vector.dimensions}"
         )
     return vector

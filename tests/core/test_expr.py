@@ -114,7 +114,7 @@ def test_values(node: tree.Expression, wanted: Any) -> None:
 )
 def test_strings_that_are_no_dates(text: str) -> None:
     """A cast to a date fails; a property of a date is missing."""
-    with pytest.raises(ExpressionError, match="not a date"):
+    with pytest.raises(ExpressionError, match="a date"):
         value(date(text))
     assert value(Member(Literal(text), "Year")) is None
 
@@ -229,7 +229,7 @@ def test_steps_are_bounded() -> None:
     node: tree.Expression = Literal(1)
     for level in range(5):
         node = Sequence("sum", Member(ITEM, "n"), (f"x{level}", "", ""), node)
-    with pytest.raises(ExpressionError, match="more steps"):
+    with pytest.raises(ExpressionError, match="limit of steps"):
         value(node, numbers(100))
 
 
@@ -243,7 +243,7 @@ def test_steps_are_bounded() -> None:
 ])  # fmt: skip
 def test_what_grows_without_end_is_bounded(text: str) -> None:
     """Recursion, ranges and values that hold themselves many times over end with an error."""
-    with pytest.raises(ExpressionError, match=r"more (steps|memory|items)|too deep"):
+    with pytest.raises(ExpressionError, match=r"limit of (steps|items)|memory limit|too deep"):
         parse_map(f"docs.Select(x => new {{ a = {text} }})").program.run(numbers(100_000))
 
 
@@ -254,7 +254,7 @@ def test_memory_is_bounded() -> None:
         doubled = Arithmetic("+", Variable(f"v{level - 1}"), Variable(f"v{level - 1}"))
         text = tree.Let(f"v{level}", doubled, text)
     program = compile(tree.Let("v0", Member(ITEM, "s"), text))
-    with pytest.raises(ExpressionError, match="more memory"):
+    with pytest.raises(ExpressionError, match="memory limit"):
         program.run(Document.from_python({"s": "x" * 1000}))
     # And what it had taken is free for the next document.
     assert program.run(Document.from_python({})) == [{}]

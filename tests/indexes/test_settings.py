@@ -35,7 +35,7 @@ def test_which_settings_win() -> None:
 @pytest.mark.parametrize(
     ("key", "value", "said"),
     [
-        ("Indexing.MapBatchSize", "0", "from 1 to"), ("Indexing.MapTimeoutInSec", "x", "whole number"),
+        ("Indexing.MapBatchSize", "0", "from 1 to"), ("Indexing.MapTimeoutInSec", "x", "an integer"),
         ("Indexing.IndexMissingFieldsAsNull", "yes", "true or false"),
         ("Indexing.Analyzers.Exact.Default", "StandardAnalyzer", "KeywordAnalyzer"),
         ("Indexing.Static.SearchEngineType", "Other", "Corax or Lucene"),

@@ -139,7 +139,7 @@ def test_errors_stay_with_their_document(runner: ProgramRunner) -> None:
         (["map('A', a => a); map('B', b => b)"], "once"),
         (["groupBy(a => a).aggregate(g => g)"], "must call map"),
         (["map('A', a => a", "map('B', b => b)"], "SyntaxError"),
-        (["map('A', a => a)", "counters.map('B', b => b)"], "one kind"),
+        (["map('A', a => a)", "counters.map('B', b => b)"], "the same source"),
         (["throw new Error('at once')"], "at once"),
     ],
 )

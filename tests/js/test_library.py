@@ -99,7 +99,7 @@ def test_values(engine: ScriptEngine, expression: str) -> None:
         ("lastModified('users/1')", "must be called with an object argument"),
         ("toStringWithFormat(255, 'X4')", "Format specifier was invalid"),
         ("toStringWithFormat(u.l, 'x')", "not supported for objects of type Object"),
-        ("toStringWithFormat(5, 'N2', 'de-DE')", "in the invariant culture, not in 'de-DE'"),
+        ("toStringWithFormat(5, 'N2', 'de-DE')", "only the invariant culture, got 'de-DE'"),
         ("compareDates('2024-01-02', u.at)", "date1 must be of type 'DateInstance' or a DateTime string"),
         ("compareDates(u.at, u.at, 'Add')", "unsupported binary operation 'Add'"),
         ("convertToTimeSpanString(1, 2)", "supported overloads are: convertToTimeSpanString(ticks)"),

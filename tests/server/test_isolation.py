@@ -39,7 +39,7 @@ def problems(server: Server) -> str:
     [
         (lambda record: record.update(Settings={"Indexing.MapBatchSize": 100}), "", []),
         (lambda record: record["Indexes"]["First"].update(LockMode="", Priority=""), "", []),
-        (lambda record: record.update(Settings={"Indexing.MapBatchSize": "0"}), "its default holds", []),
+        (lambda record: record.update(Settings={"Indexing.MapBatchSize": "0"}), "the default is used", []),
         (lambda record: record.update(ConflictSolverConfig="latest"), "'ConflictSolverConfig' must be an object", []),
         (lambda record: record["Indexes"]["First"].update(Maps=7), "index First: its stored definition", ["First"]),
     ],

@@ -47,7 +47,7 @@ cdef int value_negate(Work* work, const FieldValue* value, FieldValue* out) noex
         set_double(out, -value.number)
         return OK
     if not is_number(value):
-        return work_fail_kind(work, b"%s has no negative", value)
+        return work_fail_kind(work, b"%s cannot be negated", value)
     set_integer(&zero, 0)
     return number_arithmetic(work, ARITHMETIC_SUBTRACT, &zero, value, out)
 
@@ -220,7 +220,7 @@ cdef int span_arithmetic(Work* work, int operation, int64_t left, int64_t right,
     """Add, subtract or multiply ticks."""
     integer_arithmetic(work, operation, left, right, out)
     if out.kind != FIELD_INTEGER:
-        return work_fail(work, b"the time span is too long")
+        return work_fail(work, b"the duration is too long")
     set_ticks(out, VALUE_SPAN, out.integer, False)
     return OK
 
@@ -228,6 +228,6 @@ cdef int span_arithmetic(Work* work, int operation, int64_t left, int64_t right,
 cdef int span_scaled(Work* work, int operation, int64_t ticks, double factor, FieldValue* out) noexcept nogil:
     double_arithmetic(operation, <double>ticks, factor, out)
     if not fabs(out.number) < 9.2e18:
-        return work_fail(work, b"the time span is too long")
+        return work_fail(work, b"the duration is too long")
     set_ticks(out, VALUE_SPAN, <int64_t>out.number, False)
     return OK

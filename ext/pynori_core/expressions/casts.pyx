@@ -39,7 +39,7 @@ cdef int value_cast(Work* work, int type, const FieldValue* value, FieldValue* o
 cdef int try_cast(Work* work, const FieldValue* value, const FieldValue* type, FieldValue* out) noexcept nogil:
     """Missing for what cannot be cast, and for a text with a fraction where an integer is asked for."""
     if type.kind != FIELD_INTEGER or not CAST_DOUBLE <= type.integer <= CAST_CHARACTER:
-        return work_fail_kind(work, b"%s names no type", type)
+        return work_fail_kind(work, b"expected a type, got %s", type)
     if type.integer == CAST_INTEGER and value.kind == FIELD_STRING:
         if not number_of_text(value.text, value.size, out) or out.kind != FIELD_INTEGER:
             set_missing(out)
@@ -165,7 +165,7 @@ cdef int cast_character(Work* work, const FieldValue* value, FieldValue* out) no
 cdef int cast_date(Work* work, int type, const FieldValue* value, FieldValue* out) noexcept nogil:
     cdef Moment moment
     if not value_moment(value, &moment) and not invariant_moment(value, &moment):
-        return work_fail_kind(work, b"%s is not a date", value)
+        return work_fail_kind(work, b"%s cannot be cast to a date", value)
     if type == CAST_OFFSET_DATE:
         moment.zone = ZONE_OFFSET
     elif type == CAST_DAY:
@@ -203,8 +203,8 @@ cdef int cast_span(Work* work, bint of_day, const FieldValue* value, FieldValue*
     elif of_day and value_moment(value, &moment):
         ticks = moment.clock % TICKS_PER_DAY
     elif value.kind != FIELD_STRING or not span_parse(value.text, value.size, &ticks):
-        return work_fail_kind(work, b"%s is not a time span", value)
+        return work_fail_kind(work, b"%s cannot be cast to a TimeSpan", value)
     if of_day and not 0 <= ticks < TICKS_PER_DAY:
-        return work_fail(work, b"the time span is no time of a day")
+        return work_fail(work, b"the duration is not a time of day")
     set_ticks(out, VALUE_SPAN, ticks, of_day)
     return OK

@@ -23,7 +23,7 @@ cdef int evaluate(Evaluation* e, uint32_t index, FieldValue* out) noexcept nogil
     cdef int code
     if e.work.steps_left == 0:
         e.work.position = node.position
-        return work_fail(&e.work, b"the evaluation takes more steps than one document may take")
+        return work_fail(&e.work, b"the evaluation exceeds the limit of steps for one document")
     e.work.steps_left -= 1
     if operation == OP_VARIABLE:
         out[0] = e.variables[node.number]
@@ -177,7 +177,7 @@ cdef int member_of_each(Evaluation* e, const FieldValue* source, const TextPlace
         return work_no_memory(&e.work)
     for index in range(walk.count):
         if e.work.steps_left == 0:
-            return work_fail(&e.work, b"the evaluation takes more steps than one document may take")
+            return work_fail(&e.work, b"the evaluation exceeds the limit of steps for one document")
         e.work.steps_left -= 1
         code = walk_item(&e.work, &walk, index, &item)
         if code == OK:
@@ -217,7 +217,7 @@ cdef int make_room(Evaluation* e, FieldValue** items, size_t count, size_t more,
     if count + more <= capacity[0]:
         return OK
     if count + more > SEQUENCE_ITEMS_MAX:
-        return work_fail(&e.work, b"a sequence has more items than one evaluation may make")
+        return work_fail(&e.work, b"a sequence exceeds the limit of items for one evaluation")
     capacity[0] = 2 * (count + more)
     grown = take_values(&e.work, capacity[0])
     if grown == NULL:
@@ -370,7 +370,7 @@ cdef int evaluate_index(Evaluation* e, const Node* node, const FieldValue* sourc
         return OK
     if source.kind == VALUE_DICTIONARY or source.kind == FIELD_OBJECT:
         return look_up(&e.work, source, &key, out)
-    return work_fail_kind(&e.work, b"%s cannot be indexed like this", source)
+    return work_fail_kind(&e.work, b"%s cannot be indexed with this key", source)
 
 
 cdef int evaluate_list(Evaluation* e, const Node* node, uint32_t index, FieldValue* out) noexcept nogil:
@@ -424,7 +424,7 @@ cdef int evaluate_mark(Evaluation* e, const Node* node, FieldValue* out) noexcep
     set_missing(out)
     if marked.mark == MARK_BOOST:
         if not is_number(&marked.second):
-            return work_fail_kind(&e.work, b"%s is no boost", &marked.second)
+            return work_fail_kind(&e.work, b"a boost must be a number, got %s", &marked.second)
         marked.number = value_number(&marked.second)
     elif marked.mark == MARK_POINT:
         if is_nothing(&marked.value) or is_nothing(&marked.second):
@@ -432,10 +432,10 @@ cdef int evaluate_mark(Evaluation* e, const Node* node, FieldValue* out) noexcep
         if value_cast(&e.work, CAST_DOUBLE, &marked.value, &marked.value) != OK or (
                 value_cast(&e.work, CAST_DOUBLE, &marked.second, &marked.second) != OK):
             error_clear(&e.work.error)
-            return work_fail(&e.work, b"latitude and longitude have to be numbers")
+            return work_fail(&e.work, b"latitude and longitude must be numbers")
     elif marked.mark == MARK_FIELD:
         if marked.second.kind != FIELD_STRING or marked.second.size == 0:
-            return work_fail_kind(&e.work, b"%s is no name of a field", &marked.second)
+            return work_fail_kind(&e.work, b"a field name must be a non-empty string, got %s", &marked.second)
     elif is_nothing(&marked.value):
         return OK
     out.kind = VALUE_MARKED
@@ -478,7 +478,7 @@ cdef int load_one(Evaluation* e, const FieldValue* id, const FieldValue* collect
     cdef int code
     set_missing(out)
     if id.kind != FIELD_STRING:
-        return OK if is_nothing(id) else work_fail_kind(&e.work, b"%s is no id of a document", id)
+        return OK if is_nothing(id) else work_fail_kind(&e.work, b"a document id must be a string, got %s", id)
     if id.size == 0 or id.size > ID_SIZE_MAX:
         return OK
     code = note_reference(e, id, collection)
@@ -544,7 +544,7 @@ cdef inline int loop_item(Evaluation* e, Loop* loop, size_t index, uint32_t body
     if body != NO_OPERAND:
         return evaluate(e, body, value)
     if e.work.steps_left == 0:
-        return work_fail(&e.work, b"the evaluation takes more steps than one document may take")
+        return work_fail(&e.work, b"the evaluation exceeds the limit of steps for one document")
     e.work.steps_left -= 1
     value[0] = loop.item[0]
     return OK
@@ -564,7 +564,7 @@ cdef int evaluate_sequence(Evaluation* e, const Node* node, FieldValue* out) noe
     if code != OK:
         return code
     if loop.walk.count > SEQUENCE_ITEMS_MAX:
-        return work_fail(&e.work, b"a sequence has more items than one evaluation may make")
+        return work_fail(&e.work, b"a sequence exceeds the limit of items for one evaluation")
     if node.flags == SEQUENCE_SELECT_MANY:
         return sequence_select_many(e, &loop, out)
     if node.flags <= SEQUENCE_WHERE:
@@ -689,7 +689,7 @@ cdef int sequence_aggregate(Evaluation* e, Loop* loop, FieldValue* out) noexcept
         count += 1
         if kind == SEQUENCE_SUM or kind == SEQUENCE_AVERAGE:
             if not is_number(&value) and not value_span(&value, &ticks):
-                return work_fail_kind(&e.work, b"%s cannot be added up", &value)
+                return work_fail_kind(&e.work, b"%s cannot be summed", &value)
             if count > 1:
                 code = value_arithmetic(&e.work, ARITHMETIC_ADD, &best, &value, &best)
                 if code != OK:
@@ -701,7 +701,7 @@ cdef int sequence_aggregate(Evaluation* e, Loop* loop, FieldValue* out) noexcept
         else:
             order = value_order(&e.work, &value, &best, 0)
             if order == INCOMPARABLE:
-                return work_fail(&e.work, b"Min and Max need values of one kind")
+                return work_fail(&e.work, b"Min and Max require values of one type")
             if (order < 0) == (kind == SEQUENCE_MIN) and order != 0:
                 best = value
     if count == 0:
@@ -823,7 +823,7 @@ cdef int sequence_order(Evaluation* e, Loop* loop, FieldValue* out) noexcept nog
         order[index] = <uint32_t>index
     while width < count:
         if e.work.steps_left < count:
-            return work_fail(&e.work, b"the evaluation takes more steps than one document may take")
+            return work_fail(&e.work, b"the evaluation exceeds the limit of steps for one document")
         e.work.steps_left -= count
         merge_runs(e, keys, order, other, count, width, loop.node.flags == SEQUENCE_ORDER_DESCENDING)
         swapped = order
@@ -897,7 +897,7 @@ cdef int sequence_group(Evaluation* e, Loop* loop, FieldValue* out) noexcept nog
         while slots[slot] and value_order(&e.work, &list_items(&groups[slots[slot] - 1])[0], &keys[index], 0) != 0:
             slot = (slot + 1) & (slot_count - 1)
             if e.work.steps_left == 0:
-                return work_fail(&e.work, b"the evaluation takes more steps than one document may take")
+                return work_fail(&e.work, b"the evaluation exceeds the limit of steps for one document")
             e.work.steps_left -= 1
         if slots[slot] == 0:
             pair = take_values(&e.work, 2)

@@ -152,7 +152,7 @@ cdef void write_formatted(Writing* out, const FieldValue* value, Pattern pattern
     cdef Moment moment
     cdef int64_t ticks = 0
     if pattern.size > FORMAT_SIZE_MAX:
-        writing_fail(out, b"a format has at most 256 bytes")
+        writing_fail(out, b"a format can have at most 256 bytes")
     elif value_moment(value, &moment) and (pattern.size or value.kind == VALUE_DATE or value.size >= MOMENT_TEXT_MIN):
         write_moment(out, moment, pattern)
     elif value.kind == VALUE_SPAN and value.size:
@@ -192,7 +192,7 @@ cdef void write_moment(Writing* out, Moment moment, Pattern pattern) noexcept no
     if pattern.size == 1:
         letter = strchr(DATE_LETTERS, pattern.text[0])
         if letter == NULL or letter[0] == 0:
-            writing_fail(out, b"this is no format of a date")
+            writing_fail(out, b"the format is not a valid date format")
             return
         if is_letter(pattern, c'r') or is_letter(pattern, c'u'):
             moment.clock -= moment.offset
@@ -230,7 +230,7 @@ cdef void write_span(Writing* out, int64_t ticks, Pattern pattern) noexcept nogi
     elif pattern.text[0] == c'c' or is_letter(pattern, c't'):
         write_bytes(out, text, <size_t>span_format(ticks, text))
     else:
-        writing_fail(out, b"this is no format of a time span")
+        writing_fail(out, b"the format is not a valid TimeSpan format")
 
 
 cdef void write_time_parts(Writing* out, const Moment* moment, int64_t span_days, Pattern pattern) noexcept nogil:
@@ -293,7 +293,7 @@ cdef bint write_time_part(Writing* out, const Moment* moment, uint8_t letter, in
 
 cdef void write_fraction(Writing* out, int64_t ticks, int count, bint trimmed) noexcept nogil:
     if count > FRACTION_DIGITS:
-        writing_fail(out, b"a format shows at most seven digits of a second")
+        writing_fail(out, b"a format can show at most seven fractional digits of a second")
         return
     ticks //= POWERS_OF_TEN[FRACTION_DIGITS - count]
     while trimmed and count and ticks % 10 == 0:
@@ -400,7 +400,7 @@ cdef void write_number(Writing* out, const FieldValue* value, Pattern pattern) n
     elif (letter == c'g' or letter == c'r') and pattern.size == 1:
         write_plain(out, value)
     else:
-        writing_fail(out, b"a number has the formats E, F, G, N, P and R, an integer also D and X")
+        writing_fail(out, b"the format of a number must be E, F, G, N, P or R, for an integer also D or X")
 
 
 cdef void write_scientific(Writing* out, Digits* digits, int places, uint8_t letter) noexcept nogil:

@@ -60,7 +60,7 @@ cdef int call_function(Work* work, int function, uint32_t flags, const FieldValu
             if flags & COMPARE_TERMS and CALL_CONTAINS <= function <= CALL_ENDS_WITH:
                 set_bool(out, False)
                 return OK
-            return work_fail_kind(work, b"%s has no such function: it is no string", &text)
+            return work_fail_kind(work, b"the method requires a string, got %s", &text)
         return call_text(work, function, flags, arguments, count, out)
     if function < CALL_ABS or function == CALL_MOMENT:
         return call_date(work, function, arguments, count, out)
@@ -84,7 +84,7 @@ cdef int call_other(Work* work, int function, const FieldValue* arguments, Field
     if function == CALL_TRY_CAST:
         return try_cast(work, &arguments[0], &arguments[1], out)
     if arguments[0].kind != FIELD_STRING or not 0 < arguments[0].size < sizeof(message):
-        return work_fail_kind(work, b"%s is no message", arguments)
+        return work_fail_kind(work, b"an error message must be a string, got %s", arguments)
     snprintf(message, sizeof(message), b"%.*s", <int>arguments[0].size, <const char*>arguments[0].text)
     return work_fail(work, message)
 

@@ -189,7 +189,7 @@ cdef int call_sequence(Work* work, int function, const FieldValue* arguments, si
     items = list_items(&left)
     if function == CALL_TAKE or function == CALL_SKIP or function == CALL_ELEMENT_AT:
         if arguments[1].kind != FIELD_INTEGER:
-            return work_fail_kind(work, b"%s is no number of items", &arguments[1])
+            return work_fail_kind(work, b"a number of items must be an integer, got %s", &arguments[1])
         number = arguments[1].integer
         if function == CALL_ELEMENT_AT:
             if 0 <= number < <int64_t>left.size:
@@ -287,7 +287,7 @@ cdef int integer_range(Work* work, const FieldValue* first, const FieldValue* co
         return OK
     if first.kind != FIELD_INTEGER or count.kind != FIELD_INTEGER or count.integer < 0 or (
             first.integer > INT64_MAX - count.integer):
-        return work_fail(work, b"a range takes an integer and a count that is not negative")
+        return work_fail(work, b"a range requires an integer and a non-negative count")
     code = count_steps(work, <size_t>count.integer)
     if code != OK:
         return code

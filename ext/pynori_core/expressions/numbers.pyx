@@ -14,10 +14,10 @@ cdef int call_number(Work* work, int function, const FieldValue* arguments, size
     cdef double second = 0
     cdef int order
     if not is_number(&arguments[0]) and arguments[0].kind != VALUE_SPAN:
-        return work_fail_kind(work, b"%s is no number", &arguments[0])
+        return work_fail_kind(work, b"expected a number, got %s", &arguments[0])
     if count > 1:
         if not is_number(&arguments[1]):
-            return work_fail_kind(work, b"%s is no number", &arguments[1])
+            return work_fail_kind(work, b"expected a number, got %s", &arguments[1])
         second = value_number(&arguments[1])
     if function == CALL_LEAST or function == CALL_GREATEST:
         order = value_order(work, &arguments[0], &arguments[1], 0)

@@ -60,7 +60,7 @@ cdef class Check:
     cdef list depths
 
     cdef int fail(self, str what, Py_ssize_t index) except -1:
-        raise ValueError(f"this is no program: node {index}: {what}")
+        raise ValueError(f"invalid program: node {index}: {what}")
 
     cdef int operand(self, uint32_t index, uint32_t child, bint stage) except -1:
         if child >= index:
@@ -142,15 +142,15 @@ cdef int read_code(Program program) except -1:
     cdef uint64_t size = <uint64_t>len(program.data)
     cdef const ProgramHeader* header = <const ProgramHeader*>data
     if size < sizeof(ProgramHeader) or memcmp(header.magic, b"PXP1", 4) != 0:
-        raise ValueError("this is no program")
+        raise ValueError("invalid program")
     if header.nodes > PROGRAM_NODES_MAX:
         raise ValueError(f"a program has at most {PROGRAM_NODES_MAX} nodes (PROGRAM_NODES_MAX)")
     if not VARIABLES_GIVEN <= header.variables <= PROGRAM_VARIABLES_MAX or header.fields > PROGRAM_FIELDS_MAX or (
             header.fields > header.words or header.root >= header.nodes):
-        raise ValueError("this is no program: its counts are wrong")
+        raise ValueError("invalid program: its counts are wrong")
     if size != (sizeof(ProgramHeader) + <uint64_t>header.nodes * sizeof(Node) + <uint64_t>header.words * 4
                 + <uint64_t>header.texts * sizeof(TextPlace) + header.text_bytes):
-        raise ValueError("this is no program: its size is wrong")
+        raise ValueError("invalid program: its size is wrong")
     program.code.header = header
     program.code.nodes = <const Node*>(data + sizeof(ProgramHeader))
     program.code.words = <const uint32_t*>(program.code.nodes + header.nodes)
@@ -167,7 +167,7 @@ cdef list read_texts(Program program):
     for index in range(header.texts):
         place = &program.code.texts[index]
         if <uint64_t>place.offset + place.size > header.text_bytes:
-            raise ValueError("this is no program: a text lies outside")
+            raise ValueError("invalid program: a text lies outside")
         texts.append(PyUnicode_DecodeUTF8(<const char*>program.code.text_bytes + place.offset, place.size, NULL))
     return texts
 
@@ -190,7 +190,7 @@ cdef class Program:
         names = []
         for index in range(check.header.fields):
             if check.words[index] >= check.header.texts:
-                raise ValueError("this is no program: a field has no name")
+                raise ValueError("invalid program: a field has no name")
             names.append(texts[check.words[index]])
         self.fields = tuple(names)
         for index in range(check.header.nodes):

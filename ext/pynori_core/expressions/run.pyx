@@ -68,7 +68,7 @@ cdef int output_entry(Evaluation* e, const Node* node) noexcept nogil:
     cdef int code
     e.entries += 1
     if e.entries > ENTRIES_MAX:
-        return work_fail(&e.work, b"one document gives more entries than the limit (ENTRIES_MAX)")
+        return work_fail(&e.work, b"one document produces more entries than the limit (ENTRIES_MAX)")
     if e.sink == NULL:
         return build_entry(e, node)
     for place in range(node.b):
@@ -120,7 +120,7 @@ cdef inline int emitted_form(Evaluation* e, const FieldValue* value, FieldValue*
 cdef inline int count_nested(Work* work, int depth) noexcept nogil:
     """Bounds a walk through a value, which may hold another one many times over."""
     if depth > EMIT_DEPTH_MAX:
-        return work_fail(work, b"the values of one field are nested too deep")
+        return work_fail(work, b"the values of one field are nested too deeply")
     return count_steps(work, 1)
 
 

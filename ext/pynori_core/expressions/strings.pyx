@@ -84,9 +84,9 @@ cdef int substring(Work* work, const FieldValue* arguments, size_t count, FieldV
     cdef size_t begin
     cdef size_t end
     if arguments[1].kind != FIELD_INTEGER or (count > 2 and arguments[2].kind != FIELD_INTEGER):
-        return work_fail(work, b"Substring takes integers")
+        return work_fail(work, b"the arguments of Substring must be integers")
     if start < 0 or start > units:
-        return work_fail(work, b"Substring: the start lies outside the string")
+        return work_fail(work, b"Substring: the start is outside the string")
     length = arguments[2].integer if count > 2 else units - start
     if length < 0 or length > units - start:
         return work_fail(work, b"Substring: the length goes beyond the end of the string")
@@ -168,7 +168,7 @@ cdef int separators_of(Work* work, const FieldValue* arguments, size_t count, Fi
         return code
     for index in range(out.size):
         if list_items(out)[index].kind != FIELD_STRING:
-            return work_fail(work, b"Split and Trim take characters and strings")
+            return work_fail(work, b"the separators of Split and Trim must be characters or strings")
     # Each separator is tried at each byte, and a step is worth about 64 tries.
     return count_steps(work, out.size * arguments[0].size // 64)
 
@@ -286,7 +286,7 @@ cdef int replace(Work* work, const FieldValue* arguments, FieldValue* out) noexc
     cdef int64_t found
     made.code = value_text(work, &arguments[1], &old, &old_size)
     if old_size == 0:
-        writing_fail(&made, b"Replace: the text to be replaced is empty")
+        writing_fail(&made, b"Replace: the string to be replaced is empty")
     while made.code == OK:
         found = find_text(source.text + at, source.size - at, old, old_size, False)
         if found < 0:
@@ -359,7 +359,7 @@ cdef int format_text(Work* work, const FieldValue* arguments, size_t count, Fiel
     cdef size_t at = 0
     cdef uint8_t c
     if text.kind != FIELD_STRING:
-        return work_fail_kind(work, b"Format: %s is no pattern", text)
+        return work_fail_kind(work, b"Format: the pattern must be a string, got %s", text)
     made.code = items_of(work, arguments + 1, count - 1, &values)
     while at < text.size and made.code == OK:
         c = text.text[at]

@@ -23,7 +23,7 @@ cdef int call_date(Work* work, int function, const FieldValue* arguments, size_t
     if function == CALL_MOMENT:
         return date_of_ticks(work, &arguments[0], &arguments[1], out)
     if not value_moment(&arguments[0], &moment) and (arguments[0].kind != VALUE_SPAN or function >= CALL_ADD_MONTHS):
-        return work_fail_kind(work, b"%s is not a date", &arguments[0])
+        return work_fail_kind(work, b"expected a date, got %s", &arguments[0])
     if function >= CALL_ADD_MONTHS:
         return add_months(work, moment, &arguments[1], 12 if function == CALL_ADD_YEARS else 1, out)
     code = span_of(work, function, &arguments[1], &span)
@@ -38,7 +38,7 @@ cdef int date_of_parts(Work* work, const FieldValue* arguments, size_t count, Fi
     memset(parts, 0, sizeof(parts))
     for index in range(count):
         if arguments[index].kind != FIELD_INTEGER:
-            return work_fail_kind(work, b"%s is no part of a date", &arguments[index])
+            return work_fail_kind(work, b"a date part must be an integer, got %s", &arguments[index])
         parts[index] = arguments[index].integer
     if not (1 <= parts[0] <= 9999 and 1 <= parts[1] <= 12 and 1 <= parts[2] <= month_days(parts[0], parts[1])
             and 0 <= parts[3] <= 23 and 0 <= parts[4] <= 59 and 0 <= parts[5] <= 59):
@@ -51,7 +51,7 @@ cdef int date_of_parts(Work* work, const FieldValue* arguments, size_t count, Fi
 cdef int date_of_ticks(Work* work, const FieldValue* ticks, const FieldValue* zone, FieldValue* out) noexcept nogil:
     cdef Moment moment
     if ticks.kind != FIELD_INTEGER:
-        return work_fail_kind(work, b"%s is no number of ticks", ticks)
+        return work_fail_kind(work, b"expected a number of ticks, got %s", ticks)
     moment = local_moment(ticks.integer)
     if zone.kind == FIELD_TRUE:
         moment.zone = ZONE_UTC
@@ -59,7 +59,7 @@ cdef int date_of_ticks(Work* work, const FieldValue* ticks, const FieldValue* zo
         moment.zone = ZONE_OFFSET
         if not value_span(zone, &moment.offset) or moment.offset % TICKS_PER_MINUTE or (
                 magnitude(moment.offset // TICKS_PER_MINUTE) > OFFSET_HOURS_MAX * 60):
-            return work_fail(work, b"an offset is a time span of whole minutes, up to 14 hours")
+            return work_fail(work, b"an offset must be a duration of whole minutes, up to 14 hours")
     return set_moment(work, out, &moment)
 
 
@@ -68,7 +68,7 @@ cdef int add_months(Work* work, Moment moment, const FieldValue* count, int64_t 
     cdef int64_t number = date_part(moment.clock, PART_YEAR) * 12 + date_part(moment.clock, PART_MONTH) - 1
     cdef int64_t day
     if count.kind != FIELD_INTEGER:
-        return work_fail_kind(work, b"%s is no number of months or years", count)
+        return work_fail_kind(work, b"expected a number of months or years, got %s", count)
     if magnitude(count.integer) > MONTHS_MAX or not 12 <= number + count.integer * unit < MONTHS_MAX:
         return no_such_year(work)
     number += count.integer * unit
@@ -98,7 +98,7 @@ cdef int span_of(Work* work, int function, const FieldValue* number, FieldValue*
     if is_number(number):
         return span_scaled(work, ARITHMETIC_MULTIPLY, unit_ticks(function), value_number(number), out)
     if not value_span(number, &ticks):
-        return work_fail_kind(work, b"%s is no length of time", number)
+        return work_fail_kind(work, b"a length of time must be a number, got %s", number)
     set_ticks(out, VALUE_SPAN, ticks, False)
     return OK
 

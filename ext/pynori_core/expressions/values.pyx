@@ -113,7 +113,7 @@ cdef int work_fail_kind(Work* work, const char* format, const FieldValue* value)
 
 
 cdef int work_no_memory(Work* work) noexcept nogil:
-    return work_fail(work, b"the evaluation needs more memory than one document may take")
+    return work_fail(work, b"the evaluation exceeds the memory limit for one document")
 
 
 cdef const char* kind_name(uint32_t kind) noexcept nogil:
@@ -130,7 +130,7 @@ cdef const char* kind_name(uint32_t kind) noexcept nogil:
     if kind == VALUE_DATE:
         return b"a date"
     if kind == VALUE_SPAN:
-        return b"a time span"
+        return b"a duration"
     if kind == VALUE_GROUP:
         return b"a group"
     if kind == VALUE_WEEKDAY:
@@ -140,10 +140,10 @@ cdef const char* kind_name(uint32_t kind) noexcept nogil:
 
 cdef int count_steps(Work* work, size_t items) noexcept nogil:
     if items > SEQUENCE_ITEMS_MAX:
-        return work_fail(work, b"a sequence has more items than one evaluation may make")
+        return work_fail(work, b"a sequence exceeds the limit of items for one evaluation")
     if work.steps_left < items:
         work.steps_left = 0
-        return work_fail(work, b"the evaluation takes more steps than one document may take")
+        return work_fail(work, b"the evaluation exceeds the limit of steps for one document")
     work.steps_left -= items
     return OK
 
@@ -257,7 +257,7 @@ cdef int set_moment(Work* work, FieldValue* out, const Moment* moment) noexcept 
 
 
 cdef int no_such_year(Work* work) noexcept nogil:
-    return work_fail(work, b"the date lies outside the years 1 to 9999")
+    return work_fail(work, b"the date is outside the years 1 to 9999")
 
 
 cdef inline bint may_spell_time(const FieldValue* value) noexcept nogil:
@@ -502,7 +502,7 @@ cdef int value_text(Work* work, const FieldValue* value, const uint8_t** text, s
     elif value.kind == VALUE_WEEKDAY:
         made_size = snprintf(made, sizeof(made), b"%s", WEEKDAY_NAMES[value.integer])
     else:
-        return work_fail_kind(work, b"%s has no text", value)
+        return work_fail_kind(work, b"%s cannot be converted to a string", value)
     return take_text(work, made, <size_t>made_size, text, size)
 
 
@@ -549,7 +549,7 @@ cdef int walk_open(Work* work, const FieldValue* source, Walk* walk) noexcept no
         return walk_characters(work, source, walk)
     if is_nothing(source):
         return OK
-    return work_fail_kind(work, b"%s is no sequence", source)
+    return work_fail_kind(work, b"expected a sequence, got %s", source)
 
 
 cdef int walk_item(Work* work, const Walk* walk, size_t index, FieldValue* out) noexcept nogil:

@@ -301,7 +301,7 @@ cdef class ProgramReduce(RowReduce):
             out[0] = Value(evaluation.documents.data, evaluation.documents.size, 0)
             return OK
         if code == OK:
-            message = b"a reduce gives one result for a group"
+            message = b"a reduce must return one result for a group"
         out[0] = Value(<const uint8_t*>message, strlen(message), 0)
         return E_EXPRESSION
 

@@ -54,9 +54,9 @@ cdef class ReduceStore:
         mapped_clear(&self.state)
         for key, row in rows:
             if not 1 <= PyBytes_GET_SIZE(key) <= REDUCE_KEY_SIZE_MAX or PyBytes_GET_SIZE(row) > REDUCE_ROW_SIZE_MAX:
-                raise ValueError(f"a key has 1 to {REDUCE_KEY_SIZE_MAX} bytes, a row up to {REDUCE_ROW_SIZE_MAX}")
+                raise ValueError(f"a key must have 1 to {REDUCE_KEY_SIZE_MAX} bytes, a row up to {REDUCE_ROW_SIZE_MAX}")
             if self.state.mapped_count == REDUCE_ROWS_MAX:
-                raise ValueError(f"a document gives at most {REDUCE_ROWS_MAX} rows")
+                raise ValueError(f"a document can produce at most {REDUCE_ROWS_MAX} rows")
             output_append(&self.state.bytes, PyBytes_AS_STRING(key), <size_t>PyBytes_GET_SIZE(key))
             output_append(&self.state.bytes, PyBytes_AS_STRING(row), <size_t>PyBytes_GET_SIZE(row))
             self.writer.checked(mapped_push(&self.state, <size_t>PyBytes_GET_SIZE(key),

@@ -50,7 +50,7 @@ async def enable(request: Request) -> Response:
 
 
 async def disable(request: Request) -> Response:
-    """Disable an index. It still answers queries."""
+    """Disable an index. It still serves queries."""
     await request.open_database().indexes.set_disabled(request.required("name"), True)
     return Response(204)
 
@@ -74,5 +74,5 @@ async def set_priority(request: Request) -> Response:
 def index_names(body: dict[str, Any]) -> list[str]:
     names = body.get("IndexNames")
     if not isinstance(names, list) or not names or not all(isinstance(name, str) for name in names):
-        raise InvalidArgument("the body must hold 'IndexNames', a list of strings")
+        raise InvalidArgument("the body must contain 'IndexNames', a list of strings")
     return names

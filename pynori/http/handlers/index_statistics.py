@@ -47,7 +47,7 @@ def staleness(request: Request) -> Response:
 
 
 def progress(request: Request) -> Response:
-    """Return how far each index has come."""
+    """Return the progress of each index."""
     opened = request.open_database()
     return json_response({"Results": [statistics.progress(each, opened.database) for each in opened.indexes.all()]})
 

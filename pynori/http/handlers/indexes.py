@@ -33,7 +33,7 @@ async def deploy(request: Request, *, scripts_only: bool) -> Response:
     """Deploy all definitions of the body, or none when one is refused."""
     given = request.json_object().get("Indexes")
     if not isinstance(given, list) or not all(isinstance(each, dict) for each in given):
-        raise InvalidArgument("the body must hold 'Indexes', a list of definitions")
+        raise InvalidArgument("the body must contain 'Indexes', a list of definitions")
     request.note(indexes=[each.get("Name") for each in given])
     raft_index = await request.open_database().indexes.put(*given, scripts_only=scripts_only)
     return json_response(
@@ -56,7 +56,7 @@ def get(request: Request) -> Response:
 
 
 async def delete(request: Request) -> Response:
-    """Delete an index. The deletion of a missing index succeeds."""
+    """Delete an index. Deleting a missing index succeeds."""
     await request.open_database().indexes.delete(request.required("name"))
     return Response(204)
 
@@ -69,7 +69,7 @@ async def reset(request: Request) -> Response:
 
 
 def has_changed(request: Request) -> Response:
-    """Tell whether the deployment of a definition would change anything."""
+    """Report whether deploying a definition would change the index."""
     return json_response({"Changed": request.open_database().indexes.has_changed(request.json_object())})
 
 
@@ -81,14 +81,14 @@ def history(request: Request) -> Response:
 
 
 def rolling(request: Request) -> Response:
-    """Return how far the rolling deployments of one index, or of all, have come on each node."""
+    """Return the progress of the rolling deployment of one index, or of all, on each node."""
     found = request.open_database().record["RollingIndexes"]
     name = request.text("name").lower()
     return json_response({"RollingIndexes": {key: each for key, each in found.items() if name in ("", key.lower())}})
 
 
 async def terms(request: Request) -> Response:
-    """Return the terms of a field in order, as texts. The next page begins after the last term of this one."""
+    """Return the terms of a field in order, as strings. The next page begins after the last term of this one."""
     index = request.open_database().indexes.find(request.required("name"))
     field_name = request.required("field")
     limit = min(request.number("pagesize", INDEX_TERMS_ANSWER_MAX, 0, 2**31 - 1), INDEX_TERMS_ANSWER_MAX)

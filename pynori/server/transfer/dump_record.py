@@ -17,7 +17,7 @@ from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
 from pynori.errors import InvalidArgument
-from pynori.indexes.setting_names import SETTING_NAMES
+from pynori.indexes.settings import SETTING_NAMES
 from pynori.server.base.bodies import NAMED_OBJECTS, OBJECT, OBJECTS, FieldType, typed
 from pynori.server.databases import code_checks
 from pynori.server.databases.ongoing import CONNECTION_STRINGS, check_versions, find_task, named, put_task, task_type
