@@ -86,7 +86,7 @@ class InvalidJson(BadRequest):
 
 
 class InvalidQuery(BadRequest):
-    """The query does not parse, or its source cannot answer it.
+    """The query does not parse, or its source does not support it.
 
     line, column: the place in the query's text, from 1; 0: the whole query.
     """
@@ -114,7 +114,7 @@ class InvalidQuery(BadRequest):
 
 
 class QuerySyntaxError(InvalidQuery):
-    """The text is not RQL. Clients do not know this name, and raise their base exception."""
+    """The query is not valid RQL. Clients do not know this name, and raise their base exception."""
 
     wire_name = "Raven.Server.Documents.Queries.Parser.QueryParser+ParseException"
     code = "query_syntax"
@@ -249,7 +249,7 @@ class CounterMoved(ConcurrencyError):
 
 
 class PreconditionFailed(Conflict):
-    """A document is there, and `If-None-Match: *` says that there must be none."""
+    """The document exists, but `If-None-Match: *` requires a new one."""
 
     status = 412
     code = "precondition_failed"
@@ -268,7 +268,7 @@ class AlreadyExists(Conflict):
 
 
 class RaftConcurrency(Conflict):
-    """The cluster's state has changed since the caller read it. The caller should read it again, and repeat."""
+    """The cluster's state has changed since the caller read it. The caller should read it again, and retry."""
 
     wire_name = RAVEN + "Cluster.RachisConcurrencyException"
     code = "raft_concurrency"
@@ -356,7 +356,7 @@ class DatabaseLoadFailure(Unavailable):
 
 
 class DatabaseNotLoaded(DatabaseLoadFailure):
-    """The database is unloaded. Whoever can wait loads it, and asks again."""
+    """The database is unloaded. A caller that can wait loads it and retries."""
 
     code = "database_not_loaded"
 
@@ -366,7 +366,7 @@ class DatabaseNotLoaded(DatabaseLoadFailure):
 
 
 class DatabaseClosed(Unavailable):
-    """The database is closed: somebody deletes it, or the server stops."""
+    """The database is closed: it is being deleted, or the server is stopping."""
 
     wire_name = RAVEN + "Database.DatabaseLoadFailureException"
     code = "database_closed"
@@ -389,7 +389,7 @@ class DatabaseInUse(Unavailable):
 
 
 class NodesNotReachable(Unavailable):
-    """No node of a database answers a client. The message names each one with its reason."""
+    """No node of a database responds to the client. The message names each one with its reason."""
 
     code = "nodes_not_reachable"
 
@@ -409,7 +409,7 @@ class NodeIsPassive(Unavailable):
 
 
 class Overloaded(Unavailable):
-    """A queue is full. The caller should try again after a moment."""
+    """A queue is full. The caller should retry later."""
 
     code = "overloaded"
 
@@ -445,7 +445,7 @@ class BackupDoesNotExist(OperationFailed):
 
 
 class OperationCanceled(OperationFailed):
-    """Somebody has cancelled the operation."""
+    """The operation was cancelled."""
 
     wire_name = "System.OperationCanceledException"
     code = "operation_canceled"
@@ -501,7 +501,7 @@ class IndexInvalid(OperationFailed):
 
 
 class IndexNotDeleted(OperationFailed):
-    """An index is locked, and stays."""
+    """The index is locked and cannot be deleted."""
 
     wire_name = RAVEN + "Documents.Indexes.IndexDeletionException"
     code = "index_not_deleted"
@@ -523,7 +523,7 @@ class CompilationError(OperationFailed):
 
 
 class ExpressionFailed(OperationFailed):
-    """An expression has no value for a document: it divides by zero, or reads a text as a date that is none."""
+    """An expression has no value for a document: it divides by zero, or converts an invalid string to a date."""
 
     code = "expression_failed"
 
@@ -557,7 +557,7 @@ class SorterDoesNotExist(OperationFailed):
 
 
 class JavaScriptError(OperationFailed):
-    """A script failed, or went beyond a limit. line, column: the place in the script, from 1; 0: not known."""
+    """A script failed, or went beyond a limit. line, column: the position in the script, from 1; 0: not known."""
 
     wire_name = RAVEN + "Documents.Patching.JavaScriptException"
     code = "javascript"
@@ -618,7 +618,7 @@ class StorageFailed(PynoriError):
 
 
 class DiskFull(StorageFailed):
-    """The disk has no space for the write. Reads and deletions go on. Writes go on when there is space again."""
+    """The disk has no space for the write. Reads and deletions continue. Writes resume when there is space again."""
 
     status = 507
     wire_name = RAVEN + "DiskFullException"
@@ -643,7 +643,7 @@ class Corrupt(StorageFailed):
 
 
 class UnsafeFilesystem(StorageFailed):
-    """The files lie on a file system that may lose synced writes, or have a format that this version does not know."""
+    """The files are on a file system that may lose synced writes, or have a format that this version does not know."""
 
     code = "unsafe_filesystem"
 

@@ -116,8 +116,8 @@ def test_spellings_of_the_command_line(arguments: list[str], field: str, value: 
         (["--shutdown-grace=-1"], ["ShutdownGrace", "-1", "from 0 to 3600"]),
         (["--log-format=xml"], ["Logs.Format", "xml", "text, json"]),
         (["--node-id", "a\nb"], ["NodeId", "printable"]),
-        (["--data-dir"], ["--data-dir", "no value"]),
-        (["--data-dir", "--sample"], ["--data-dir", "no value"]),
+        (["--data-dir"], ["--data-dir", "needs a value"]),
+        (["--data-dir", "--sample"], ["--data-dir", "needs a value"]),
         (["--data-dri=x"], ["data-dri", "did you mean DataDir"]),
         (["--ServerUrl.Tpc=x"], ["ServerUrl.Tpc", "did you mean ServerUrl.Tcp"]),
         (["--Cluster.ElectionTimoutInMs=900"], ["ElectionTimoutInMs", "did you mean Cluster.ElectionTimeoutInMs"]),
@@ -142,7 +142,7 @@ def test_wrong_settings_are_one_line(arguments: list[str], words: list[str]) -> 
 
 def test_an_unsecured_server_passes_over_cipher_suites() -> None:
     """Only a secured one refuses the setting."""
-    assert "passed over" in load(["--Security.TlsCipherSuites=x"], {}, search=False).notes[0]
+    assert "is ignored" in load(["--Security.TlsCipherSuites=x"], {}, search=False).notes[0]
 
 
 def test_ravendb_settings_without_meaning_are_noted() -> None:
@@ -158,7 +158,7 @@ def test_ravendb_settings_without_meaning_are_noted() -> None:
         search=False,
     )
     assert loaded.settings == Settings()
-    assert len(loaded.notes) == 7 and all("passed over" in note for note in loaded.notes)
+    assert len(loaded.notes) == 7 and all("is ignored" in note for note in loaded.notes)
 
 
 def test_unknown_variables() -> None:
@@ -189,21 +189,21 @@ def test_files_nested_or_flat_json_or_toml(tmp_path: Path) -> None:
 @pytest.mark.parametrize(
     ("name", "content", "words"),
     [
-        ("a.json", "{", "cannot be understood"),
-        ("a.json", "[1]", "holds no object"),
+        ("a.json", "{", "must be JSON"),
+        ("a.json", "[1]", "must contain an object"),
         ("a.json", '{"ServerUrll": "x"}', "did you mean ServerUrl"),
-        ("a.json", '{"RunInMemory": "perhaps"}', r"RunInMemory: 'perhaps' \(from the file"),
-        ("a.toml", "x =", "cannot be understood"),
-        ("a.json", b"\xff\xfe", "cannot be understood"),
+        ("a.json", '{"RunInMemory": "perhaps"}', r"RunInMemory must be true or false, got 'perhaps' \(from the file"),
+        ("a.toml", "x =", "must be JSON"),
+        ("a.json", b"\xff\xfe", "must be JSON"),
     ],
 )
 def test_wrong_files(name: str, content: str | bytes, words: str, tmp_path: Path) -> None:
-    """A file that cannot be understood, or holds what is unknown, is named with the reason."""
+    """A file that must be JSON, or holds what is unknown, is named with the reason."""
     file = tmp_path / name
     file.write_bytes(content if isinstance(content, bytes) else content.encode())
     with pytest.raises(BadSetting, match=words):
         settings("--settings", str(file))
-    with pytest.raises(BadSetting, match="PYNORI_SETTINGS: not JSON"):
+    with pytest.raises(BadSetting, match="PYNORI_SETTINGS must be a path or a JSON object"):
         settings(env={"PYNORI_SETTINGS": "{"})
 
 
@@ -211,7 +211,7 @@ def test_wrong_files(name: str, content: str | bytes, words: str, tmp_path: Path
 def test_each_spelling_on_the_page_works(option: Option) -> None:
     """A setting is found under each of its names, on the command line, in the environment and in a settings file."""
     default = str(option.default)
-    text = default if option.default is not None else "7" if "number" in option.kind.allowed else "127.0.0.1:7"
+    text = default if option.default is not None else "7" if "integer" in option.kind.allowed else "127.0.0.1:7"
     text = "AB" * 20 if "thumbprints" in option.kind.allowed else text
     value = option.kind.parse(text)
     for spelling in option.spellings:

@@ -22,15 +22,11 @@ def read_settings_file(path: Path) -> dict[str, Any]:
         text = _decode(path.read_bytes())
         tree = tomllib.loads(text) if path.suffix.lower() == ".toml" else _parse_json(text)
     except OSError as error:
-        raise BadSetting(
-            f"settings: '{path}' cannot be read: {error.strerror}; allowed is the path of a file"
-        ) from None
+        raise BadSetting(f"settings: '{path}' cannot be read: {error.strerror}. Give the path of a file.") from None
     except (ValueError, RecursionError) as error:
-        raise BadSetting(
-            f"settings: '{path}' cannot be understood: {error}; allowed is JSON, or TOML in *.toml"
-        ) from None
+        raise BadSetting(f"settings: '{path}' must be JSON, or TOML if it is named *.toml: {error}") from None
     if not isinstance(tree, dict):
-        raise BadSetting(f"settings: '{path}' holds no object; allowed is an object of settings")
+        raise BadSetting(f"settings: '{path}' must contain an object of settings")
     return tree
 
 
@@ -40,7 +36,7 @@ def _decode(content: bytes) -> str:
         text = content.decode(encoding)
     except UnicodeDecodeError as error:
         line = content.count(b"\n", 0, error.start) + 1
-        raise ValueError(f"line {line} is not {encoding.upper()}, save the file as UTF-8") from None
+        raise ValueError(f"line {line} is not {encoding.upper()}. Save the file as UTF-8") from None
     return re.sub(r"\r\n?", "\n", text.lstrip(BYTE_ORDER_MARK))
 
 

@@ -109,13 +109,13 @@ def _integer(low: int, high: int) -> Kind:
             raise ValueError(text)
         return value
 
-    return Kind(f"a whole number from {low} to {high}", parse)
+    return Kind(f"an integer from {low} to {high}", parse)
 
 
 def _seconds_or_never() -> Kind:
     longest = 2**31 - 1  # 68 years
     seconds = _integer(1, longest)
-    allowed = f"{seconds.allowed}; 0 or -1: no limit"
+    allowed = f"0 or -1 for no limit, or {seconds.allowed}"
     return Kind(allowed, lambda text: longest if text in ("0", "-1") else seconds.parse(text))
 
 
@@ -138,7 +138,7 @@ def _one_of(*choices: str) -> Kind:
 def _some_of(*choices: str) -> Kind:
     one = _one_of(*choices)
     return Kind(
-        f"some of {', '.join(choices)}, with ';' between them",
+        f"any of {', '.join(choices)}, separated by semicolons",
         lambda text: ";".join(map(one.parse, text.replace(";", " ").replace(",", " ").split() or choices)),
     )
 
@@ -248,14 +248,14 @@ OPTIONS: tuple[Option, ...] = (
         "tcp_url",
         TCP_ADDRESS,
         ("tcp-url",),
-        "The TCP address that clients are told for subscriptions. This version does not listen there.",
+        "The TCP address that is advertised to clients for subscriptions. This version does not listen there.",
     ),
     Option(
         "PublicServerUrl",
         "public_url",
         SERVER_ADDRESS,
         ("public-url",),
-        "The address that clients and other nodes are told, when they do not reach the server at ServerUrl.",
+        "The address that is advertised to clients and other nodes, if they cannot reach the server at ServerUrl.",
     ),
     Option(
         "RpcAddress",
@@ -298,7 +298,7 @@ OPTIONS: tuple[Option, ...] = (
         "log_format",
         _one_of("text", "json"),
         ("log-format",),
-        "The form of the log lines on standard error. A line is a short text or a JSON object.",
+        "The format of the log lines on standard error: plain text, or one JSON object per line.",
     ),
     Option(
         "Logs.MinLevel",
@@ -374,7 +374,7 @@ OPTIONS: tuple[Option, ...] = (
         "disk_free_refuse_percent",
         _integer(0, 100),
         ("disk-free-refuse-percent",),
-        "The server refuses documents when a smaller share of the data disk is free. Reads and deletions go on.",
+        "The server refuses documents when a smaller share of the data disk is free. Reads and deletions continue.",
         "percent",
     ),
     Option(
@@ -398,7 +398,7 @@ OPTIONS: tuple[Option, ...] = (
         "features_availability",
         _one_of("Stable", "Experimental"),
         ("features",),
-        "Experimental opens the admin console, which test drivers use. The server must then listen on a loopback "
+        "Experimental enables the admin console, which test drivers use. The server must then listen on a loopback "
         "address.",
     ),
     Option(
@@ -406,8 +406,8 @@ OPTIONS: tuple[Option, ...] = (
         "election_timeout_ms",
         _integer(100, 60_000),
         ("election-timeout-ms",),
-        "How long the leader may be silent before another node stands for election. Nodes wait up to twice as long, "
-        "each for a different time. Set several times the delay between the nodes: 600 on one site, 3000 between "
+        "How long the leader may be silent before another node starts a leader election. Each node waits for a random "
+        "time of up to twice this. Use several times the latency between the nodes: 600 on one site, 3000 between "
         "regions.",
         "milliseconds",
     ),
@@ -416,8 +416,8 @@ OPTIONS: tuple[Option, ...] = (
         "probe_period_ms",
         _integer(50, 60_000),
         ("probe-period-ms",),
-        "How often each node probes another one. A node that answers nobody is suspected after this time, and counts "
-        "as failed some periods later.",
+        "How often each node probes another one. A node that does not respond is suspected after this time, and "
+        "counts as failed a few periods later.",
         "milliseconds",
     ),
     Option(
@@ -459,14 +459,14 @@ OPTIONS: tuple[Option, ...] = (
         "parent_process_id",
         _integer(1, 2**31 - 1),
         ("Embedded.ParentProcessId",),
-        "The server stops when the process with this number has ended.",
+        "The server stops when the process with this id has exited.",
     ),
     Option(
         "Databases.QueryTimeoutInSec",
         "query_timeout_seconds",
         _seconds_or_never(),
         ("query-timeout-seconds",),
-        "How long a query may work before its answer begins, and between two pieces of a long answer.",
+        "How long a query may run before its response begins, and between two chunks of a streamed response.",
         "seconds",
     ),
     Option(
@@ -474,7 +474,7 @@ OPTIONS: tuple[Option, ...] = (
         "compress_responses",
         SWITCH,
         ("compress-responses",),
-        "The server compresses long answers for clients that accept it. On a fast network, false saves processor time.",
+        "The server compresses large responses for clients that accept it. On a fast network, false saves CPU time.",
     ),
     Option(
         "Memory.BudgetInMb",
@@ -498,7 +498,7 @@ OPTIONS: tuple[Option, ...] = (
         "databases_loaded_max",
         _integer(1, limits.DATABASES_MAX),
         ("databases-loaded-max",),
-        "With more databases loaded, the server unloads those that were used longest ago. A database that is in use "
+        "With more databases loaded, the server unloads the least recently used ones. A database that is in use "
         "stays, and one that replicates does not count.",
     ),
     Option(
@@ -506,7 +506,7 @@ OPTIONS: tuple[Option, ...] = (
         "backup_root",
         FOLDER,
         ("backup-root",),
-        "The folder below which all local backups lie. A database admin may use the folder of the database's name.",
+        "The root folder of all local backups. A database admin may use the subfolder with the database's name.",
     ),
     Option(
         "Backup.AllowedDestinations",
@@ -520,7 +520,7 @@ OPTIONS: tuple[Option, ...] = (
         "backups_running_max",
         _integer(1, 1_024),
         ("concurrent-backups",),
-        "How many backups a node makes at once. The others wait.",
+        "How many backups a node runs at once. The others wait.",
     ),
     Option(
         "Limits.MaxConnections",
@@ -534,7 +534,7 @@ OPTIONS: tuple[Option, ...] = (
         "limit_requests",
         _limit(1),
         ("limit-requests",),
-        "How many requests of one database may be under way on this node.",
+        "How many requests of one database may be in progress on this node.",
     ),
     Option(
         "Limits.MaxQueryMemoryInMb",
@@ -549,7 +549,7 @@ OPTIONS: tuple[Option, ...] = (
         "limit_script_megabytes",
         MEGABYTES_LIMIT,
         ("limit-script-memory-mb",),
-        "The memory of one call of a database's script, where that is less than the fixed limits allow.",
+        "The memory that one call of a database's script may use. It can only lower the fixed limits.",
         "megabytes",
     ),
     Option(
@@ -557,7 +557,7 @@ OPTIONS: tuple[Option, ...] = (
         "limit_size_megabytes",
         MEGABYTES_LIMIT,
         ("limit-size-mb",),
-        "The size of data, journals and indexes from which one database refuses documents.",
+        "The storage quota of one database. It refuses documents when data, journals and indexes reach this size.",
         "megabytes",
     ),
     Option(
@@ -565,7 +565,7 @@ OPTIONS: tuple[Option, ...] = (
         "embedding_url",
         Kind("a URL, or HOST:PORT for the path /v1/embeddings", _embedding_url),
         ("embedding-url",),
-        "The service that turns texts into vectors. It gets the texts of every field that a query or an index embeds.",
+        "The service that turns text into vectors. It receives every string that a query or an index embeds.",
     ),
     Option("Embedding.Model", "embedding_model", TEXT, ("embedding-model",), "The embedding service's model."),
     Option(
@@ -593,7 +593,7 @@ OPTIONS: tuple[Option, ...] = (
     Option(
         "Security.Certificate.Password",
         "certificate_password",
-        Kind("any text", str),
+        Kind("any string", str),
         ("certificate-password",),
         "The password of the PFX or of the key. Other users can see a command line, so set it in the environment or "
         "the settings file.",
@@ -603,7 +603,7 @@ OPTIONS: tuple[Option, ...] = (
         "certificate_authority_path",
         FOLDER,
         ("certificate-authority",),
-        "A PEM file with the issuers that the server trusts when it calls other nodes, in place of the system's. It "
+        "A PEM file with the issuers that the server trusts when it calls other nodes, instead of the system's. It "
         "always trusts the issuers in its own certificate's file.",
     ),
     Option(
@@ -612,7 +612,7 @@ OPTIONS: tuple[Option, ...] = (
         _integer(0, 3_650),
         ("certificate-warning-days",),
         "The health check reports a problem when the server's certificate has less time left, and is in the last "
-        "quarter of its life.",
+        "quarter of its lifetime.",
         "days",
     ),
     Option(
@@ -628,12 +628,12 @@ OPTIONS: tuple[Option, ...] = (
         "master_key_program",
         Kind("a program", str),
         ("master-key-program",),
-        "A program that prints the master key when the server starts, in place of a file.",
+        "A program that prints the master key when the server starts, instead of a file.",
     ),
     Option(
         "Security.MasterKey.Exec.Arguments",
         "master_key_arguments",
-        Kind("any text", str),
+        Kind("any string", str),
         ("master-key-arguments",),
         "The arguments of that program, with quotes as in a shell.",
     ),
@@ -650,14 +650,14 @@ OPTIONS: tuple[Option, ...] = (
         "health_url",
         Kind("HOST:PORT, without TLS", _probe_address),
         ("health-url",),
-        "A second address, which answers /health/quick, /livez and /readyz to anybody. It is for balancers that have "
-        "no certificate.",
+        "A second address, which serves /health/quick, /livez and /readyz without authentication. It is for load "
+        "balancers that have no certificate.",
     ),
     Option(
         "Health.Details",
         "health_details",
         SWITCH,
         ("health-details",),
-        "Health.Url also answers /health and /metrics to anybody. They show the names and sizes of databases.",
+        "Health.Url also serves /health and /metrics to anybody. They show the names and sizes of databases.",
     ),
 )

@@ -18,27 +18,27 @@ from pynori.config.sources import SEARCHED_FILES, variable_of
 HEAD = """\
 # Settings
 
-This page is made from the tables of settings and limits (`python -m pynori.config > docs/settings.md`).
+This page is generated from the tables of settings and limits (`python -m pynori.config > docs/settings.md`).
 
-A setting has a value on the command line, in the environment, in the settings file, or by default. The first of these
-wins. `pynori options` prints the same list. Names ignore letter case.
+A setting takes its value from the first of these that has one: the command line, the environment, the settings file,
+the default. Names are case-insensitive. `pynori options` prints the same list.
 
 - **Command line**: `--NAME VALUE` or `--NAME=VALUE`. A switch alone, such as `--sample`, is true.
 - **Environment**: the variable of the setting. `RAVEN_` with RavenDB's name works too, such as `RAVEN_ServerUrl`.
 - **Settings file**: JSON or TOML, with names as keys. `{"ServerUrl": {"Tcp": "..."}}` is the same as
   `{"ServerUrl.Tcp": "..."}`. `--settings FILE` or `PYNORI_SETTINGS` names the file; `PYNORI_SETTINGS` may also hold
-  the JSON text itself. Where nothing names a file, the server takes the first of these that exists:
+  the JSON itself. If neither is given, the server uses the first of these that exists:
   %s.
   The file is UTF-8 or UTF-16. JSON may have comments and trailing commas.
 
-A wrong value or an unknown name ends the start with exit code 78 and one line that says what is allowed. Settings of
-RavenDB that Pynori does not have are noted in the log. Settings that ask for TLS are refused.
+With an invalid value or an unknown name, the server exits with code 78 and one line that says what is allowed. RavenDB
+settings that Pynori does not have are ignored and logged. Unknown settings for TLS and keys are refused instead.
 """
 
 LIMITS_HEAD = """\
 ## Limits
 
-Limits are fixed. An error about a limit carries its name and its value. Over HTTP it also says how to go on.
+Limits are fixed. An error about a limit gives its name and its value. Over HTTP it also says what to do.
 """
 
 
@@ -55,38 +55,40 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("ID_SIZE_BYTES_MAX", "the id of a document", "Use a shorter id."),
         Limit("DOCUMENT_SIZE_BYTES_MAX", "a document", "Split the document."),
         Limit("STRING_SIZE_BYTES_MAX", "a string in a document", "Split the string."),
-        Limit("JSON_DEPTH_MAX", "objects and arrays within each other", "Flatten the document."),
+        Limit("JSON_DEPTH_MAX", "nesting of objects and arrays", "Flatten the document."),
         Limit("OBJECT_PROPERTIES_MAX", "properties of one object", "Use an array, or several documents."),
-        Limit("PROPERTY_NAME_SIZE_BYTES_MAX", "the name of a property", "Keep the text in a value."),
+        Limit("PROPERTY_NAME_SIZE_BYTES_MAX", "the name of a property", "Keep the string in a value."),
         Limit("COLLECTION_NAME_SIZE_MAX", "bytes of a collection's name", "Use a shorter name."),
         Limit("OUTPUT_BYTES_MAX", "a load or a listing of an embedded database", "Read in pages, or as a stream."),
         Limit("BATCH_COMMANDS_MAX", "commands of one batch", "Send several batches, or a bulk insert."),
         Limit("BATCH_SIZE_BYTES_MAX", "documents of one batch", "Send several batches, or a bulk insert."),
-        Limit("MERGER_QUEUE_SIZE_BYTES_MAX", "writes of one database that wait", "Repeat the write after a moment."),
-        Limit("MERGER_WAIT_MS_MAX", "the wait of the oldest write", "Repeat the write after a moment."),
-        Limit("HILO_TRIES_MAX", "tries to take a range of ids", "Repeat the request."),
-        Limit("UPDATE_TRIES_MAX", "tries of `update` in Python", "Have fewer threads update the same document."),
-        Limit("IDENTITY_COUNT_MAX", "identities of one request", "Ask several times."),
+        Limit("MERGER_QUEUE_SIZE_BYTES_MAX", "writes of one database that wait", "Retry the write later."),
+        Limit("MERGER_WAIT_MS_MAX", "the wait of the oldest write", "Retry the write later."),
+        Limit("HILO_TRIES_MAX", "attempts to take a range of ids", "Retry the request."),
+        Limit("UPDATE_TRIES_MAX", "attempts of `update` in Python", "Have fewer threads update the same document."),
+        Limit("IDENTITY_COUNT_MAX", "identities of one request", "Send several requests."),
         Limit("IDENTITY_NAME_SIZE_BYTES_MAX", "the name of an identity", "Use a shorter name."),
-        Limit("IDENTITY_TRIES_MAX", "tries to find a free number for an id", "Repeat the request."),
+        Limit("IDENTITY_TRIES_MAX", "attempts to find a free number for an id", "Retry the request."),
     ),
     "HTTP": (
         Limit("REQUEST_LINE_SIZE_BYTES_MAX", "the path of a request, and a header field", "Send the query as a body."),
         Limit("REQUEST_HEAD_SIZE_BYTES_MAX", "all header fields", "Send fewer cookies and fields."),
         Limit("REQUEST_HEADERS_MAX", "the number of header fields", "Send fewer fields."),
         Limit("REQUEST_BODY_SIZE_BYTES_MAX", "a body that is not streamed", "Send a bulk insert, or several requests."),
-        Limit("BODY_VALUES_MAX", "JSON values of such a body, beside its documents", "Send several requests."),
+        Limit("BODY_VALUES_MAX", "JSON values of such a body, apart from its documents", "Send several requests."),
         Limit("UNREAD_BODY_SIZE_BYTES_MAX", "a body that its route does not use", "Check the method and the path."),
-        Limit("BUDGET_WAIT_MS_MAX", "the wait of a large request for memory", "Repeat the request after a moment."),
+        Limit("BUDGET_WAIT_MS_MAX", "the wait of a large request for memory", "Retry the request later."),
         Limit("ZSTD_WINDOW_BITS_MAX", "bits of the window of a zstd body", "Compress at level 19 or below."),
         Limit("ZSTD_FRAMES_MAX", "zstd frames of a body that is not streamed", "Compress the body in one piece."),
         Limit("CHANGES_CONNECTIONS_MAX", "clients that watch one database", "Share one store within a program."),
         Limit("CHANGES_TOPICS_MAX", "the watches of one such client", "Watch a prefix or a collection."),
         Limit("HEADER_TIMEOUT_MS", "the time for the head of a request", "Look for a slow client or network."),
         Limit("BODY_RATE_BYTES_PER_SECOND_MIN", "the slowest body", "Look for a slow client or network."),
-        Limit("IDLE_TIMEOUT_MS", "the silence of a connection", "Connect again; clients do so by themselves."),
+        Limit("IDLE_TIMEOUT_MS", "an idle connection", "Connect again; clients do so by themselves."),
         Limit("CONNECTIONS_MAX", "open connections", "Let clients share connections."),
-        Limit("HANDSHAKES_MAX", "TLS handshakes under way; the oldest is cut", "Let clients keep their connections."),
+        Limit(
+            "HANDSHAKES_MAX", "TLS handshakes in progress; the oldest is closed", "Let clients keep their connections."
+        ),
         Limit("HANDSHAKE_TIMEOUT_MS", "the time for a TLS handshake", "Look for a slow client or network."),
         Limit("HANDSHAKE_SIZE_BYTES_MAX", "what a client sends in a TLS handshake", "Send a shorter chain."),
         Limit("CERTIFICATE_FILE_SIZE_BYTES_MAX", "a file of certificates or keys", "Check the path."),
@@ -107,16 +109,16 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     ),
     "Queries": (
         Limit("RQL_SIZE_BYTES_MAX", "the text of a query", "Move values into parameters."),
-        Limit("RQL_DEPTH_MAX", "conditions within each other", "Write `in` for many `or`."),
+        Limit("RQL_DEPTH_MAX", "nesting of conditions", "Write `in` for many `or`."),
         Limit("RQL_IN_TERMS_MAX", "values of one `in (...)`", "Pass the values as one parameter."),
-        Limit("QUERY_WAIT_MS_MAX", "the wait for an index", "Ask again."),
+        Limit("QUERY_WAIT_MS_MAX", "the wait for an index", "Retry the query."),
         Limit("QUERY_INCLUDED_DOCUMENTS_MAX", "included documents", "Ask for smaller pages."),
         Limit("QUERY_SORT_VALUES_MAX", "values for a sorter of your own", "Index the key by which you order."),
-        Limit("QUERY_TEXT_PART_SIZE_BYTES_MAX", "a beginning, end or pattern of texts", "Compare it in a `filter`."),
-        Limit("QUERY_DISTINCT_MAX", "different results", "Narrow the query."),
-        Limit("QUERY_FACETS_MAX", "facets", "Ask several queries."),
+        Limit("QUERY_TEXT_PART_SIZE_BYTES_MAX", "a prefix, suffix or pattern of strings", "Compare it in a `filter`."),
+        Limit("QUERY_DISTINCT_MAX", "distinct results", "Narrow the query."),
+        Limit("QUERY_FACETS_MAX", "facets", "Run several queries."),
         Limit("QUERY_FACET_VALUES_MAX", "terms of one facet", "Set a page size in the facet's options."),
-        Limit("QUERY_SUGGEST_WORDS_MAX", "words that ask for suggestions", "Ask several queries."),
+        Limit("QUERY_SUGGEST_WORDS_MAX", "words that ask for suggestions", "Run several queries."),
         Limit("QUERY_SUGGEST_TERMS_MAX", "suggestions in one result", "Ask for a higher accuracy."),
         Limit("QUERY_HIGHLIGHT_FRAGMENTS_MAX", "fragments of a highlighted field", "Ask for fewer fragments."),
         Limit("VECTOR_DIMENSIONS_MAX", "dimensions of a vector", "Use a model with shorter vectors."),
@@ -126,7 +128,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("SEARCH_MATCHES_MAX", "entries that all patterns find together", "Use fewer or narrower patterns."),
         Limit("SEARCH_DEPTH_MAX", "parentheses of one search", "Write the search with fewer parentheses."),
         Limit("WKT_SIZE_MAX", "characters of a shape", "Simplify the shape."),
-        Limit("WKT_DEPTH_MAX", "collections of shapes within each other", "Put the shapes into one collection."),
+        Limit("WKT_DEPTH_MAX", "nesting of shape collections", "Put the shapes into one collection."),
         Limit("SHAPE_POINTS_MAX", "points of a shape", "Simplify the shape."),
     ),
     "Indexes": (
@@ -141,29 +143,29 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("ANALYZER_DEFINITION_SIZE_MAX", "the definition of an analyzer", "Use fewer stop words."),
         Limit("ANALYZER_FILTERS_MAX", "filters of one analyzer", "Leave filters out."),
         Limit("STOP_WORDS_MAX", "stop words of one filter", "Use several filters."),
-        Limit("GRAM_SIZE_MAX", "characters of one gram", "Use shorter grams."),
+        Limit("GRAM_SIZE_MAX", "characters of one n-gram", "Use shorter n-grams."),
     ),
     "Revisions": (
-        Limit("INCLUDED_REVISIONS_SIZE_BYTES_MAX", "revisions that one answer includes", "Ask for fewer documents."),
-        Limit("REVERT_WARNINGS_MAX", "documents that a revert names as left alone", "Revert one collection at a time."),
+        Limit("INCLUDED_REVISIONS_SIZE_BYTES_MAX", "revisions that one response includes", "Ask for fewer documents."),
+        Limit("REVERT_WARNINGS_MAX", "documents that a revert lists as skipped", "Revert one collection at a time."),
     ),
     "Attachments and counters": (
         Limit("NAME_SIZE_BYTES_MAX", "a name or a content type", "Choose a shorter one."),
         Limit("ATTACHMENT_SIZE_BYTES_MAX", "one attachment", "Split the file."),
-        Limit("INCLUDED_COUNTERS_MAX", "counters that one answer includes", "Ask for fewer documents or counters."),
+        Limit("INCLUDED_COUNTERS_MAX", "counters that one response includes", "Ask for fewer documents or counters."),
     ),
     "Patches and scripts": (
-        Limit("PREPARE_REQUESTS_WAITING_MAX", "patches that wait", "Repeat the patch after a moment."),
-        Limit("PREPARE_TRIES_MAX", "tries of one patch", "Have fewer clients write the same document."),
+        Limit("PREPARE_REQUESTS_WAITING_MAX", "patches that wait", "Retry the patch later."),
+        Limit("PREPARE_TRIES_MAX", "attempts of one patch", "Have fewer clients write the same document."),
         Limit("JSON_PATCH_OPERATIONS_MAX", "operations of one JSON patch", "Send several patches."),
         Limit("JSON_PATCH_COPIED_SIZE_BYTES_MAX", "all that one JSON patch copies", "Send several patches."),
         Limit("SCRIPT_SIZE_BYTES_MAX", "a script", "Pass data as arguments."),
-        Limit("SCRIPT_TIME_MS_MAX", "processor time of a call; again for each MB of input", "Do less in one call."),
-        Limit("SCRIPT_MEMORY_SIZE_BYTES_MAX", "memory of a call; half again for each MB", "Do less in one call."),
+        Limit("SCRIPT_TIME_MS_MAX", "CPU time of a call; as much again per MB of input", "Do less in one call."),
+        Limit("SCRIPT_MEMORY_SIZE_BYTES_MAX", "memory of a call; half as much again per MB", "Do less in one call."),
         Limit("SCRIPT_GROWN_MEMORY_SIZE_BYTES_MAX", "memory of a call with large documents", "Use a JSON patch."),
         Limit("SCRIPT_WRITES_MAX", "documents that one call writes", "Patch by a query."),
         Limit("SCRIPT_INCLUDES_MAX", "documents and values that one call includes", "Load them separately."),
-        Limit("SCRIPT_OUTPUT_SIZE_MAX", "characters of `output()` in one call", "Put out less."),
+        Limit("SCRIPT_OUTPUT_SIZE_MAX", "characters of `output()` in one call", "Print less."),
         Limit("SCRIPT_LOADS_MAX", "documents that one call loads", "Load fewer documents."),
         Limit("SCRIPT_LOADS_SIZE_BYTES_MAX", "the size of those documents", "Load fewer documents."),
         Limit("SCRIPT_LOAD_ROUNDS_MAX", "compare-exchange values in a chain, in a C# map", "Shorten the chain."),
@@ -180,10 +182,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("DATABASES_MAX", "databases of one cluster", "Start another cluster."),
         Limit("DATABASE_NAME_SIZE_MAX", "characters of a database's name", "Use a shorter name."),
         Limit("REPLICATION_LINKS_MAX", "links that lead to one database", "Have fewer databases replicate to it."),
-        Limit("REPLICAS_WAIT_MS_MAX", "the wait of a save for other nodes", "Ask whether they have the document."),
-        Limit("STATE_COMMANDS_WAITING_MAX", "changes that wait for the cluster", "Repeat the change after a moment."),
+        Limit("REPLICAS_WAIT_MS_MAX", "the wait of a save for other nodes", "Check whether they have the document."),
+        Limit("STATE_COMMANDS_WAITING_MAX", "changes that wait for the cluster", "Retry the change later."),
         Limit("STATE_COMMAND_SIZE_BYTES_MAX", "one change of the cluster's state", "Send smaller changes."),
-        Limit("READ_BARRIERS_MAX", "reads that wait for the leader", "Repeat the read after a moment."),
+        Limit("READ_BARRIERS_MAX", "reads that wait for the leader", "Retry the read later."),
         Limit("REQUEST_ID_SIZE_BYTES_MAX", "the id of a repeatable request", "Use a shorter id."),
         Limit("COMPARE_EXCHANGE_KEY_SIZE_BYTES_MAX", "the key of a compare-exchange value", "Use a shorter key."),
         Limit("COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX", "a compare-exchange value", "Keep the data in a document."),
@@ -197,10 +199,10 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("DUMP_OPTIONS_SIZE_BYTES_MAX", "the options of a dump's import", "Shorten the transform script."),
         Limit("DUMP_WAITING_SIZE_BYTES_MAX", "record and index definitions of a dump", "Import them separately."),
         Limit("DUMP_LEFT_OUT_LISTED_MAX", "items of one kind that a dump's result names", "The counts are complete."),
-        Limit("IMPORTS_RUNNING_MAX", "imports over HTTP at a time", "Repeat the request when one has ended."),
+        Limit("IMPORTS_RUNNING_MAX", "imports over HTTP at a time", "Retry the request when one has ended."),
         Limit("IMPORT_SEGMENT_ROWS", "refused lines of one request to `/import/extensions`", "Use `pynori import`."),
         Limit("IMPORT_REFUSED_MAX", "rows that the server refuses", "Read the reasons in the file of rejected rows."),
-        Limit("CLIENT_RESPONSE_SIZE_BYTES_MAX", "an answer that is held in memory", "Ask for less."),
+        Limit("CLIENT_RESPONSE_SIZE_BYTES_MAX", "a response that is held in memory", "Ask for less."),
     ),
     "Python": (
         Limit("SESSION_REQUESTS_MAX", "requests of one session", "Use `get_many`, `include` or `requests_max`."),
@@ -222,7 +224,7 @@ def page() -> str:
         lines += ["- Settings file: " + ", ".join(f"`{spelling}`" for spelling in option.spellings), ""]
     lines.append(LIMITS_HEAD)
     for title, rows in LIMITS.items():
-        lines += [f"### {title}", "", "| limit | of | value | beyond it |", "| --- | --- | --- | --- |"]
+        lines += [f"### {title}", "", "| limit | applies to | value | what to do |", "| --- | --- | --- | --- |"]
         lines += [f"| `{row.name}` | {row.bounds} | {value_of(row.name)} | {row.beyond} |" for row in rows]
         lines.append("")
     return "\n".join(lines).rstrip("\n")
@@ -244,7 +246,7 @@ def value_of(name: str) -> str:
     """The value of a limit with its unit, which the name tells."""
     value = int(getattr(limits, name))
     if "_BYTES" in name:
-        size = f"{value // limits.MIB} MB" if value >= limits.MIB else f"{value // limits.KIB} KB"
+        size = f"{value // limits.MIB:,} MB" if value >= limits.MIB else f"{value // limits.KIB} KB"
         return (f"{value:,} bytes" if value % limits.KIB else size) + (" a second" if "_PER_SECOND" in name else "")
     if "_MS" in name:
         return f"{value // 60_000} minutes" if value > 60_000 else f"{value / 1_000:g} s"

@@ -132,7 +132,7 @@ def _parse(option: Option, given: _Given) -> Any:
         return option.kind.parse(given.value)
     except ValueError:
         raise BadSetting(
-            f"{option.name}: '{given.value}' (from {given.source}) is not allowed; allowed is {option.kind.allowed}"
+            f"{option.name} must be {option.kind.allowed}, got '{given.value}' (from {given.source})"
         ) from None
 
 
@@ -151,7 +151,7 @@ def _option_of(given: _Given, notes: list[str]) -> Option | None:
     is_in_section = "." in lowered and lowered.split(".")[0] in RAVENDB_SECTIONS
     is_misspelled = is_in_section and _did_you_mean(given.key, MISSPELLED)
     if not is_misspelled and (given.lenient or is_in_section or lowered in RAVENDB_SETTINGS):
-        notes.append(f"{given.key} (from {given.source}) has no meaning here and is passed over")
+        notes.append(f"{given.key} (from {given.source}) is not supported and is ignored")
         return None
     raise BadSetting(
         f"{given.key} (from {given.source}) is not a setting{_did_you_mean(given.key)}; see: pynori options"
@@ -174,8 +174,8 @@ def _check(settings: Settings, origins: Mapping[str, str]) -> None:
             continue
         if not is_loopback(Address.parse(url, scheme).host) and settings.unsecured_access == "Local":
             raise BadSetting(
-                f"{name}: '{url}' (from {origin}) would serve other machines without TLS; allowed is a loopback "
-                "address, Security.Certificate.Path, or Security.UnsecuredAccessAllowed=PrivateNetwork"
+                f"{name}: '{url}' (from {origin}) would serve other machines without TLS. Use a loopback "
+                "address, or set Security.Certificate.Path or Security.UnsecuredAccessAllowed=PrivateNetwork."
             )
 
 
@@ -198,7 +198,7 @@ def _check_tls(settings: Settings, origins: Mapping[str, str]) -> None:
             raise BadSetting(f"{option.name} (from {origin}) needs Security.Certificate.Path")
         if option.kind is SERVER_ADDRESS and value and Address.parse(value).is_secure != settings.secured:
             if settings.secured:
-                cause = f"has no TLS, but Security.Certificate.Path is set; allowed is {Address.parse(value).secure()}"
+                cause = f"has no TLS, but Security.Certificate.Path is set. Use {Address.parse(value).secure()}"
             else:
                 cause = "needs Security.Certificate.Path; for a certificate to try it with, see: pynori certificate"
             raise BadSetting(f"{option.name}: '{value}' (from {origin}) {cause}")
@@ -215,7 +215,7 @@ def _from_command_line(arguments: Sequence[str]) -> Iterator[_Given]:
         position += 1
         if not word.startswith("-") or len(word) < 2:
             raise BadSetting(
-                f"'{word}' (from the command line) is not a setting; allowed is --NAME=VALUE; see: pynori options"
+                f"'{word}' (from the command line) is not a setting of the form --NAME=VALUE; see: pynori options"
             )
         key, equals, value = word.lstrip("-").partition("=")
         if not equals:
@@ -228,7 +228,7 @@ def _from_command_line(arguments: Sequence[str]) -> Iterator[_Given]:
                     value = ""
                 else:
                     allowed = option.kind.allowed if option is not None else "the path of a file"
-                    raise BadSetting(f"{word} (from the command line) has no value; allowed is {allowed}")
+                    raise BadSetting(f"{word} (from the command line) needs a value: {allowed}")
             else:
                 value = follows
                 position += 1
@@ -258,9 +258,7 @@ def _from_settings_variable(environment: Mapping[str, str]) -> Iterator[_Given]:
         try:
             content = msgspec.json.decode(text)
         except msgspec.DecodeError as error:
-            raise BadSetting(
-                f"PYNORI_SETTINGS: not JSON ({error}); allowed is an object of settings, or a path"
-            ) from None
+            raise BadSetting(f"PYNORI_SETTINGS must be a path or a JSON object of settings: {error}") from None
         yield from _flattened(content, source, "")
 
 

@@ -103,7 +103,7 @@ class Metrics(Collector):
         requests = CounterMetricFamily("kv_requests", "Requests by operation.", labels=["operation"])
         durations = HistogramMetricFamily(
             "kv_request_duration_ms",
-            "Time from a request's first byte to its answer, in milliseconds, by operation and outcome.",
+            "Latency from a request's first byte to its response, in milliseconds, by operation and outcome.",
             labels=["operation", "outcome"],
         )
         for name, counters in sorted(self._requests.items()):
@@ -126,7 +126,7 @@ class Metrics(Collector):
         yield GaugeMetricFamily("pynori_uptime_seconds", "Time since the start.", value=self.uptime_ms() / 1_000.0)
         usage = resource.getrusage(resource.RUSAGE_SELF)
         yield CounterMetricFamily(
-            "process_cpu_seconds", "Processor time used, of user and system.", value=usage.ru_utime + usage.ru_stime
+            "process_cpu_seconds", "User and system CPU time used.", value=usage.ru_utime + usage.ru_stime
         )
         resident = resident_size_bytes()
         if resident is not None:

@@ -51,7 +51,7 @@ def test_what_a_text_leaves_out() -> None:
     assert with_scheme("node:1") == "http://node:1" and with_scheme("tcp://node") == "tcp://node"
     assert Address.parse("http://node", port=8080).port == 8080
     assert Address.parse("tcp://node", "tcp").port == PORTS["tcp"] == 0
-    with pytest.raises(ValueError, match="more than an address"):
+    with pytest.raises(ValueError, match="and nothing more"):
         Address.parse("http://node:1/studio", exact=True)
 
 

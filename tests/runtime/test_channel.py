@@ -129,7 +129,7 @@ def test_refusals_say_why() -> None:
             for target, operation, reason in (
                 (url, "other", "no operation 'other'"),
                 (url, "test", "node Z is not of this cluster"),
-                (silent.replace("http", "ftp"), "test", "no address of a node"),
+                (silent.replace("http", "ftp"), "test", "not the address of a node"),
                 (url.replace("http", "https"), "test", "does not speak TLS"),
                 (silent, "test", "cannot be reached"),
             ):
@@ -210,7 +210,7 @@ def test_silence_ends_a_channel(monkeypatch: pytest.MonkeyPatch) -> None:
             await asyncio.sleep(0.6)
             assert ours.channel.is_open and theirs.channel.is_open
             monkeypatch.setattr(theirs.channel, "send", lambda *_: None)
-            assert "nothing was heard" in await asyncio.wait_for(ours.ended, 5)
+            assert "nothing was received" in await asyncio.wait_for(ours.ended, 5)
 
     run(main)
 
@@ -250,7 +250,7 @@ def test_a_frame_that_cannot_be_taken_ends_the_channel(failure: Exception) -> No
 
             callee.channel._receive = refuse
             caller.channel.send(7, b"nonsense")
-            assert await callee.ended == "a frame of kind 7 that cannot be taken: no"
+            assert await callee.ended == "a frame of kind 7 that cannot be processed: no"
             await caller.ended
 
     run(main)

@@ -115,12 +115,12 @@ def test_dialling_ends_after_its_time(bound: tuple[socket.socket, Address]) -> N
         each.connect_ex(("127.0.0.1", address.port))
 
     async def main() -> None:
-        with pytest.raises(ConnectionError, match=f"{address} did not answer within 0.2 s"):
+        with pytest.raises(ConnectionError, match=f"{address} did not respond within 0.2 s"):
             await dial(address, Hearer, 200)
 
     try:
         run(main)
-        with pytest.raises(ConnectionError, match=f"{address} did not answer within 0.2 s"):
+        with pytest.raises(ConnectionError, match=f"{address} did not respond within 0.2 s"):
             dial_blocking(address, 200)
     finally:
         for each in waiting:

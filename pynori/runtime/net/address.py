@@ -42,7 +42,7 @@ class Address:
         if not host or parts.scheme not in (scheme, SECURE.get(scheme)):
             raise ValueError(f"'{text}' is not an address of the form {scheme}://HOST:PORT")
         if exact and (parts.path not in ("", "/") or parts.query or parts.username):
-            raise ValueError(f"'{text}' is more than an address of the form {scheme}://HOST:PORT")
+            raise ValueError(f"the address must have the form {scheme}://HOST:PORT and nothing more, got '{text}'")
         if written_port is None:
             written_port = PORTS[parts.scheme] if port is None else port
         return cls(parts.scheme, host, written_port)
@@ -73,9 +73,11 @@ def parse_database_address(text: str) -> tuple[Address, str]:
     address, parts = Address.parse(text), urlsplit(text)
     name = parts.path.strip("/").removeprefix("databases/")
     if parts.username is not None:
-        raise ValueError(f"the address of {address} holds a user, but servers know their clients by certificates")
+        raise ValueError(
+            f"the address of {address} must not contain a user name, since clients authenticate with certificates"
+        )
     if "/" in name or parts.query or parts.fragment:
-        raise ValueError(f"'{text}' is more than an address of the form http://HOST:PORT/DATABASE")
+        raise ValueError(f"the address must have the form http://HOST:PORT/DATABASE and nothing more, got '{text}'")
     return address, unquote(name)
 
 

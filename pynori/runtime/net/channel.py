@@ -145,7 +145,7 @@ class Channel(asyncio.Protocol):
             try:
                 self._receive(kind, _unpacked(payload) if flags & COMPRESSED else payload)
             except (PynoriError, ValueError, msgspec.MsgspecError) as error:
-                self.close(f"a frame of kind {kind} that cannot be taken: {error}")
+                self.close(f"a frame of kind {kind} that cannot be processed: {error}")
                 return
         del held[:position]
 
@@ -175,7 +175,7 @@ class Channel(asyncio.Protocol):
         now = self._loop.time()
         silence_s = limits.CHANNEL_SILENCE_MS / 1_000
         if now - self._heard_at > silence_s:
-            self._reason = self._reason or f"nothing was heard for {silence_s:g} s"
+            self._reason = self._reason or f"nothing was received for {silence_s:g} s"
             if self._transport is not None:
                 self._transport.abort()
             return
@@ -223,7 +223,7 @@ class _Opening(asyncio.Protocol):
         except httptools.HttpParserUpgrade as upgrade:
             self._switch(data[upgrade.args[0] :])
         except httptools.HttpParserError as error:
-            self._refuse(f"an answer that is not HTTP: {error}")
+            self._refuse(f"a response that is not HTTP: {error}")
 
     def on_body(self, data: bytes) -> None:
         self._body += data[: limits.CHANNEL_REFUSAL_SIZE_BYTES_MAX - len(self._body)]
@@ -254,7 +254,7 @@ class _Opening(asyncio.Protocol):
             self._transport.close()
 
     def connection_lost(self, failure: Exception | None) -> None:
-        self._refuse(str(failure) if failure else "closed before an answer")
+        self._refuse(str(failure) if failure else "closed before a response")
 
 
 async def connect(
@@ -269,7 +269,7 @@ async def connect(
     try:
         address = Address.parse(url) if tls is None else Address.parse(url).secure()
     except ValueError:
-        raise ChannelClosed(f"'{url}' is no address of a node") from None
+        raise ChannelClosed(f"'{url}' is not the address of a node") from None
     # json.dumps writes ASCII, which a header field may hold.
     request = (
         f"GET {PATH} HTTP/1.1\r\nHost: {address.host_and_port}\r\nConnection: Upgrade\r\nUpgrade: {UPGRADE}\r\n"
@@ -287,7 +287,7 @@ async def connect(
             return await opening.opened
     except TimeoutError:
         transport.abort()
-        raise ChannelClosed(f"{address} did not answer within {limits.CHANNEL_OPEN_MS / 1_000:g} s") from None
+        raise ChannelClosed(f"{address} did not respond within {limits.CHANNEL_OPEN_MS / 1_000:g} s") from None
     except BaseException:
         transport.abort()
         raise

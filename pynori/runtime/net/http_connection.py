@@ -88,7 +88,7 @@ class Connection:
         answer.status, answer.has_ended = 0, False
         while not answer.status:
             if head_bytes > REQUEST_HEAD_SIZE_BYTES_MAX:
-                raise ConnectionError("the head of the answer has no end")
+                raise ConnectionError("the response headers are too long")
             size = self._receive()
             if not size:
                 raise (ConnectionError if head_bytes else ConnectionResetError)("the connection was closed")
@@ -106,7 +106,7 @@ class Connection:
                 yield piece
             elif not self._receive():
                 if "content-length" in answer.fields or "transfer-encoding" in answer.fields:
-                    raise ConnectionError("the answer has broken off")
+                    raise ConnectionError("the response is incomplete")
                 break
         self.is_reusable = answer.has_ended and answer.keeps_alive
         if not self.is_reusable:
@@ -131,5 +131,5 @@ class Connection:
         try:
             self._answer.parser.feed_data(data)
         except (httptools.HttpParserError, httptools.HttpParserUpgrade) as error:
-            raise ConnectionError(f"the answer is not HTTP: {data[:40]!r}") from error
+            raise ConnectionError(f"the response is not HTTP: {data[:40]!r}") from error
         return len(data)

@@ -238,9 +238,9 @@ def _not_reached(address: Address, error: OSError, timeout_ms: int) -> Connectio
     if isinstance(error, ssl.SSLError):
         if getattr(error, "reason", None) in _NOT_TLS:
             return HandshakeFailed(f"{address} does not speak TLS; an unsecured server's address begins with http")
-        return HandshakeFailed(f"the TLS handshake with {address} has failed: {error}")
+        return HandshakeFailed(f"the TLS handshake with {address} failed: {error}")
     if isinstance(error, TimeoutError):
-        return ConnectionError(f"{address} did not answer within {timeout_ms / 1_000:g} s")
+        return ConnectionError(f"{address} did not respond within {timeout_ms / 1_000:g} s")
     return ConnectionError(f"{address} cannot be reached: {error.strerror or error}")
 
 

@@ -60,7 +60,7 @@ class Handshakes:
     def add(self, connection: TlsTransport) -> None:
         # The oldest makes room, so that silent connections cannot keep clients out.
         if len(self._waiting) >= limits.HANDSHAKES_MAX:
-            self._cut(next(iter(self._waiting)), "HANDSHAKES_MAX others are under way")
+            self._cut(next(iter(self._waiting)), "HANDSHAKES_MAX others are in progress")
         self._waiting[connection] = asyncio.get_running_loop().call_later(
             limits.HANDSHAKE_TIMEOUT_MS / 1_000, self._cut, connection, "it took longer than HANDSHAKE_TIMEOUT_MS"
         )

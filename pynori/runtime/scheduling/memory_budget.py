@@ -56,7 +56,7 @@ class Budget:
         waited = f" for longer than BUDGET_WAIT_MS_MAX ({self.wait_ms})" if has_waited else ""
         return Overloaded(
             f"large {self._what} have filled their part of Memory.BudgetInMb ({self.size_bytes // MIB} MB, half of it "
-            f"for one database){waited}. Repeat the request after a moment."
+            f"for one database){waited}. Retry the request later."
         )
 
 

@@ -48,7 +48,7 @@ class Account:
         way_on = "or ask an operator to raise the limit."
         if self.held_bytes + size_bytes > self.size_bytes_max:
             raise LimitExceeded(f"the query needs more memory than {limit}. Narrow it, take a smaller page, {way_on}")
-        raise Overloaded(f"the running queries of this database hold {limit}. Repeat the query later, {way_on}")
+        raise Overloaded(f"the running queries of this database hold {limit}. Retry the query later, {way_on}")
 
     def close(self) -> None:
         self._memory.accounts.discard(self)
