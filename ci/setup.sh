@@ -43,6 +43,7 @@ is_built() {
 }
 
 # Installs the requirements of the build and of these extras. `pip install '.[extra]'` would compile the engine again.
+# shellcheck disable=SC2120
 install_requirements() {
     "$venv/bin/python" - "$root/pyproject.toml" "$@" >"$venv/requirements.txt" <<'EOF'
 import sys, tomllib

@@ -24,8 +24,6 @@ jobs:
       PYNORI_CHROMIUM: google-chrome # the runner has it
     steps:
       - uses: actions/checkout@v4
-        with:
-          fetch-depth: 0 # some tests read the sources of earlier releases
       - uses: actions/setup-python@v5
         with:
           python-version: ${{ matrix.python }}

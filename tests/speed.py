@@ -1,0 +1,77 @@
+"""The pytest plugin behind `--fast`, which leaves out what tests/slow.txt lists, and `--record-slow`, which writes it.
+
+A test function is slow when all its cases together take long. A whole file is slow when one of its fixtures is, since
+the next test of the file would pay for that fixture instead.
+"""
+
+from collections import Counter
+from pathlib import Path
+
+import pytest
+
+LIST = Path(__file__).with_name("slow.txt")
+HEAD = "# What `ci/test --fast` leaves out. `ci/test --record-slow` writes this file."
+FAST_SECONDS = 150  # of all tests that stay, summed over the processes of a parallel run
+FIXTURE_SECONDS_MAX = 2
+
+
+def function_of(test: str) -> str:
+    return test.partition("[")[0]
+
+
+def file_of(test: str) -> str:
+    return test.partition("::")[0]
+
+
+def slowest(functions: Counter[str], files: set[str]) -> list[str]:
+    """The files, and as many of the slowest functions of other files as the time requires."""
+    left = [(name, seconds) for name, seconds in functions.most_common() if file_of(name) not in files]
+    total, slow = sum(seconds for _, seconds in left), set()
+    for name, seconds in left:
+        if total > FAST_SECONDS:
+            slow.add(name)
+            total -= seconds
+    wholly = {file_of(name) for name in slow} - {file_of(name) for name, _ in left if name not in slow}
+    return sorted({name for name in slow if file_of(name) not in wholly} | wholly | files)
+
+
+class Fast:
+    def __init__(self, root: Path) -> None:
+        self._slow = set(LIST.read_text().splitlines()[1:])
+        self._files = {root / each for each in self._slow}
+
+    def pytest_ignore_collect(self, collection_path: Path) -> bool | None:
+        return collection_path in self._files or None
+
+    def pytest_collection_modifyitems(self, config: pytest.Config, items: list[pytest.Item]) -> None:
+        def is_slow(item: pytest.Item) -> bool:
+            return function_of(item.nodeid) in self._slow or "s3_settings" in item.fixturenames
+
+        config.hook.pytest_deselected(items=[item for item in items if is_slow(item)])
+        items[:] = [item for item in items if not is_slow(item)]
+
+
+class Recorder:
+    def __init__(self) -> None:
+        self._functions: Counter[str] = Counter()
+        self._files: set[str] = set()
+
+    def pytest_runtest_logreport(self, report: pytest.TestReport) -> None:
+        self._functions[function_of(report.nodeid)] += report.duration
+        if report.when == "setup" and report.duration > FIXTURE_SECONDS_MAX:
+            self._files.add(file_of(report.nodeid))
+
+    def pytest_sessionfinish(self) -> None:
+        LIST.write_text("\n".join([HEAD, *slowest(self._functions, self._files)]) + "\n")
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--fast", action="store_true", help="leave out the tests in tests/slow.txt")
+    parser.addoption("--record-slow", action="store_true", help="write tests/slow.txt from the times of this run")
+
+
+def pytest_configure(config: pytest.Config) -> None:
+    if config.getoption("fast"):
+        config.pluginmanager.register(Fast(config.rootpath))
+    if config.getoption("record_slow") and not hasattr(config, "workerinput"):
+        config.pluginmanager.register(Recorder())
