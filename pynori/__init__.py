@@ -1,6 +1,6 @@
-"""Pynori, a distributed document database. `pynori.open` reaches one in memory, in a folder or on servers.
+"""Pynori, a distributed document database. `pynori.open` opens a database in memory, in a folder or on a server.
 
-Each name is imported at its first use: `import pynori` alone costs nothing.
+Public names are imported on first use, so `import pynori` is cheap.
 """
 
 from __future__ import annotations
@@ -13,27 +13,34 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 if TYPE_CHECKING:
     from pynori import errors
     from pynori.api.aio import AsyncDatabase
+    from pynori.api.aio_calls import AsyncWatch
     from pynori.api.aio_collection import AsyncBatch, AsyncCollection
-    from pynori.api.aio_session import AsyncSession
+    from pynori.api.aio_session import AsyncLazy, AsyncSession
     from pynori.api.batch import Batch
     from pynori.api.collection import Collection
     from pynori.api.database import Database
     from pynori.api.document import Document
+    from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
     from pynori.api.options import Keywords
     from pynori.api.results import Results
-    from pynori.api.session import Session
-    from pynori.api.watch import Change
+    from pynori.api.session import Lazy, Session
+    from pynori.api.snapshot import Scan, Snapshot
+    from pynori.api.watch import Change, Watch
     from pynori.embed import EmbeddedDatabase
 
 __version__ = "0.2.0"
-__all__ = [
-    "AsyncBatch", "AsyncCollection", "AsyncDatabase", "AsyncSession", "Batch", "Change", "Collection", "Database",
-    "Document", "Results", "Session", "__version__", "aopen", "errors", "open",
+# In the order of the reference.
+__all__ = [  # noqa: RUF022
+    "open", "aopen", "errors", "__version__",
+    "Database", "Collection", "Results", "Document", "Batch",
+    "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
+    "AsyncDatabase", "AsyncCollection", "AsyncBatch", "AsyncSession", "AsyncLazy", "AsyncWatch",
 ]  # fmt: skip
 _MODULES = {
-    "AsyncBatch": "aio_collection", "AsyncCollection": "aio_collection", "AsyncDatabase": "aio",
-    "AsyncSession": "aio_session", "Batch": "batch", "Change": "watch", "Collection": "collection",
-    "Database": "database", "Document": "document", "Results": "results", "Session": "session",
+    "aio": "AsyncDatabase", "aio_calls": "AsyncWatch", "aio_collection": "AsyncBatch AsyncCollection",
+    "aio_session": "AsyncLazy AsyncSession", "batch": "Batch", "collection": "Collection", "database": "Database",
+    "document": "Document", "hooks": "DocumentEvent Hooks QueryEvent", "results": "Results", "session": "Lazy Session",
+    "snapshot": "Scan Snapshot", "watch": "Change Watch",
 }  # fmt: skip
 
 
@@ -42,13 +49,32 @@ def open(path: os.PathLike[str] | Literal["mem://"], **options: Unpack[Keywords]
 @overload
 def open(path: str | Sequence[str], *more: str, **options: Unpack[Keywords]) -> Database: ...
 def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Unpack[Keywords]) -> Database:
-    """Open a database, and make it if it is not there.
+    """Open a database, creating it if it does not exist.
 
-    path: a folder; "mem://", which is gone after close; or "http://host:8080/Name". The addresses of a cluster come as
-    further arguments, as a list, or with commas between them.
-    options: those of `pynori.api.options.Options`. `create=False` refuses to make a database.
-    Raises: DatabaseDoesNotExist; DatabaseInUse, when a server has the folder open; InvalidArgument, when the folder
-    holds something else; NodesNotReachable; StorageFailed.
+    Args:
+        path: A folder, `"mem://"` for a temporary in-memory database, or a URL such as
+            `"http://127.0.0.1:8080/Shop"`. For a cluster, pass a list of URLs or separate them with commas.
+        more: Further URLs of the same cluster.
+        create: Create the database if it is missing. Default: `True`.
+        timeout: Seconds to wait for an index, another process or a node. Default: 60. Maximum: 600.
+        allow_stale: Return query results without waiting for the index to catch up. Default: `False`.
+        embed: A function that turns a list of strings into vectors, for semantic search.
+        join: Share the folder with other processes. With `False`, a second opener is refused. Default: `True`.
+        key: The encryption key: 32 bytes, or their base64 form.
+        read_balance: How reads are spread over a cluster: `"none"` (default), `"round_robin"` or `"fastest"`.
+        cache: How server responses are cached: `"checked"` (default), `"aggressive"` or `"none"`.
+        topology_cache: The folder in which cluster addresses are remembered. `True` (default) uses
+            `~/.cache/pynori`, and `False` disables it.
+        certificate: The client certificate file (PEM or PFX) for an `https` URL.
+        certificate_key: The private key file, if the certificate file does not contain the key.
+        certificate_password: The password of the certificate or key.
+        authority: The CA file used to verify the server. Default: the system's trust store.
+
+    Raises:
+        DatabaseDoesNotExist: The database is missing and `create` is `False`.
+        DatabaseInUse: A server or a process that does not share it has the folder open.
+        InvalidArgument: An option is invalid, or the folder contains something else.
+        NodesNotReachable: No node responds.
     """
     places = [os.fspath(path), *more] if isinstance(path, str | os.PathLike) else [*path, *more]
     database: Database
@@ -68,7 +94,7 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
 
 
 async def aopen(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Unpack[Keywords]) -> AsyncDatabase:
-    """As `open`, for asyncio: `async with await pynori.aopen("shop") as db`."""
+    """Open a database for asyncio. It takes the same arguments as `open`."""
     import asyncio
 
     from pynori.api.aio import AsyncDatabase
@@ -82,9 +108,14 @@ def _first_use(name: str) -> Any:
 
     if name == "errors":
         return import_module("pynori.errors")
-    if name not in _MODULES:
-        raise AttributeError(f"module 'pynori' has no attribute '{name}'")
-    return getattr(import_module(f"pynori.api.{_MODULES[name]}"), name)
+    for module, names in _MODULES.items():
+        if name in names.split():
+            return getattr(import_module(f"pynori.api.{module}"), name)
+    raise AttributeError(f"module 'pynori' has no attribute '{name}'")
+
+
+def __dir__() -> list[str]:
+    return list(__all__)
 
 
 if not TYPE_CHECKING:  # or a type checker would take any misspelt name

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextvars
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, wait
+from functools import wraps
 from itertools import islice
-from typing import Any, ParamSpec, Self, TypeVar
+from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from pynori import limits
 from pynori.api.watch import Change, Watch
@@ -15,6 +16,39 @@ from pynori.runtime.scheduling.threads import Pool
 
 T = TypeVar("T")
 P = ParamSpec("P")
+F = TypeVar("F", bound=Callable[..., Any])
+
+
+def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
+    """Gives a method the docstring of its blocking form."""
+
+    def documented(method: F) -> F:
+        method.__doc__ = blocking.__doc__
+        return method
+
+    return documented
+
+
+def awaited(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
+    """The asyncio form of a method, for a class with the attributes `sync` and `_calls`."""
+
+    @wraps(blocking)
+    async def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        result: T = await self._calls(getattr(self.sync, blocking.__name__), *arguments, **keywords)
+        return result
+
+    return method
+
+
+def immediate(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    """The same for a method that never waits."""
+
+    @wraps(blocking)
+    def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        result: T = getattr(self.sync, blocking.__name__)(*arguments, **keywords)
+        return result
+
+    return method
 
 
 class Calls:
@@ -53,7 +87,7 @@ class Calls:
 
 
 class AsyncWatch(AsyncIterator[Change[T]]):
-    """As `Watch`. It begins before any later call of its database; `async with` waits until it has."""
+    """The asyncio form of `Watch`: use `async for`. It sees every write made after its creation."""
 
     def __init__(self, calls: Calls, begin: Callable[[], Watch[T]]) -> None:
         self._begun = calls.begin(begin)
@@ -64,6 +98,7 @@ class AsyncWatch(AsyncIterator[Change[T]]):
 
     @property
     def position(self) -> str:
+        """A string that resumes the feed after the last change returned."""
         return self._begun.result().position
 
     async def __anext__(self) -> Change[T]:
@@ -76,6 +111,7 @@ class AsyncWatch(AsyncIterator[Change[T]]):
         return change
 
     async def close(self) -> None:
+        """End the iteration."""
         (await self._watch()).close()
         self._calls.close()
 

@@ -6,7 +6,7 @@ import threading
 from collections.abc import Awaitable, Callable, Generator, Iterable
 from typing import Any, Self, TypeVar, overload
 
-from pynori.api.aio_calls import Calls
+from pynori.api.aio_calls import Calls, immediate, like
 from pynori.api.aio_collection import AsyncCollection
 from pynori.api.document import Document
 from pynori.api.models import Key
@@ -18,7 +18,7 @@ Typed = type[T] | AsyncCollection[T]
 
 
 class AsyncLazy(Awaitable[T]):
-    """A read that waits. The first `await` sends it, together with all other waiting reads of its session."""
+    """The asyncio form of `Lazy`. Await it to get the result."""
 
     def __init__(self, value: Callable[[], Awaitable[T]]) -> None:
         self._value = value
@@ -28,16 +28,17 @@ class AsyncLazy(Awaitable[T]):
 
 
 class AsyncSession:
-    """`async with db.session() as session`. Hooks are plain functions, and may run in a thread."""
+    """The asyncio form of `Session`: `async with db.session() as session`. Hooks are ordinary functions."""
 
     def __init__(self, session: Session, calls: Calls) -> None:
         self.sync = session
         self.hooks = session.hooks
-        self.changes = session.changes
-        self.id_of = session.id_of
-        self.metadata = session.metadata
         self._calls = calls
         self._turn = threading.Lock()
+
+    changes = immediate(Session.changes)
+    id_of = immediate(Session.id_of)
+    metadata = immediate(Session.metadata)
 
     async def __aenter__(self) -> Self:
         return self
@@ -48,6 +49,7 @@ class AsyncSession:
 
     @property
     def requests(self) -> int:
+        """The number of requests made so far."""
         return self.sync.requests
 
     async def _in_turn(self, call: Callable[[], T]) -> T:
@@ -64,6 +66,7 @@ class AsyncSession:
     async def get(self, kind: str, id: Key, *, include: Paths = ()) -> Document | None: ...
     @overload
     async def get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> T | None: ...
+    @like(Session.get)
     async def get(self, kind: Any, id: Key, *, include: Paths = ()) -> Any:
         return await self._in_turn(lambda: self.sync.get(_sync(kind), id, include=include))
 
@@ -71,6 +74,7 @@ class AsyncSession:
     async def get_many(self, kind: str, ids: Iterable[Key], *, include: Paths = ()) -> list[Document | None]: ...
     @overload
     async def get_many(self, kind: Typed[T], ids: Iterable[Key], *, include: Paths = ()) -> list[T | None]: ...
+    @like(Session.get_many)
     async def get_many(self, kind: Any, ids: Iterable[Key], *, include: Paths = ()) -> Any:
         return await self._in_turn(lambda: self.sync.get_many(_sync(kind), ids, include=include))
 
@@ -78,6 +82,7 @@ class AsyncSession:
     async def query(self, kind: str, condition: str = "", /, **parameters: Any) -> Results[Document]: ...
     @overload
     async def query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
+    @like(Session.query)
     async def query(self, kind: Any, condition: str = "", /, **parameters: Any) -> Any:
         return await self._in_turn(lambda: self.sync.query(_sync(kind), condition, **parameters))
 
@@ -85,6 +90,7 @@ class AsyncSession:
     def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> AsyncLazy[Document | None]: ...
     @overload
     def lazy_get(self, kind: Typed[T], id: Key, *, include: Paths = ()) -> AsyncLazy[T | None]: ...
+    @like(Session.lazy_get)
     def lazy_get(self, kind: Any, id: Key, *, include: Paths = ()) -> AsyncLazy[Any]:
         return self._lazy(self.sync.lazy_get(_sync(kind), id, include=include))
 
@@ -92,18 +98,23 @@ class AsyncSession:
     def lazy_query(self, kind: str, condition: str = "", /, **parameters: Any) -> AsyncLazy[Results[Document]]: ...
     @overload
     def lazy_query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> AsyncLazy[Results[T]]: ...
+    @like(Session.lazy_query)
     def lazy_query(self, kind: Any, condition: str = "", /, **parameters: Any) -> AsyncLazy[Any]:
         return self._lazy(self.sync.lazy_query(_sync(kind), condition, **parameters))
 
+    @like(Session.lazy_count)
     def lazy_count(self, kind: str | Typed[Any], condition: str = "", /, **parameters: Any) -> AsyncLazy[int]:
         return self._lazy(self.sync.lazy_count(_sync(kind), condition, **parameters))
 
+    @like(Session.put)
     async def put(self, value: Any, *, id: Key | None = None, collection: str | Typed[Any] | None = None) -> str:
         return await self._in_turn(lambda: self.sync.put(value, id=id, collection=_sync(collection)))
 
+    @like(Session.delete)
     async def delete(self, what: object) -> None:
         await self._in_turn(lambda: self.sync.delete(what))
 
+    @like(Session.save)
     async def save(self) -> None:
         await self._in_turn(self.sync.save)
 

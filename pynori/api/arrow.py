@@ -140,7 +140,7 @@ def rows_of(table: Any) -> Iterator[dict[str, Any]]:
         # What pandas adds for the positions of a filtered frame is no data.
         names = [name for name in reader.schema.names if not re.fullmatch(r"__index_level_\d+__", name)]
         if len(set(names)) < len(names):
-            raise InvalidArgument(f"the table has several columns named '{max(names, key=names.count)}'")
+            raise InvalidArgument(f"column names must be unique, got '{max(names, key=names.count)}' twice")
         for batch in reader:
             for start in range(0, len(batch), limits.PUT_MANY_DOCUMENTS):
                 yield from batch.select(names).slice(start, limits.PUT_MANY_DOCUMENTS).to_pylist()

@@ -26,7 +26,7 @@ from pynori.documents.watching import ChangePage
 from pynori.errors import InvalidArgument, from_engine
 from pynori.runtime.scheduling.threads import run_aside
 
-HANDED_OVER = "the batch was handed over already; begin a new one"
+HANDED_OVER = "the batch is already committed. Start a new batch."
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):

@@ -15,10 +15,13 @@ from pynori.errors import CollectionMismatch
 
 
 class Batch:
-    """Puts and deletes that the end of the `with` block writes as one transaction.
+    """Puts and deletes that are committed as one ACID transaction. Returned by `Database.batch`.
 
-    After an exception in the block, nothing is written. After the block, `results` has the result of each command.
-    Collections add to it too: `products.put(product, batch=batch)`.
+    The batch is committed at the end of its `with` block; if the block raises, nothing is written. Collections add to
+    it with `products.put(product, batch=batch)`.
+
+    Attributes:
+        results: The write result of each command, after the commit.
     """
 
     __slots__ = ("_transaction", "_write", "results")
@@ -34,19 +37,19 @@ class Batch:
     def put(
         self, id: str, value: Any, *, collection: str | None = None, expected_change_vector: str | None = None
     ) -> None:
-        """Add a put. The arguments are those of `Database.put`."""
+        """Add a put to the batch. The arguments are those of `Database.put`."""
         body, keeps_collection = encode_for(id, value, collection)
         self._transaction.add(Command(id, body, expected_change_vector, keeps_collection))
 
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> None:
-        """Add a delete. The arguments are those of `Database.delete`."""
+        """Add a delete to the batch. The arguments are those of `Database.delete`."""
         self.add(Command(id, None, expected_change_vector))
 
     def add(self, command: Command) -> None:
         self._transaction.add(command)
 
     def commit(self) -> list[Written]:
-        """Write all commands. The `with` block calls this; a batch is committed once."""
+        """Write all commands and return their results. The `with` block calls this. A batch commits only once."""
         if self._transaction.commands:
             self._transaction.close()
         self.results = list(self._write(self._transaction))

@@ -39,14 +39,18 @@ class Table(Protocol):
 
 
 class Collection(Generic[T]):
-    """`Database.collection` makes it. It neither reads nor changes the documents of other collections.
+    """The documents of one collection, as dicts or as instances of a class. Returned by `Database.collection`.
 
-    An id is text such as "products/1-A". A number or a UUID stands for the id with the collection's prefix before it.
+    A collection never reads or changes documents of another collection. It supports `len(products)`,
+    `key in products`, `products[key]` (which raises `KeyError`), and iteration, which streams the documents.
+
+    Attributes:
+        name: The collection name.
     """
 
     def __init__(self, database: Connected, name: str, model: Model[T]) -> None:
         if not name.strip():
-            raise InvalidArgument("the name of a collection must not be empty")
+            raise InvalidArgument("a collection name must not be empty")
         self.name = name
         self.model = model
         self._database = database
@@ -58,11 +62,11 @@ class Collection(Generic[T]):
         return f"Collection({self.name!r})"
 
     def id_of(self, key: Key) -> str:
-        """The whole id: "products/7" for 7."""
+        """Return the full id for a key, such as `"products/7"` for `7`."""
         if isinstance(key, str):
             return key
         if isinstance(key, bool) or not (isinstance(key, UUID) or hasattr(key, "__index__")):
-            raise InvalidArgument(f"an id is text, a whole number or a UUID, and not {key!r:.60}")
+            raise InvalidArgument(f"an id must be a string, an integer or a UUID, got {key!r:.60}")
         return f"{self._prefix}{key}"
 
     def holds(self, stored: Stored) -> bool:
@@ -71,11 +75,15 @@ class Collection(Generic[T]):
     # ---- reads
 
     def get(self, id: Key) -> T | None:
-        """The object with this id, or None. Raises: DocumentDoesNotFit."""
+        """Return the object with this id, or `None`.
+
+        Raises:
+            DocumentDoesNotFit: The stored document is not valid for the class.
+        """
         return self._object_of(self._read(self.id_of(id)))
 
     def get_many(self, ids: Iterable[Key]) -> list[T | None]:
-        """As `get` for each id, of one moment and in one request."""
+        """Return the objects with these ids, in order, from one snapshot. A missing document gives `None`."""
         wanted = [self.id_of(each) for each in several(ids)]
         load = Load(tuple({folded(id): id for id in wanted}.values()))
         stored = map(received, read_answer(self._backend.ask([load])[0]).results) if wanted else ()
@@ -105,14 +113,22 @@ class Collection(Generic[T]):
         return self._backend.scan(None, self.name, "", 0, None, False).of(self.model.read).keeping(self._database)
 
     def query(self, condition: str = "", /, **parameters: Any) -> Results[T]:
-        """The objects that meet a condition of RQL: `query("price > $least order by name limit 5", least=10)`.
+        """Run an RQL query on this collection.
 
-        Raises: InvalidQuery; RequestTimeout, when its index does not catch up in time.
+        Example: `products.query("price > $least order by name limit 5", least=10)`.
+
+        Args:
+            condition: The `where` condition, followed by any other clauses. Omit it to return all documents.
+            parameters: The values of the `$name` parameters.
+
+        Raises:
+            InvalidQuery: The query is malformed, or does not use one of the parameters.
+            RequestTimeout: The index did not catch up within the timeout.
         """
         return self._query(condition, parameters, None)
 
     def count(self, condition: str = "", /, **parameters: Any) -> int:
-        """How many documents meet a condition."""
+        """Return the number of documents that match an RQL condition. The arguments are those of `query`."""
         return self._query(condition, parameters, 0).total
 
     def _query(self, condition: str, parameters: dict[str, Any], page_size: int | None) -> Results[T]:
@@ -122,7 +138,7 @@ class Collection(Generic[T]):
         return Results(fresh_answer(text, options), self.model.read, self.model.names)
 
     def watch(self, *, since: str | None = None, timeout: float | None = None) -> Watch[T]:
-        """As `Database.watch`."""
+        """Return a change feed for this collection. The arguments are those of `Database.watch`."""
         return Watch(self._database, self.name, self.model, since, timeout)
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
@@ -137,10 +153,17 @@ class Collection(Generic[T]):
         self, value: T | Mapping[str, Any], *, id: Key | None = None, expected_change_vector: str | None = None,
         batch: Batch | None = None,
     ) -> str:  # fmt: skip
-        """Store an object, and return its id. It is durable when this returns, or when the batch has ended.
+        """Create or replace a document, and return its id.
 
-        id: without it, the id that the object carries, else a new one. An object with a field `id` gets it there.
-        Raises: as `Database.put`; DocumentDoesNotFit.
+        Args:
+            value: The object to store. If its class has an `id` field, the field receives the id.
+            id: The id. By default the object's own id is used, or a new one is generated.
+            expected_change_vector: Write only if the stored document has this change vector.
+            batch: Add the write to this batch instead of committing it now.
+
+        Raises:
+            DocumentDoesNotFit: The value is not valid for the class.
+            ConcurrencyError: The document does not have the expected change vector.
         """
         members = self.model.members(value)
         whole_id = self.id_for(value, id)
@@ -156,7 +179,7 @@ class Collection(Generic[T]):
             key = self.model.key_of(value, self.name)
         elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
             # It would be read with its own id, and its next put would replace that document.
-            raise InvalidArgument(f"the object has the id {own}, and cannot be stored under the id {key}")
+            raise InvalidArgument(f"the id must match the object's own id {own}, got {key}")
         if key is None or key == "":
             return self._backend.new_ids(self._prefix, 1)[0]
         id = self.id_of(key)
@@ -167,13 +190,19 @@ class Collection(Generic[T]):
         return body_of(members, self.name)
 
     def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
-        """Store objects, or the rows of a table, in transactions of some thousands. Returns their ids.
+        """Store many objects, or the rows of a data frame, and return their ids.
 
-        id: the column that has the ids; a text without a slash gets the collection's prefix. Raises: as `put`, with a
-        note that names the row, and says how many are stored.
+        The documents are written in several transactions. If the call fails, a note on the exception says how many
+        rows were stored.
+
+        Args:
+            values: An iterable of objects, or a pandas, Polars, DuckDB or Arrow table.
+            id: The column that contains the ids. A value without a slash gets the collection's prefix.
         """
         if isinstance(values, str | bytes | Mapping):
-            raise InvalidArgument(f"put_many takes objects or a table, and not a {type(values).__name__}")
+            raise InvalidArgument(
+                f"put_many() expects an iterable of objects or a table, got a {type(values).__name__}"
+            )
         rows: Iterator[Any]
         if hasattr(values, "__arrow_c_stream__") and not isinstance(values, Results | Collection):
             from pynori.api.arrow import rows_of
@@ -211,11 +240,11 @@ class Collection(Generic[T]):
     def _key_in(self, members: Members, column: str) -> str:
         key = msgspec.json.decode(members.get(column, b"null"))
         if key is None or key == "":
-            raise InvalidArgument(f"the row has no value in the column '{column}' for its id")
+            raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
         if not isinstance(key, str):
             return self.id_of(key)
         if key.endswith("/"):
-            raise InvalidArgument(f"the id {key!r:.60} ends with a slash, so each put would add a new document")
+            raise InvalidArgument(f"the id must not end with a slash, got {key!r:.60}")
         if "/" not in key:
             return self._prefix + key
         if column in ("id", "@id"):
@@ -223,30 +252,36 @@ class Collection(Generic[T]):
         return key
 
     def update(self, id: Key, change: Callable[[T], object] | None = None, /, **fields: Any) -> T:
-        """Set fields of an object, or let a function alter it or return a new one. Returns what is stored.
+        """Change part of a document atomically, and return the updated object.
 
-        Another write in between leads to another try. Properties that the class does not have stay.
-        Raises: DocumentDoesNotExist, ConcurrencyError after UPDATE_TRIES_MAX tries, what `put` raises.
+        If another write intervenes, the document is read and changed again, so `change` may be called more than once.
+
+        Args:
+            id: The document id.
+            change: A function that modifies the object in place or returns a new one.
+            fields: New field values.
+
+        Raises:
+            DocumentDoesNotExist: There is no such document in this collection.
+            DocumentDoesNotFit: The result is not valid for the class.
         """
         values: list[T] = []
 
         def changed(stored: Stored) -> bytes:
             if not self.holds(stored):
-                raise DocumentDoesNotExist(f"Document '{stored.id}' does not exist in {self.name}")
+                raise DocumentDoesNotExist(f"document '{stored.id}' does not exist in {self.name}")
             value: Any = self.model.with_fields(self.model.read(stored), fields)
             parts = [] if change is None else _dicts_within(value)
             returned: Any = None if change is None else change(value)
             if isinstance(returned, dict) and any(each is returned for each in parts + _dicts_within(value)):
                 raise InvalidArgument(
-                    "the function of an update has returned a part of the document, as `pop` and `setdefault` do. "
-                    "It would replace the whole document: return nothing, or a copy"
+                    "an update function must return None or the new object, got a part of the document. "
+                    "pop() and setdefault() return such parts; call them in a function that returns None."
                 )
             if isinstance(returned, Mapping if self.model is DICTS else type(value)):
                 value = returned
             elif returned is not None:
-                raise InvalidArgument(
-                    f"the function of an update returns nothing or the new object, and not {returned!r:.60}"
-                )
+                raise InvalidArgument(f"an update function must return None or the new object, got {returned!r:.60}")
             values[:] = [value]
             return self.body_for(value, self.model.over(self.model.members(value), stored), stored.id)
 
@@ -256,7 +291,7 @@ class Collection(Generic[T]):
         return values[0]
 
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
-        """Delete a document; returns whether there was one. Raises: ConcurrencyError."""
+        """Delete a document, and return whether it existed. The keywords are those of `put`."""
         command = Command(self.id_of(id), None, expected_change_vector)
         stored = self._backend.head(command.id)
         if stored is not None and not self.holds(stored):
@@ -283,7 +318,7 @@ def collection_of(database: Connected, kind: str | type[Any], name: str | None =
     """See `Database.collection`."""
     if isinstance(kind, str):
         if name is not None:
-            raise InvalidArgument(f"the class comes before the name: collection(Product, {kind!r})")
+            raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
         return Collection(database, kind, DICTS)
     model = model_of(kind)
     return Collection(database, name or model.collection or "", model)
@@ -291,7 +326,7 @@ def collection_of(database: Connected, kind: str | type[Any], name: str | None =
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:
     if isinstance(ids, str):
-        raise InvalidArgument(f"get_many takes a list of ids, and not the one id {ids!r:.60}")
+        raise InvalidArgument(f"get_many() expects a list of ids, got the string {ids!r:.60}")
     return ids
 
 
@@ -300,7 +335,7 @@ def update(backend: Backend, id: str, changed: Callable[[Stored], bytes]) -> Wri
     for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
         stored = backend.read_latest(id)
         if stored is None:
-            raise DocumentDoesNotExist(f"Document '{id}' does not exist")
+            raise DocumentDoesNotExist(f"document '{id}' does not exist")
         body = changed(stored)
         try:
             return backend.put(id, body, stored.change_vector)

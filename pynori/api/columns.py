@@ -51,7 +51,8 @@ def _names_in(documents: Sequence[msgspec.Raw]) -> list[str]:
     names.pop(METADATA, None)
     if len(names) > limits.TABLE_COLUMNS_MAX:
         raise LimitExceeded(
-            f"the documents have more properties than TABLE_COLUMNS_MAX ({limits.TABLE_COLUMNS_MAX}); select some"
+            f"a table must have at most {limits.TABLE_COLUMNS_MAX} columns (TABLE_COLUMNS_MAX), got {len(names)}. "
+            "Select the fields that you need."
         )
     return list(names)
 

@@ -36,16 +36,20 @@ T = TypeVar("T")
 
 
 class Database(Closing):
-    """`pynori.open` makes it; `close`, or the end of a `with` block, ends it."""
+    """An open database, as returned by `pynori.open`.
+
+    It is thread-safe, and every write is durable when the call returns. Use it as a context manager or call `close`.
+    `len(db)` counts all documents, and `id in db` tests whether one exists.
+
+    Attributes:
+        name: The name of the database.
+        directory: The folder of an embedded database, otherwise `None`.
+        read: A function that returns the stored form of a document by id, or `None`. It is the fastest way to read:
+            `db.read("orders/1").body["Freight"]` decodes only that field.
+    """
 
     directory: Path | None = None
-    read: Callable[[str], Stored | None]
-    """The stored document with this id, or None. This is the fastest read.
-
-    `read("orders/1").body["Freight"]` decodes this property alone. `json`, `id`, `change_vector`, `collection`, `etag`
-    and `last_modified` are made when they are used. In the process that holds the files, the attribute is the engine's
-    own method, for a Python method around it would take as long as the read.
-    """
+    read: Callable[[str], Stored | None]  # in the holder the engine's own method: a wrapper would double the time
 
     def __init__(self, backend: Backend, options: Options) -> None:
         self.name = backend.name
@@ -65,15 +69,12 @@ class Database(Closing):
         return table_html(columns, len(counts), "collection", self.backend.location)
 
     def close(self) -> None:
-        """Finish running writes, end snapshots, scans and watches, and release the files. Closing twice is harmless.
-
-        In the child of a fork it leaves the files alone, for they belong to the parent.
-        """
+        """Finish pending writes, end snapshots, scans and watches, and release the files. Closing twice is harmless."""
         self.connected.close()
 
     @cached_property
     def id(self) -> str:
-        """The id of this copy of the data in change vectors."""
+        """The id of this copy of the database, as it appears in change vectors."""
         return self.backend.database_id()
 
     @overload
@@ -81,18 +82,24 @@ class Database(Closing):
     @overload
     def collection(self, kind: type[T], name: str | None = None) -> Collection[T]: ...
     def collection(self, kind: str | type[T], name: str | None = None) -> Collection[Any]:
-        """The collection of a name, which holds dicts, or that of a class: Products for Product, unless it is named."""
+        """Return a collection. This performs no I/O; a collection exists as soon as it has a document.
+
+        Args:
+            kind: A collection name, for dicts, or a class: a dataclass, a `TypedDict`, or an attrs, msgspec or
+                pydantic model.
+            name: The collection name for a class. Default: the plural of the class name, such as `Products`.
+        """
         return collection_of(self.connected, kind, name)
 
     # ---- reads
 
     def get(self, id: str) -> Document | None:
-        """The document with this id, or None. Ids ignore letter case."""
+        """Return the document with this id from any collection, or `None`. Ids are case-insensitive."""
         found = self.read(id)
         return None if found is None else Document.of(found)
 
     def get_json(self, id: str) -> bytes | None:
-        """The document's JSON text with its metadata, or None."""
+        """Return the document as JSON, including its `@metadata`, or `None`."""
         found = self.read(id)
         return None if found is None else found.json
 
@@ -103,13 +110,22 @@ class Database(Closing):
         return self.backend.count()
 
     def collections(self) -> dict[str, int]:
-        """The number of documents of each collection that has any. Its name is as the first document spells it."""
+        """Return the number of documents in each non-empty collection, by collection name."""
         return self.backend.collections()
 
     def query(self, text: str, /, **parameters: Any) -> Results[Document]:
-        """Answer a query of RQL: `query("from Products where price > $least", least=10)`. It sees all earlier writes.
+        """Run a full RQL query. The results reflect every write that this program made before the call.
 
-        Raises: InvalidQuery; IndexDoesNotExist; RequestTimeout, when its index does not catch up in time.
+        Example: `db.query("from Products where price > $least", least=10)`.
+
+        Args:
+            text: The query.
+            parameters: The values of the `$name` parameters in the query.
+
+        Raises:
+            InvalidQuery: The query is malformed, or does not use one of the parameters.
+            IndexDoesNotExist: The query names an unknown index.
+            RequestTimeout: The index did not catch up within the timeout.
         """
         (answer,) = self.backend.ask([queries.request(text, parameters, self.options)])
         return Results(fresh_answer(answer, self.options), Document.of)
@@ -119,21 +135,31 @@ class Database(Closing):
         self, *, prefix: str | None = None, collection: str | None = None, start_after: str = "", skip: int = 0,
         limit: int | None = None, newest_first: bool = False,
     ) -> Scan[Document]:  # fmt: skip
-        """Iterate over the documents of this moment. Later writes do not show.
+        """Iterate over documents without loading them all into memory. Later writes do not affect the iteration.
 
-        prefix: the beginning of ids; documents come in order of ids, as they do without any argument.
-        collection: documents come in order of their last change.
-        newest_first: documents come with the last change first.
+        Without arguments, all documents are returned in id order.
+
+        Args:
+            prefix: Return only documents whose id starts with this string.
+            collection: Return only this collection, least recently changed first.
+            start_after: Start after this id, for pagination.
+            skip: The number of documents to skip.
+            limit: The maximum number of documents.
+            newest_first: Return the most recently changed documents first.
         """
         return self.backend.scan(prefix, collection, start_after, skip, limit, newest_first).keeping(self.connected)
 
     def watch(
         self, collection: str | None = None, *, since: str | None = None, timeout: float | None = None
     ) -> Watch[Document]:
-        """Iterate over changes as they happen. Of a document that changes quickly, the last version comes at least.
+        """Return a change feed: an iterator that yields changes as they happen.
 
-        since: the `position` of a change or a watch; "": the beginning; None: now.
-        timeout: the iteration ends after so many seconds without a change; None: never.
+        If a document changes several times in quick succession, intermediate versions may be skipped.
+
+        Args:
+            collection: Report only changes in this collection.
+            since: The `position` to resume after. `""` starts with the existing documents, and `None` starts now.
+            timeout: Stop after this many seconds without a change. `None` waits forever.
         """
         if collection is not None:
             return self.collection(collection).watch(since=since, timeout=timeout)
@@ -144,15 +170,24 @@ class Database(Closing):
     def put(
         self, id: str, value: Any, *, collection: str | None = None, expected_change_vector: str | None = None
     ) -> Written:
-        """Store a document. It is durable when this returns.
+        """Create or replace the document with this id.
 
-        id: an id that ends with "/" gets a number, an empty one becomes a GUID; the result has the whole id.
-        value: a mapping, a Document that was read, an object of a model, or JSON text as bytes or str.
-        collection: without it, the one that the metadata of the value names, that of the stored document, that of the
-        class, or that of the id.
-        expected_change_vector: that of the stored version; "": the document must be new; None: any.
-        Raises: ConcurrencyError, InvalidArgument, InvalidJson, LimitExceeded, CollectionMismatch, Overloaded,
-        StorageFailed, NodesNotReachable, OutcomeNotKnown.
+        Args:
+            id: The document id. A number is appended to an id that ends with `/`, and `""` generates a GUID.
+            value: A mapping, an instance of a supported class, or JSON as `bytes` or `str`.
+            collection: The collection. By default it is taken from the value's metadata, the stored document,
+                the class or the id prefix, in that order.
+            expected_change_vector: Write only if the stored document has this change vector (optimistic
+                concurrency). `""` requires that the document does not exist.
+
+        Returns:
+            The write result, with the final `id` and the new `change_vector`.
+
+        Raises:
+            ConcurrencyError: The document does not have the expected change vector.
+            CollectionMismatch: The id belongs to a document in another collection.
+            InvalidArgument: The value cannot be serialized.
+            OutcomeNotKnown: The connection was lost, and the write may or may not be stored.
         """
         body, keeps_collection = encode_for(id, value, collection)
         try:
@@ -164,18 +199,15 @@ class Database(Closing):
         return self.backend.write(with_stored_collections(self.backend, [command]))[0]
 
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> Written:
-        """Delete a document. `deleted` of the result is False when there was none.
+        """Delete a document. The result's `deleted` attribute is `False` if it did not exist.
 
-        Raises: ConcurrencyError, when the document does not have the expected change vector.
+        Raises:
+            ConcurrencyError: The document does not have `expected_change_vector`.
         """
         return self.backend.write(Transaction([Command(id, None, expected_change_vector)]))[0]
 
-    def update(self, id: str, change: Callable[[Document], Any] | None = None, **fields: Any) -> Written:
-        """Read a document, set fields, let `change` alter it, and write it. A write in between leads to another try.
-
-        `change` may return a new value instead. It is called once for each try.
-        Raises: DocumentDoesNotExist, ConcurrencyError after UPDATE_TRIES_MAX tries, what put raises.
-        """
+    def update(self, /, id: str, change: Callable[[Document], Any] | None = None, **fields: Any) -> Written:
+        """Change part of a document in any collection, as `Collection.update` does, and return the write result."""
 
         def changed(stored: Stored) -> bytes:
             document = Document.of(stored)
@@ -188,21 +220,26 @@ class Database(Closing):
         return update(self.backend, id, changed)
 
     def batch(self) -> Batch:
-        """Begin a transaction: `with database.batch() as batch: ...`."""
+        """Start a batch: puts and deletes that are committed as one transaction at the end of a `with` block."""
         return Batch(self._write)
 
     def _write(self, transaction: Transaction) -> Sequence[Written]:
         return write(self.backend, transaction)
 
     def session(self, *, requests_max: int | None = SESSION_REQUESTS_MAX) -> Session:
-        """Begin a unit of work, which saves what has changed in the objects that it has read."""
+        """Start a session: a unit of work that tracks the objects it loads and saves their changes together.
+
+        Args:
+            requests_max: The number of requests after which the session raises `LimitExceeded`, to catch N+1
+                query patterns. `None` removes the limit.
+        """
         from pynori.api.session import Session
 
         return Session(self.connected, self.session_hooks.copy(), requests_max)
 
     @cached_property
     def session_hooks(self) -> Hooks:
-        """The hooks with which each new session begins."""
+        """The hooks that every new session starts with."""
         from pynori.api.hooks import Hooks
 
         return Hooks()
@@ -210,24 +247,34 @@ class Database(Closing):
     # ---- indexes
 
     def put_index(
-        self, name: str, *maps: str, reduce: str | None = None, fields: Mapping[str, Any] | None = None, **more: Any
-    ) -> None:
-        """Define an index in JavaScript or C#. An equal definition changes nothing. Raises: CompilationError.
+        self, /, name: str, *maps: str, reduce: str | None = None, fields: Mapping[str, Any] | None = None,
+        **more: Any,
+    ) -> None:  # fmt: skip
+        """Create or replace a static index. Putting an identical definition has no effect.
 
-        fields, more: as in the JSON of a definition, such as `fields={"name": {"Indexing": "Search"}}`.
+        Args:
+            name: The index name.
+            maps: One or more map functions in JavaScript or C#.
+            reduce: The reduce function of a map-reduce index.
+            fields: Options by field name, such as `{"name": {"Indexing": "Search"}}`.
+            more: Other properties of the JSON index definition.
+
+        Raises:
+            CompilationError: The definition does not compile.
         """
         definition = {"Name": name, "Maps": list(maps), "Reduce": reduce, "Fields": dict(fields or {}), **more}
         self.backend.put_indexes([definition])
 
     def delete_index(self, name: str) -> None:
+        """Delete an index. An automatic index is rebuilt by the next query that needs it."""
         self.backend.delete_index(name)
 
     def indexes(self) -> dict[str, dict[str, Any]]:
-        """The definitions by name, also those that queries have made."""
+        """Return the definitions of all static and automatic indexes, by name."""
         return {each["Name"]: each for each in self.backend.indexes()}
 
     def studio(self) -> str:
-        """The address of a page that shows this database. Without a server, this process serves it until `close`."""
+        """Return the URL of the Studio for this database. An embedded database serves it until `close`."""
         from pynori.api.page import page_path
 
         url = self.backend.server_url()
@@ -246,25 +293,26 @@ class Database(Closing):
 
     @with_our_errors
     def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:
-        """What has changed since an etag: documents, and tombstones of deleted ones, in order of their etags.
+        """Iterate over the documents and tombstones written after the etag `since`. Embedded databases only.
 
-        An item has kind (DOCUMENT or TOMBSTONE), id, etag, change_vector, collection, last_modified and json.
+        Each item has `kind` (`"DOCUMENT"` or `"TOMBSTONE"`), `id`, `etag`, `change_vector`, `collection`,
+        `last_modified` and `json`.
         """
         return begin_changes(self.backend.snapshot(), since, limit=limit, ends_snapshot=True).keeping(self.connected)
 
     def snapshot(self) -> Snapshot:
-        """A view of this moment, for reads that have to agree. Close it, or use it in a `with` block."""
+        """Return a consistent read-only view of the database. Close it promptly. Embedded databases only."""
         return Snapshot(self.backend.snapshot(), self.connected)
 
     @property
     def last_etag(self) -> int:
-        """Etag of the newest item; 0 when nothing was ever written."""
+        """The etag of the most recent write, or 0 in a new database. Embedded databases only."""
         return self.backend.last_etag()
 
     def statistics(self) -> DatabaseStatistics:
-        """Counts and sizes of this moment, and counters since the files were opened."""
+        """Return current counts and sizes, and activity counters since opening. Embedded databases only."""
         return self.backend.statistics()
 
     def checkpoint(self) -> None:
-        """Move committed changes from the journal to the data file. The engine does so by itself from time to time."""
+        """Move committed changes from the journal to the data file now, not later. Embedded databases only."""
         self.backend.checkpoint()

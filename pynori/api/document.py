@@ -22,9 +22,15 @@ Members = dict[str, Any]  # the properties of a document, most of them as JSON t
 
 
 class Document(dict[str, Any]):
-    """A document that was read: a dict of its properties, with what the database knows of it as attributes.
+    """A document read without a class: a `dict` of its fields, with its metadata as attributes.
 
-    `metadata` has the collection, and what programs have stored there. A put of the document stores it again.
+    Attributes:
+        id: The document id.
+        change_vector: The version of the document, for `expected_change_vector`.
+        collection: The collection name.
+        last_modified: The time of the last write, in ISO 8601 format.
+        etag: The sequence number of the last write. It is 0 on a server and in query results.
+        metadata: The `@metadata` object. It is stored again when the document is put.
     """
 
     __slots__ = ("change_vector", "collection", "etag", "id", "last_modified", "metadata")
@@ -90,7 +96,7 @@ def members_of(text: bytes | msgspec.Raw) -> Members:
     try:
         return _decode_members(text)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidJson(f"the document is no JSON object: {error}") from error
+        raise InvalidJson(f"a document must be a JSON object: {error}") from error
 
 
 def own_metadata(text: bytes) -> dict[str, Any]:
@@ -135,14 +141,16 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
     """As `encode`, and whether nobody has named a collection. With an id, that of the class or the id is taken then."""
     if isinstance(value, _TEXTS):
         if collection is not None:
-            raise InvalidArgument('the collection of a JSON document stands in it: {"@metadata":{"@collection":"..."}}')
+            raise InvalidArgument(
+                'collection= cannot be used with a JSON string. Put it in the JSON: {"@metadata":{"@collection":"..."}}'
+            )
         text = value if type(value) is bytes else value.encode() if isinstance(value, str) else bytes(value)
         return text, text.rfind(b'"@collection"') < 0
     try:
         is_mapping = isinstance(value, _MAPPINGS)
         body = dict(value) if is_mapping else msgspec.to_builtins(value, enc_hook=plain)
         if not isinstance(body, dict):
-            raise InvalidArgument(f"a document is a JSON object, and not a {type(value).__name__}")
+            raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
         if isinstance(value, Document) and value.metadata:
             body[METADATA] = _without(value.metadata, OF_ONE_READ)
         metadata = body.get(METADATA) or {}
@@ -161,4 +169,4 @@ _MAPPINGS = (dict, Mapping)  # the first is asked much faster
 
 
 def unwritable(error: Exception) -> InvalidArgument:
-    return InvalidArgument(f"the value cannot be written as JSON: {error}")
+    return InvalidArgument(f"the value cannot be serialized as JSON: {error}")

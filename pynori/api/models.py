@@ -45,14 +45,14 @@ class Model(Generic[T]):
         except (TypeError, ValueError, RecursionError) as error:
             raise unwritable(error) from error
         if not text.startswith(b"{"):
-            raise InvalidArgument(f"a document is a JSON object, and not a {type(value).__name__}")
+            raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
         members = members_of(text)
         if isinstance(value, Document):
             members[METADATA] = dict(value.metadata)
         elif METADATA in members:
             members[METADATA] = msgspec.json.decode(members[METADATA])
             if not isinstance(members[METADATA], dict):
-                raise InvalidArgument(f"the {METADATA} of a document is an object")
+                raise InvalidArgument(f"{METADATA} must be an object, got {members[METADATA]!r:.60}")
         return members
 
     def over(self, members: Members, stored: Stored) -> Members:
@@ -104,13 +104,13 @@ class ClassModel(Model[T]):
         members.pop(METADATA, None)
         if self._id_is_text and stored.id:
             members[self._id_name] = stored.id
-        return self._made_of(members, f"Document '{stored.id}'" if stored.id else "A result")
+        return self._made_of(members, f"document '{stored.id}'" if stored.id else "a result")
 
     def _made_of(self, members: Members, what: str) -> T:
         try:
             made: T = self._decode(to_json(members))
         except (ValueError, msgspec.ValidationError) as error:
-            raise DocumentDoesNotFit(f"{what} is no {self._class.__name__}: {error}") from error
+            raise DocumentDoesNotFit(f"{what} is not a valid {self._class.__name__}: {error}") from error
         return made
 
     def members(self, value: Any) -> Members:
@@ -122,7 +122,7 @@ class ClassModel(Model[T]):
         fields = {name: each for name, each in members.items() if name != METADATA}
         if self._id_is_text and not self.key_of(value, ""):
             fields[self._id_name] = "new"  # stands for the id that it will get
-        self._made_of(fields, "The value")
+        self._made_of(fields, "the value")
         return members
 
     def over(self, members: Members, stored: Stored) -> Members:
@@ -138,13 +138,13 @@ class ClassModel(Model[T]):
             return value
         if unknown := fields.keys() - self._fields.keys():
             known = ", ".join(self._fields)
-            raise InvalidArgument(f"{self._class.__name__} has no field '{min(unknown)}'; it has {known}")
+            raise InvalidArgument(f"{self._class.__name__} has no field '{min(unknown)}'. Its fields are {known}.")
         if self._id_field and self._id_field in fields and fields[self._id_field] != self.key_of(value, ""):
-            raise InvalidArgument("an update cannot change the id; put the object under the new id, and delete the old")
+            raise InvalidArgument("an update cannot change the id. Put the object under a new id and delete the old.")
         renamed = {self._fields[attribute][0]: each for attribute, each in fields.items()}
         if unwritten := self._unwritten & renamed.keys():
             raise InvalidArgument(f"{self._class.__name__} excludes its field '{min(unwritten)}' from what is stored")
-        return self._made_of(super().members(value) | super().members(renamed), "The value")
+        return self._made_of(super().members(value) | super().members(renamed), "the value")
 
     def key_of(self, value: Any, collection: str) -> Key | None:
         if self._id_field is None:
@@ -152,7 +152,7 @@ class ClassModel(Model[T]):
         key = value.get(self._id_name) if isinstance(value, Mapping) else getattr(value, self._id_field, None)
         if key is None and not self._id_is_text:
             raise InvalidArgument(
-                f"new ids are text: declare {self._class.__name__}.{self._id_field} as `str | None`, or give it a value"
+                f"generated ids are strings. Set {self._class.__name__}.{self._id_field} or declare it `str | None`."
             )
         return None if key == "" else key
 
@@ -172,7 +172,7 @@ DICTS: Model[Any] = Model()
 def model_of(model: type[T]) -> Model[T]:
     """Raises: InvalidArgument for a class whose fields are not known."""
     if not isinstance(model, type):
-        raise InvalidArgument(f"a collection has a name or a class, and not {model!r:.60}")
+        raise InvalidArgument(f"collection must be a name or a class, got {model!r:.60}")
     return DICTS if model in (dict, Document) else _class_model(cast("Any", model))
 
 
@@ -193,7 +193,9 @@ def _fields_of(model: Any) -> dict[str, tuple[str, Any]]:
         return {each.name: (each.name, each.type) for each in model.__attrs_attrs__}
     if hasattr(model, "__dataclass_fields__"):
         return {each.name: (each.name, each.type) for each in dataclasses.fields(model)}
-    raise InvalidArgument(f"{model.__name__} is no dataclass, no TypedDict, and no model of attrs, msgspec or pydantic")
+    raise InvalidArgument(
+        f"the class must be a dataclass, a TypedDict, or an attrs, msgspec or pydantic model, got {model.__name__}"
+    )
 
 
 def _check_aliases(kind: Any, seen: set[type]) -> None:
@@ -215,8 +217,8 @@ def _check_own_aliases(model: Any) -> None:
         written, alias = field.serialization_alias or name, field.validation_alias or name
         if not (field.exclude or written in getattr(alias, "choices", [alias]) or (by_name and written == name)):
             raise InvalidArgument(
-                f"{model.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would be lost; "
-                f"add '{written}' to its validation_alias with AliasChoices"
+                f"{model.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would be lost. "
+                f"Add '{written}' to its validation_alias with AliasChoices."
             )
 
 

@@ -32,7 +32,7 @@ def plural(class_name: str) -> str:
 def collection_of_id(id: str) -> str | None:
     """Users for `users/1`; None for an id that does not begin with a word and a slash."""
     if not isinstance(id, str):
-        raise InvalidArgument(f"an id is text such as 'users/1', and not {id!r:.60}")
+        raise InvalidArgument(f"an id must be a string such as 'users/1', got {id!r:.60}")
     prefix, slash, _ = id.partition("/")
     return _collection_of_prefix(prefix) if slash else None
 

@@ -21,7 +21,7 @@ def announce(database: Browsable) -> None:
         try:
             print(f"Browse this database at {database.studio()}")
         except OSError as error:
-            print(f"This database has no page: {error}")
+            print(f"The Studio could not be started: {error}")
 
 
 def table_html(columns: Mapping[str, Sequence[Any]], total: int, noun: str, title: str = "") -> str:

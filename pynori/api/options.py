@@ -57,12 +57,12 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
         msgspec.structs.force_setattr(self, "key", self.database_key)  # checked, and in no repr
         seconds_max = limits.QUERY_WAIT_MS_MAX / 1_000
         if not isinstance(self.timeout, int | float) or not 0 < self.timeout <= seconds_max:
-            raise InvalidArgument(f"timeout is a number of seconds up to {seconds_max:g}, but was {self.timeout!r}")
+            raise InvalidArgument(f"timeout must be above 0 and at most {seconds_max:g} seconds, got {self.timeout!r}")
         if self.embed is not None and not callable(self.embed):
-            raise InvalidArgument(f"embed is a function from a list of texts to vectors, but was {self.embed!r:.60}")
+            raise InvalidArgument(f"embed must be a function from strings to vectors, got {self.embed!r:.60}")
         for name, allowed in (("read_balance", get_args(ReadBalance)), ("cache", get_args(CacheMode))):
             if getattr(self, name) not in allowed:
-                raise InvalidArgument(f"{name} is one of {', '.join(allowed)}, but was {getattr(self, name)!r}")
+                raise InvalidArgument(f"{name} must be one of {', '.join(allowed)}, got {getattr(self, name)!r}")
 
     @property
     def database_key(self) -> Key | None:

@@ -77,7 +77,7 @@ class Page(ThreadingTCPServer):
             start, count = int(query.get("start", 0)), int(query.get("pageSize", PAGE_SIZE_DEFAULT))
             scan = backend.scan(None, query.get("name"), "", start, count, True)
             return {"Results": list(scan.of(lambda each: msgspec.Raw(each.json)))}
-        raise RouteNotFound(f"A database without a server does not answer {path}")
+        raise RouteNotFound(f"{path} is only available on a server")
 
 
 class _Handler(BaseHTTPRequestHandler):
@@ -105,11 +105,11 @@ class _Handler(BaseHTTPRequestHandler):
         query = dict(parse_qsl(rest))
         size_bytes = int(self.headers.get("Content-Length", 0))
         if not 0 <= size_bytes <= QUERY_SIZE_BYTES_MAX:
-            raise InvalidArgument(f"a query of this page has at most {QUERY_SIZE_BYTES_MAX:,} bytes")
+            raise InvalidArgument(f"a query must have at most {QUERY_SIZE_BYTES_MAX:,} bytes, got {size_bytes:,}")
         body = self.rfile.read(size_bytes)
         has_cookie = any(_equals(each.strip(), page.cookie) for each in self.headers.get("Cookie", "").split(";"))
         if not has_cookie and not _equals(query.get("token", ""), page.secret):
-            raise Forbidden("Open the whole address that db.studio() gives, with its token")
+            raise Forbidden("the access token is missing or wrong. Open the full URL that db.studio() returns.")
         if path == "/":
             cookie = f"{page.cookie}; HttpOnly; SameSite=Lax"
             self._send(302, b"", {"Location": page_path(page.backend.name), "Set-Cookie": cookie})

@@ -22,9 +22,11 @@ _WHOLE = rf"(?i)\s*(?:from|declare){_NO_FIELD}"
 def over(collection: str, condition: str) -> str:
     """The whole query for a condition, with the clauses behind it, or for clauses alone."""
     if not isinstance(condition, str):
-        raise InvalidQuery(f"a condition is RQL text such as 'price > $least', and not a {type(condition).__name__}")
+        raise InvalidQuery(
+            f"a condition must be an RQL string such as 'price > $least', got a {type(condition).__name__}"
+        )
     if re.match(_WHOLE, condition):
-        raise InvalidQuery("a collection takes a condition such as 'price > $least'; ask a whole query by db.query")
+        raise InvalidQuery("expected a condition such as 'price > $least', got a full query. Use db.query() for it.")
     return f"from {quoted(collection)} {'' if re.match(_CLAUSE, condition) else 'where '}{condition}"
 
 
@@ -32,9 +34,9 @@ def request(text: str, parameters: Mapping[str, Any], options: Options, page_siz
     """Raises: InvalidQuery and InvalidArgument, for a parameter that would not do what it seems to."""
     for name, value in parameters.items():
         if not re.search(rf"\${re.escape(name.removeprefix('$'))}(?!\w)", text):
-            raise InvalidQuery(f"the query does not use the parameter '{name}', as '{name} = ${name}' would")
+            raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
         if isinstance(value, timedelta):
-            raise InvalidArgument(f"the timedelta ${name} would be compared as text; store and compare seconds")
+            raise InvalidArgument(f"${name} is a timedelta, which queries cannot compare. Store seconds instead.")
     body: dict[str, Any] = {"Query": text, "QueryParameters": parameters}
     if not options.allow_stale:
         minutes, ms = divmod(options.timeout_ms, 60_000)
@@ -44,4 +46,4 @@ def request(text: str, parameters: Mapping[str, Any], options: Options, page_siz
     try:
         return Query(to_json(body))
     except (TypeError, ValueError, RecursionError) as error:
-        raise InvalidArgument(f"the query or a parameter cannot be written as JSON: {error}") from error
+        raise InvalidArgument(f"the query or a parameter cannot be serialized as JSON: {error}") from error

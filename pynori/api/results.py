@@ -40,8 +40,8 @@ def fresh_answer(text: bytes, options: Options) -> Answer:
     answer = read_answer(text)
     if answer.is_stale and not options.allow_stale:
         raise RequestTimeout(
-            f"The index '{answer.index_name}' has not caught up within {options.timeout:g} s. Ask again, or open the "
-            "database with a longer timeout or with allow_stale=True"
+            f"the index '{answer.index_name}' is still stale after {options.timeout:g} s. Retry, or open the "
+            "database with a longer timeout or with allow_stale=True."
         )
     return answer
 
@@ -52,9 +52,17 @@ def received(text: msgspec.Raw) -> ReceivedDocument | None:
 
 
 class Results(Generic[T]):
-    """What a query has found. It is no `Sequence` by name, for Polars would then not take it as a table.
+    """The results of a query: a read-only sequence held in memory, and an Arrow table for data frame libraries.
 
-    Results that are no whole documents, such as those of `select`, are dicts. `of` reads them as a class.
+    The rows of a `select` are dicts; `of` converts them to a class.
+
+    Attributes:
+        total: The number of matches, ignoring `limit` and `offset`.
+        index: The name of the index that was used.
+        is_stale: Whether the index was missing some writes. This requires `allow_stale=True`.
+        highlightings: The output of `include highlight(...)`.
+        explanations: The output of `include explanations()`.
+        timings: The output of `include timings()`.
     """
 
     def __init__(self, answer: Answer, read: Callable[[Stored], T], names: tuple[str, ...] = ()) -> None:
@@ -97,46 +105,47 @@ class Results(Generic[T]):
         return self._objects == list(other) if isinstance(other, list | Results) else NotImplemented
 
     def first(self) -> T | None:
+        """Return the first result, or `None` if there is none."""
         return self[0] if self else None
 
     @property
     def ids(self) -> list[str]:
-        """The id of each result; "" for one that stands for no document."""
+        """The document id of each result. It is `""` for a result that is not a document, such as a group."""
         return [metadata_of(each).id or "" for each in self._answer.results]
 
     @cached_property
     def included(self) -> dict[str, Document]:
-        """By id, the documents that the query's `include` has brought."""
+        """The documents loaded by the query's `include` clause, by id."""
         found = {id: received(text) for id, text in self._answer.includes.items()}
         return {id: Document.of(each) for id, each in found.items() if each is not None}
 
     def of(self, model: type[Other]) -> Results[Other]:
-        """The same results as objects of a class."""
+        """Return the same results as instances of a class."""
         known = model_of(model)
         results = Results(self._answer, known.read, known.names)
         results._read_part = known.read
         return results
 
     def texts(self) -> Iterator[bytes]:
-        """The JSON text of each result, with its metadata."""
+        """Iterate over the results as JSON, including their metadata."""
         return map(bytes, self._answer.results)
 
     # ---- as a table
 
     def columns(self, rows_max: int | None = None) -> dict[str, list[Any]]:
-        """The values of each property, behind the ids."""
+        """Return the ids and the values of each field as lists, for at most `rows_max` rows."""
         from pynori.api.columns import columns_of
 
         return columns_of(self._answer.results[:rows_max], self._names)
 
     def to_arrow(self) -> Any:
-        """A `pyarrow.Table`. Raises: ImportError without the extra `tables`."""
+        """Return the results as a `pyarrow.Table`. Requires `pynori[tables]`."""
         from pynori.api.arrow import table_of
 
         return table_of(self._answer.results, self._names)
 
     def to_pandas(self) -> Any:
-        """A `pandas.DataFrame`."""
+        """Return the results as a `pandas.DataFrame`. Requires pandas and `pynori[tables]`."""
         return self.to_arrow().to_pandas()
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:

@@ -29,18 +29,28 @@ Paths = str | Sequence[str]
 
 
 class Lazy(Generic[T]):
-    """A read that waits. The first `value` sends it, together with all other waiting reads of its session."""
+    """A deferred read. It is sent with the session's next request, together with all other deferred reads."""
 
     def __init__(self, compute: Callable[[], T]) -> None:
         self._compute = compute
 
     @cached_property
     def value(self) -> T:
+        """The result of the read. The first access sends the request if it has not been sent yet."""
         return self._compute()
 
 
 class Session:
-    """`Database.session` makes it. The end of a `with` block saves it, unless there was an exception."""
+    """A unit of work, as returned by `Database.session`. It is not thread-safe.
+
+    A session returns the same object each time an id is loaded, detects changes to its objects, and saves them in one
+    transaction at the end of its `with` block, unless the block raises. The `kind` argument of its methods is a
+    class, a collection name or a `Collection`.
+
+    Attributes:
+        hooks: The hooks of this session.
+        requests: The number of requests made so far.
+    """
 
     def __init__(self, database: Connected, hooks: Hooks, requests_max: int | None) -> None:
         self.hooks = hooks
@@ -70,7 +80,13 @@ class Session:
     @overload
     def get(self, kind: type[T] | Collection[T], id: Key, *, include: Paths = ()) -> T | None: ...
     def get(self, kind: Kind, id: Key, *, include: Paths = ()) -> Any:
-        """The object with this id, or None. include: paths with ids, whose documents come with the same request."""
+        """Return the object with this id, or `None`.
+
+        Args:
+            kind: The class or collection.
+            id: The document id.
+            include: Fields that contain ids of related documents, which are loaded in the same request.
+        """
         return self._load(kind, [id], include)()[0]
 
     @overload
@@ -78,6 +94,7 @@ class Session:
     @overload
     def get_many(self, kind: type[T] | Collection[T], ids: Iterable[Key], *, include: Paths = ()) -> list[T | None]: ...
     def get_many(self, kind: Kind, ids: Iterable[Key], *, include: Paths = ()) -> list[Any]:
+        """Return the objects with these ids, in order, in one request. A missing document gives `None`."""
         return self._load(kind, several(ids), include)()
 
     @overload
@@ -85,7 +102,7 @@ class Session:
     @overload
     def query(self, kind: type[T] | Collection[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
     def query(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Results[Any]:
-        """As `Collection.query`. It does not see what is not saved yet."""
+        """Run a query as `Collection.query` does, and track the results. It does not see unsaved changes."""
         return self._query(kind, condition, parameters, None)()
 
     @overload
@@ -93,6 +110,7 @@ class Session:
     @overload
     def lazy_get(self, kind: type[T] | Collection[T], id: Key, *, include: Paths = ()) -> Lazy[T | None]: ...
     def lazy_get(self, kind: Kind, id: Key, *, include: Paths = ()) -> Lazy[Any]:
+        """Defer a `get` until the session's next request."""
         load = self._load(kind, [id], include)
         return Lazy(lambda: load()[0])
 
@@ -103,9 +121,11 @@ class Session:
         self, kind: type[T] | Collection[T], condition: str = "", /, **parameters: Any
     ) -> Lazy[Results[T]]: ...
     def lazy_query(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Lazy[Any]:
+        """Defer a `query` until the session's next request."""
         return Lazy(self._query(kind, condition, parameters, None))
 
     def lazy_count(self, kind: Kind, condition: str = "", /, **parameters: Any) -> Lazy[int]:
+        """Defer counting the matches of a condition until the session's next request."""
         query = self._query(kind, condition, parameters, 0)
         return Lazy(lambda: query().total)
 
@@ -140,7 +160,7 @@ class Session:
             if folded(tracked.collection.name) != folded(collection.name):
                 return None
             if tracked.collection.model is not collection.model:
-                raise InvalidArgument(f"the session has '{tracked.id}' already, as a {type(tracked.value).__name__}")
+                raise InvalidArgument(f"'{tracked.id}' is already in the session as a {type(tracked.value).__name__}")
             return tracked.value
         stored = self._known.get(key)
         if stored is None or key in self._deleted or not collection.holds(stored):
@@ -202,19 +222,22 @@ class Session:
     def _count_request(self) -> None:
         if self._requests_max is not None and self.requests >= self._requests_max:
             raise LimitExceeded(
-                f"the session has made {self.requests} requests (SESSION_REQUESTS_MAX). Read more at a time with "
-                "get_many or include, or begin it with a higher requests_max"
+                f"the session has made {self.requests} requests (SESSION_REQUESTS_MAX). Combine reads with "
+                "get_many() or include=, or pass a higher requests_max to db.session()."
             )
         self.requests += 1
 
     # ---- writes
 
     def put(self, value: Any, *, id: Key | None = None, collection: Kind | None = None) -> str:
-        """Add an object, or replace the one with its id; returns the id. A dict needs a collection, or an id."""
+        """Add an object to be stored by `save`, and return its id.
+
+        An existing document with that id is replaced. A dict needs `collection`, or an id such as `"users/1"`.
+        """
         known = self._tracked_of(value)
         if known is not None:
             if id is not None and folded(known.collection.id_of(id)) != folded(known.id):
-                raise InvalidArgument(f"the session has this object already, as '{known.id}'")
+                raise InvalidArgument(f"this object is already in the session as '{known.id}'")
             return known.id
         into = self._collection_for(value, id, collection)
         whole_id = into.id_for(value, id)
@@ -236,11 +259,11 @@ class Session:
         if kind is None:
             kind = value.collection if isinstance(value, Document) else collection_of_id(str(id))
         if kind is None:
-            raise InvalidArgument("a dict needs a collection, or an id that names one, such as 'users/1'")
+            raise InvalidArgument("a dict needs collection= or an id with a collection prefix, such as 'users/1'")
         return self._collection(kind)
 
     def delete(self, what: object) -> None:
-        """Delete an object of this session, or the document with an id."""
+        """Mark an object of this session, or the document with a full id, to be deleted by `save`."""
         tracked = self._tracked.get(folded(what)) if isinstance(what, str) else self._required(what)
         if tracked is None:
             self._deleted.setdefault(folded(str(what)), (Command(str(what), None), DocumentEvent(str(what), None, {})))
@@ -258,23 +281,28 @@ class Session:
     def _required(self, value: object) -> Tracked:
         tracked = self._tracked_of(value)
         if tracked is None:
-            raise InvalidArgument(f"the session has neither read nor put this {type(value).__name__}")
+            raise InvalidArgument(f"this {type(value).__name__} is not in the session. Get or put it first.")
         return tracked
 
     def id_of(self, value: object) -> str:
+        """Return the id of an object that this session tracks."""
         return self._required(value).id
 
     def metadata(self, value: object) -> dict[str, Any]:
-        """The metadata of an object. A change of it is saved."""
+        """Return the metadata of an object that this session tracks. Changes to it are saved."""
         return self._required(value).metadata
 
     def changes(self) -> dict[str, Differences | None]:
-        """What `save` would write: by id, each changed property with its old and new value; None for a deletion."""
+        """Return the unsaved changes by id: `{field: (old, new)}` for a write, and `None` for a delete."""
         found: dict[str, Differences | None] = {command.id: None for command, _ in self._deleted.values()}
         return found | {each.id: each.differences() for each in self._tracked.values() if each.has_changed}
 
     def save(self) -> None:
-        """Write all changes as one transaction. Without changes it asks nothing. Raises: as `Database.put`."""
+        """Write all changes in one transaction. The session remains usable afterwards.
+
+        Raises:
+            ConcurrencyError: A document that the session loaded and now writes was changed by someone else.
+        """
         for _, event in list(self._deleted.values()):
             _call(self.hooks.before_delete, event)
         for each in self._changed() if self.hooks.before_store else ():

@@ -36,7 +36,7 @@ class SnapshotSource(Protocol):
 
 
 class Scan(Closing, Iterator[Found], Generic[Found]):
-    """An iterator over documents, or changes, of one snapshot. Only one thread may use it at a time."""
+    """A streaming iterator over a snapshot. It is not thread-safe."""
 
     __slots__ = ("_kept", "_made_of", "_scan")
 
@@ -61,7 +61,7 @@ class Scan(Closing, Iterator[Found], Generic[Found]):
         return Scan(self._scan, made_of)
 
     def close(self) -> None:
-        """End the iteration, and the snapshot if it belongs to this scan. The end of the iteration does the same."""
+        """Stop the iteration early and release its snapshot."""
         self._scan.close()
         self._kept = None
 
@@ -87,18 +87,18 @@ def check_scan(
 ) -> None:
     """Raises: InvalidArgument, when the arguments of a scan do not go together."""
     if skip < 0 or (limit is not None and limit < 0):
-        raise InvalidArgument("skip and limit must not be negative")
+        raise InvalidArgument(f"skip and limit must not be negative, got {skip} and {limit}")
     if prefix is not None or start_after:
         if collection is not None:
-            raise InvalidArgument("a scan takes a prefix or a collection, and not both")
+            raise InvalidArgument("a scan takes either a prefix or a collection, got both")
         if newest_first:
-            raise InvalidArgument("a scan with newest_first takes no prefix, for it does not go in order of ids")
+            raise InvalidArgument("a scan takes either a prefix or newest_first, got both")
 
 
 def begin_changes(snapshot: SnapshotSource, since: int, *, limit: int | None, ends_snapshot: bool) -> Scan[Item]:
     """The scan that the arguments of `Database.changes` ask for."""
     if since < 0 or (limit is not None and limit < 0):
-        raise InvalidArgument("since and limit must not be negative")
+        raise InvalidArgument(f"since and limit must not be negative, got {since} and {limit}")
     count: dict[str, Any] = {} if limit is None else {"count": limit}
     return Scan(snapshot.items_since(since, ends_snapshot=ends_snapshot, **count), same)
 
@@ -114,7 +114,7 @@ def sizes(collections: Iterable[tuple[str, int, int, int]]) -> dict[str, int]:
 
 
 class Snapshot(Closing):
-    """A view of one commit, for reads that have to agree. Several threads may use it."""
+    """A consistent read-only view, as returned by `Database.snapshot`. It is thread-safe and a context manager."""
 
     __slots__ = ("__weakref__", "_kept", "_snapshot")
 
@@ -123,12 +123,12 @@ class Snapshot(Closing):
         self._snapshot = snapshot
 
     def close(self) -> None:
-        """End the snapshot; its scans then raise an error. An open snapshot keeps old pages in memory."""
+        """Release the snapshot and the old pages that it keeps in memory. Its scans raise an error afterwards."""
         self._snapshot.close()
         self._kept = None
 
     def get(self, id: str) -> Document | None:
-        """The document with this id, or None."""
+        """Return the document with this id, or `None`."""
         try:
             found = self._snapshot.get(id, conflict_raises=True)
         except EngineError as error:
@@ -137,7 +137,7 @@ class Snapshot(Closing):
 
     @with_our_errors
     def get_json(self, id: str) -> bytes | None:
-        """The document's JSON text with its metadata, or None."""
+        """Return the document as JSON, including its `@metadata`, or `None`."""
         found = self._snapshot.get(id, conflict_raises=True)
         return None if found is None else found.json
 
@@ -151,12 +151,12 @@ class Snapshot(Closing):
 
     @property
     def last_etag(self) -> int:
-        """Etag of the newest item; 0 when nothing was ever written."""
+        """The etag of the most recent write in the snapshot, or 0."""
         return with_our_errors(self._snapshot.counts)()[2]
 
     @with_our_errors
     def collections(self) -> dict[str, int]:
-        """The number of documents of each collection that has any. Its name is as the first document spells it."""
+        """Return the number of documents in each non-empty collection, by collection name."""
         return sizes(self._snapshot.collections())
 
     @with_our_errors
@@ -164,7 +164,7 @@ class Snapshot(Closing):
         self, *, prefix: str | None = None, collection: str | None = None, start_after: str = "", skip: int = 0,
         limit: int | None = None, newest_first: bool = False,
     ) -> Scan[Document]:  # fmt: skip
-        """As Database.scan."""
+        """Iterate over the documents in the snapshot. The arguments are those of `Database.scan`."""
         return begin_scan(
             self._snapshot, prefix=prefix, collection=collection, start_after=start_after, skip=skip, limit=limit,
             newest_first=newest_first, ends_snapshot=False,
@@ -172,5 +172,5 @@ class Snapshot(Closing):
 
     @with_our_errors
     def changes(self, since: int = 0, *, limit: int | None = None) -> Scan[Item]:
-        """As Database.changes."""
+        """Iterate over the writes in the snapshot. The arguments are those of `Database.changes`."""
         return begin_changes(self._snapshot, since, limit=limit, ends_snapshot=False).keeping(self._kept)

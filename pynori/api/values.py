@@ -39,7 +39,7 @@ def plain(value: Any) -> Any:
         kind = getattr(getattr(value, "dtype", None), "kind", None)
         # Of moments and spans in nanoseconds, numpy would make bare numbers.
         return (value.astype(f"{kind}8[us]") if kind in ("M", "m") else value).tolist()
-    raise TypeError(f"JSON has no form for a {type(value).__name__}")
+    raise TypeError(f"the type {type(value).__name__} is not supported")
 
 
 def _mended(dumped: Any, original: Any) -> Any:
@@ -51,7 +51,7 @@ def _mended(dumped: Any, original: Any) -> Any:
     if isinstance(original, Decimal) and original.is_finite() and dumped == str(original):
         return original if Decimal(repr(float(original))) == original else dumped
     if dumped == MASKED and hasattr(original, "get_secret_value"):
-        raise TypeError(f"a {type(original).__name__} would be stored as {MASKED}; give its field a serializer")
+        raise TypeError(f"a {type(original).__name__} would be stored as {MASKED}. Give its field a serializer.")
     return dumped
 
 

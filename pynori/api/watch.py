@@ -23,7 +23,15 @@ _now_ms = SystemClock().monotonic_ms
 
 
 class Change(Generic[T]):
-    """What has happened to one document. `watch(since=change.position)` goes on behind it."""
+    """One entry of a change feed.
+
+    Attributes:
+        kind: `"put"`, `"delete"` or `"conflict"`.
+        id: The document id.
+        collection: The collection name.
+        change_vector: The version that the change created.
+        position: A string that resumes the feed after this change: `watch(since=change.position)`.
+    """
 
     def __init__(self, changed: ChangedDocument, model: Model[T]) -> None:
         self.kind: Literal["put", "delete", "conflict"] = changed.kind
@@ -36,7 +44,7 @@ class Change(Generic[T]):
 
     @cached_property
     def value(self) -> T | None:
-        """The document after a put, else None. Raises: DocumentDoesNotFit."""
+        """The document after a put, otherwise `None`."""
         stored = received(self._text)
         return None if stored is None else self._model.read(stored)
 
@@ -45,7 +53,11 @@ class Change(Generic[T]):
 
 
 class Watch(Closing, Iterator[Change[T]]):
-    """An iterator that waits for changes. It ends when it or its database is closed, which any thread may do."""
+    """A change feed: an iterator that blocks until the next `Change`. It ends when its database is closed.
+
+    Attributes:
+        position: A string that resumes the feed after the last change returned.
+    """
 
     def __init__(
         self, database: Connected, collection: str | None, model: Model[T], since: str | None, timeout: float | None
@@ -62,6 +74,7 @@ class Watch(Closing, Iterator[Change[T]]):
         self.position = page.position if since is None else since  # behind all that was given out
 
     def close(self) -> None:
+        """End the iteration. Any thread may call this."""
         self._closed.set()
 
     def __next__(self) -> Change[T]:

@@ -93,7 +93,7 @@ class ServerBackend(Backend):
                 return Call("GET", database_path(self.name, f"/docs?{urlencode([('id', ids[0]), *query])}"))
             body = msgspec.json.encode({"Ids": ids})
         except (TypeError, UnicodeEncodeError) as error:
-            raise InvalidArgument(f"an id is text: {error}") from error
+            raise InvalidArgument(f"an id must be a valid string: {error}") from error
         return Call("POST", database_path(self.name, f"/docs?{urlencode(query)}"), body)
 
     def read(self, id: str) -> ReceivedDocument | None:
@@ -195,16 +195,17 @@ class ServerBackend(Backend):
     # ---- what only files can tell
 
     def snapshot(self) -> NoReturn:
-        raise OperationFailed("a server gives no `snapshot` and no `changes`; use get_many, query, scan or watch")
+        raise OperationFailed("snapshot() and changes() need an embedded database. On a server, use scan() or watch().")
 
     def last_etag(self) -> NoReturn:
-        raise OperationFailed("each node of a server counts etags of its own; use the position of a watch")
+        raise OperationFailed("last_etag needs an embedded database. On a server, use the position of a watch.")
 
     def statistics(self) -> NoReturn:
-        raise OperationFailed(f"a server has its statistics at {self.server_url()}{database_path(self.name, '/stats')}")
+        url = self.server_url() + database_path(self.name, "/stats")
+        raise OperationFailed(f"statistics() needs an embedded database. On a server, read {url}.")
 
     def checkpoint(self) -> NoReturn:
-        raise OperationFailed("a server makes its checkpoints itself")
+        raise OperationFailed("checkpoint() needs an embedded database. A server runs checkpoints automatically.")
 
 
 def _body_of(reply: Reply) -> bytes:

@@ -40,12 +40,14 @@ def read_addresses(texts: Sequence[str]) -> tuple[list[Address], str]:
     except ValueError as error:
         raise InvalidArgument(str(error)) from None
     if len({address.is_secure for address, _ in found}) > 1:
-        raise InvalidArgument("some of the addresses begin with https, and some do not")
+        raise InvalidArgument("the addresses must all use http or all use https, got both")
     names = {name.lower(): name for _, name in found if name}
     if not names:
-        raise InvalidArgument(f"the address names no database, as {found[0][0] if found else SERVER}/Shop would")
+        raise InvalidArgument(
+            f"the address must include a database name, as in {found[0][0] if found else SERVER}/Shop"
+        )
     if len(names) > 1:
-        raise InvalidArgument(f"the addresses name different databases: {', '.join(names.values())}")
+        raise InvalidArgument(f"the addresses must name one database, got {', '.join(names.values())}")
     return list(dict.fromkeys(address for address, _ in found)), names.popitem()[1]
 
 
@@ -59,7 +61,7 @@ class Discovery:
         self._cache = _cache_file(given, name, options)
         self.tls = client_tls(options) if given[0].is_secure else None
         if options.key is not None and self.tls is None:
-            raise InvalidArgument("a key needs an https address: only a secured server has encrypted databases")
+            raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
 
     def first(self) -> Topology:
         """Raises: DatabaseDoesNotExist; Forbidden; NodesNotReachable, which names each address with its reason."""
@@ -94,7 +96,7 @@ class Discovery:
             if reply.status != 200:
                 raise reply.error()
             if not reply.json()["IsEncrypted"]:
-                raise WrongKey(f"The database '{self._name}' is not encrypted, yet a key was given")
+                raise WrongKey(f"the database '{self._name}' is not encrypted, but a key was given")
         return topology
 
     def again(self, silent: set[str]) -> Topology | None:
@@ -119,9 +121,9 @@ class Discovery:
                     each.url = str(Address.parse(each.url).secure())
             addresses = [Address.parse(each.url) for each in topology.nodes]
         except (ValueError, msgspec.DecodeError):
-            raise NoAnswer(f"{node.url} tells no topology: {reply.error()}", False) from None
+            raise NoAnswer(f"{node.url} returned no topology: {reply.error()}", False) from None
         if not addresses:
-            raise NoAnswer(f"{node.url} knows no node of the database", False)
+            raise NoAnswer(f"{node.url} lists no node for the database", False)
         self._remember(addresses)
         return topology
 
@@ -160,7 +162,7 @@ class Discovery:
 
 
 def not_reachable(name: str, reasons: list[str]) -> NodesNotReachable:
-    return NodesNotReachable(f"No node answers for the database '{name}': {'; '.join(reasons)}")
+    return NodesNotReachable(f"no node responds for the database '{name}': {'; '.join(reasons)}")
 
 
 def _cache_file(given: list[Address], name: str, options: Options) -> Path | None:

@@ -38,7 +38,7 @@ def client_tls(options: Options) -> ClientTls:
 def _path(options: Options, keyword: str) -> Path | None:
     given = getattr(options, keyword) or os.environ.get(variable_of(keyword))
     if given and (not isinstance(given, str | os.PathLike) or "-----BEGIN" in str(given)):
-        raise InvalidArgument(f"{keyword} is the path of a file, and not its content")
+        raise InvalidArgument(f"{keyword} must be the path of a file, not its content")
     return Path(os.path.expanduser(given)) if given else None
 
 
@@ -50,7 +50,7 @@ def _showing(certificate: Path, key: Path | None, password: str | None) -> ssl.S
         refusal = InvalidArgument(f"{certificate} cannot be used: {error}")
     # The extra reads more forms, and tells more exactly what is wrong.
     try:
-        require_extra("security", f"{certificate} is no PEM file, and a PFX")
+        require_extra("security", f"{certificate} is not a PEM file, and reading a PFX file")
     except BadRequest as missing:
         raise (refusal if b"-----BEGIN" in contents[0] else missing) from None
     from pynori.security.credentials import load_credential

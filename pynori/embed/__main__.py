@@ -1,4 +1,4 @@
-"""What a C program needs to compile and link with the engine: `python -m pynori.embed --cflags --libs`.
+"""Print the flags that compile and link a C program with the engine: `python -m pynori.embed --cflags --libs`.
 
 The flags hold the paths of this interpreter and of these packages as lists of character codes, which need no quotes in
 a shell or a makefile. `include/pynori_start.h` reads them.
@@ -44,7 +44,7 @@ def link_flags() -> list[str]:
     folder = Path(str(settings["LIBDIR"] if shared else settings["LIBPL"]))
     file = folder / str(settings["LDLIBRARY"] if shared else settings["LIBRARY"])
     if not file.exists():
-        raise FileNotFoundError(f"{file} is missing: install the development files of this Python")
+        raise FileNotFoundError(f"{file} is missing. Install the development files of this Python.")
     system = shlex.split(f"{settings.get('LIBS', '')} {settings.get('SYSLIBS', '')}")
     if shared:
         return [f"-L{folder}", f"-Wl,-rpath,{folder}", f"-l{name}", *system]
@@ -59,7 +59,7 @@ def main() -> None:
     parser.add_argument("--libs", action="store_true", help="flags for the linker")
     wanted = parser.parse_args()
     if not (wanted.include or wanted.cflags or wanted.libs):
-        parser.error("say what to print: --include, --cflags, --libs")
+        parser.error("expected at least one of --include, --cflags and --libs")
     flags: list[str] = []
     try:
         if wanted.cflags:

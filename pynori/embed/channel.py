@@ -22,7 +22,7 @@ SENT_AS: dict[type, type[msgspec.Struct]] = {
 
 def _fields_of(value: Any) -> list[Any]:
     if type(value) not in SENT_AS:
-        raise TypeError(f"a {type(value).__name__} is no value of a call")
+        raise TypeError(f"the type {type(value).__name__} is not supported")
     return [getattr(value, name) for name in SENT_AS[type(value)].__struct_fields__]
 
 
@@ -55,7 +55,9 @@ class Channel:
         try:
             data = _encode(message)
         except (TypeError, ValueError, OverflowError, msgspec.EncodeError) as error:
-            raise InvalidArgument(f"this cannot be sent to another process: {error}") from error
+            raise InvalidArgument(
+                f"an argument cannot be sent to the process that holds the folder: {error}"
+            ) from error
         self.connection.sendall(len(data).to_bytes(SIZE_BYTES, "little") + data, socket.MSG_NOSIGNAL)
 
     def receive(self) -> Any:

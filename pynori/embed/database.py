@@ -28,7 +28,7 @@ def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) ->
     if text == MEMORY:
         return EmbeddedDatabase(make_store(None), None, options)
     if "://" in text:
-        raise InvalidArgument(f"'{text}' is neither a folder nor {MEMORY}, and a server's address begins with http")
+        raise InvalidArgument(f"the address must be a folder, {MEMORY} or an http(s) URL, got '{text}'")
     from pynori.embed.joined import open_folder
 
     directory = Path(os.path.expanduser(text) if not os.path.lexists(text) else text)

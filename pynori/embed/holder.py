@@ -116,7 +116,7 @@ class Guest:
     def _answer(self, name: str, arguments: list[Any]) -> None:
         try:
             if name not in OF_GUEST and name not in OF_BACKEND:
-                raise InvalidArgument(f"the holder of the folder does not know the call '{name}'")
+                raise InvalidArgument(f"the process that holds the folder does not support '{name}'. Upgrade it.")
             method = getattr(self if name in OF_GUEST else self._held, name)
             self._channel.send(with_our_errors(method)(*arguments), None)
         except (DatabaseClosed, ConnectionError):
@@ -125,7 +125,9 @@ class Guest:
             self._channel.send(None, (error.code, error.message, vars(error)))
         except Exception as error:
             code = (InvalidArgument if isinstance(error, TypeError) else InternalError).code
-            self._channel.send(None, (code, f"{type(error).__name__} in the holder of the folder: {error}", {}))
+            self._channel.send(
+                None, (code, f"{type(error).__name__} in the process that holds the folder: {error}", {})
+            )
 
     def ask(self, questions: list[Any]) -> list[bytes]:
         return self._held.ask(msgspec.convert(questions, list[Question]))
@@ -183,7 +185,7 @@ def _results_again(held: Held, commands: list[Command], etag: int) -> list[Writt
                 later = snapshot.by_prefix(command.id, start_after=f"{command.id}{etag:019}.")
                 stored = next((each for each in later if each.etag > etag and shows(command, each)), None)
                 if stored is None:
-                    raise OutcomeNotKnown(f"The write is stored, but the id that '{command.id}' has got is not known")
+                    raise OutcomeNotKnown(f"the write is stored, but the id generated for '{command.id}' is not known")
                 etag = stored.etag
             else:
                 stored = snapshot.get(command.id)

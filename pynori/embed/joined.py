@@ -83,7 +83,7 @@ def _hold_or_connect(directory: Path, options: Options, create: bool) -> tuple[H
                 raise DatabaseInUse(f"{directory} is open in a process with another version of Pynori")
             if (wanted := next(iter(more), "")) != check_value(options.database_key):
                 channel.close()
-                why = "encrypted, and their key was not given" if wanted else "not encrypted, yet a key was given"
+                why = "encrypted, but their key was not given" if wanted else "not encrypted, but a key was given"
                 raise WrongKey(f"{directory}: the files are {why}")
             return channel, id
         threads.sleep(limits.JOIN_POLL_MS)
@@ -110,7 +110,7 @@ def _silent(directory: Path, options: Options) -> str:
     holder = "another process"
     with contextlib.suppress(OSError):
         holder = (directory / "lock").read_text(errors="replace").strip("\0\n ") or holder
-    return f"{directory} is held by {holder}, which has not answered within {options.timeout:g} s"
+    return f"{directory} is held by {holder}, which did not respond within {options.timeout:g} s"
 
 
 class Joined(Backend):
@@ -163,7 +163,7 @@ class Joined(Backend):
             found, id = _hold_or_connect(self._directory, self._options, create=False)
             if id != self._id:
                 found.close()
-                raise DatabaseClosed(f"{self._directory} holds another database now; open it again")
+                raise DatabaseClosed(f"{self._directory} now contains a different database. Open it again.")
             if isinstance(found, Held):
                 self._held, self.is_local = found, True
             return found
@@ -187,7 +187,7 @@ class Joined(Backend):
             finally:
                 if not (way.is_closed or way.is_reserved or self._is_closed):
                     self._idle.append(way)
-        raise DatabaseInUse(f"one holder of {self._directory} after the other has ended before it answered")
+        raise DatabaseInUse(f"each process that held {self._directory} exited before it responded")
 
     def _call(self, kind: type[T], name: str, *arguments: Any, more_ms: int = 0) -> T:
         """Call a method of the holder's backend. kind: of its result."""
@@ -228,7 +228,7 @@ class Joined(Backend):
         except PynoriError as error:
             if not is_in_doubt:
                 raise
-            raise OutcomeNotKnown(f"The write may be stored or not: {error}") from error
+            raise OutcomeNotKnown(f"the write may or may not be stored: {error}") from error
         finally:
             self._slots.append((slot, lock))
 

@@ -12,7 +12,7 @@ from pynori.api.records import ReceivedDocument, ReceivedItem
 from pynori.embed.channel import Channel
 from pynori.errors import DatabaseClosed
 
-ENDED = "the snapshot has ended: it is closed, the holder of the folder has ended, or it was opened before a fork"
+ENDED = "the snapshot is closed, the holder of the folder has exited, or the snapshot was opened before a fork"
 
 
 class JoinedSnapshot:

@@ -33,10 +33,10 @@ def open_store(directory: Path, create: bool, key: Key | None = None) -> Documen
             return DocumentStore.open(str(directory), NODE_TAG, key=key)
         if (directory / "PYNORI").exists():
             raise InvalidArgument(
-                f"'{directory}' is a server's data directory; open a folder below {directory}/Databases"
+                f"'{directory}' is a server's data directory. Open a folder in {directory}/Databases."
             )
         if directory.exists() and not is_vacant(str(directory)):
-            raise InvalidArgument(f"'{directory}' is not empty, and holds no database")
+            raise InvalidArgument(f"'{directory}' is not empty and contains no database")
         if not create:
             raise DatabaseDoesNotExist(str(directory))
         return make_store(directory, key)

@@ -16,7 +16,7 @@ if TYPE_CHECKING:
 
 @pytest.fixture
 def pynori_db() -> Iterator[pynori.Database]:
-    """An empty Pynori database in memory, for this test alone."""
+    """An empty in-memory Pynori database, created for each test."""
     with pynori.open("mem://") as database:
         yield database
 
@@ -29,13 +29,13 @@ def pynori_async_db(pynori_db: pynori.Database) -> pynori.AsyncDatabase:
 
 @pytest.fixture(scope="session")
 def pynori_secured() -> bool:
-    """Whether `pynori_server` has TLS and asks for certificates. Override it in conftest.py to return True."""
+    """Whether `pynori_server` uses TLS with client certificates. Override it in conftest.py to return True."""
     return False
 
 
 @pytest.fixture(scope="session")
 def pynori_server(pynori_secured: bool) -> Iterator[LocalServer]:
-    """A Pynori server in memory inside this process, for all tests. It has `url`."""
+    """An in-memory Pynori server in the test process, shared by all tests. `url` is its address."""
     from pynori.testing.server import LocalServer
 
     with LocalServer(pynori_secured) as server:
@@ -44,7 +44,7 @@ def pynori_server(pynori_secured: bool) -> Iterator[LocalServer]:
 
 @pytest.fixture
 def pynori_url(pynori_server: LocalServer) -> Iterator[str]:
-    """The address of an empty database on `pynori_server`, for this test alone, as `pynori.open` takes it."""
+    """The URL of an empty database on `pynori_server`, created for each test. Pass it to `pynori.open`."""
     with pynori_server.database() as name, pytest.MonkeyPatch.context() as patch:
         if pynori_server.certificate and pynori_server.authority:
             patch.setenv("PYNORI_CLIENT_CERTIFICATE", pynori_server.certificate)

@@ -24,9 +24,12 @@ from pynori.server.server import Server
 
 
 class LocalServer(Closing):
-    """It answers at `url` until `close`, and leaves no file.
+    """An in-memory server in a thread of this process, for tests. It runs until `close` and leaves no files.
 
-    A secured one has `certificate`, the PEM file of its administrator, and `authority`, the file that clients trust.
+    Attributes:
+        url: The server's address.
+        certificate: The administrator's PEM file if the server is secured, otherwise `None`.
+        authority: The CA file that clients must trust if the server is secured, otherwise `None`.
     """
 
     def __init__(self, secured: bool = False) -> None:
@@ -59,11 +62,12 @@ class LocalServer(Closing):
         return load([f"--settings={files.settings}", "--RunInMemory"], {}).settings
 
     def close(self) -> None:
+        """Stop the server."""
         self._started.close()
 
     @contextlib.contextmanager
     def database(self) -> Iterator[str]:
-        """The name of a new, empty database, which the end of the block deletes."""
+        """Create an empty database, yield its name, and delete it at the end of the `with` block."""
         name = f"test-{next(self._numbers)}"
         with HttpClient(self.url, tls=self._tls) as client:
             client.call("PUT", with_query("/admin/databases", name=name), {"DatabaseName": name})

@@ -72,7 +72,7 @@ def test_errors_have_their_classes(db: pynori.Database) -> None:
     for error, words, use in (
         (errors.InvalidQuery, "least", lambda: db.query("from Users where n > $least")),
         (errors.InvalidQuery, "db.query", lambda: db.collection("Users").query("from Users")),
-        (errors.InvalidQuery, "RQL text", lambda: db.collection("Users").query({"n": 1})),
+        (errors.InvalidQuery, "RQL string", lambda: db.collection("Users").query({"n": 1})),
         (errors.InvalidQuery, "does not use", lambda: db.collection("Users").query(n=1)),
         (errors.InvalidQuery, "does not use", lambda: db.query("from Users where n = $nn", nn=1, n=1)),
         (errors.InvalidArgument, "seconds", lambda: db.query("from Users where n > $n", n=timedelta(1))),

@@ -1,4 +1,4 @@
-"""Every example of docs/python.md, and the sample application with pytest's fixtures."""
+"""Every example of the Python guide and the tutorial, the reference, and the sample application's tests."""
 
 import os
 import re
@@ -11,6 +11,7 @@ from typing import Any
 import pytest
 
 import pynori
+from pynori.testing import reference
 from tests.api.test_verbs import run as run_verb
 from tests.embed.compile import ROOT, run
 
@@ -29,6 +30,24 @@ def test_the_page(place: str, url: str, tmp_path: Path, monkeypatch: pytest.Monk
     names["db"].close()
     with pynori.open("mem://") as db:
         names["test_cheap_products"](db)
+
+
+def test_the_tutorial(url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(tmp_path)
+    names: dict[str, Any] = {"__name__": "__main__"}
+    text = (ROOT / "docs/tutorial.md").read_text().replace("http://127.0.0.1:8080/Chores", url)
+    for kind, block in re.findall(r"```(\w*)\n(.*?)```", text, re.DOTALL):
+        if kind == "python":
+            exec(block, names)
+        else:
+            run_verb(*shlex.split(block)[1:])
+    with pynori.open("mem://") as db:
+        names["test_a_new_task_is_open"](db)
+
+
+def test_the_reference_is_that_of_the_docstrings() -> None:
+    """After a change: python -m pynori.testing.reference > docs/python-reference.md"""
+    assert (ROOT / "docs/python-reference.md").read_text() == reference.page()
 
 
 def test_the_fixtures_leave_nothing(tmp_path: Path) -> None:

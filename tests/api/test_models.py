@@ -59,7 +59,7 @@ def test_the_field_id_is_the_id(memory: pynori.Database) -> None:
     assert orders["orders/x"].id == "orders/x"
     users = memory.collection(User)
     assert users.put(User(7)) == "users/7" and users[7] == User(7)
-    with pytest.raises(errors.InvalidArgument, match=r"declare User\.id"):
+    with pytest.raises(errors.InvalidArgument, match=r"Set User\.id"):
         users.put(User(None))
     for use in (
         lambda: users.put(User(7), id=8),
@@ -133,12 +133,12 @@ def test_what_could_not_be_read_again_is_refused(memory: pynori.Database) -> Non
         ("price", lambda: products.put(Product("Tea", float("nan")))),
         ("name", lambda: products.put(Order("tea"))),
         ("no field 'prize'", lambda: products.update(id, prize=1)),
-        ("returns nothing", lambda: products.update(id, lambda product: product.price + 1)),
+        ("must return None", lambda: products.update(id, lambda product: product.price + 1)),
         ("SecretStr", lambda: memory.collection(Login).put(Login(password="x"))),
-        ("no dataclass", lambda: memory.collection(Color)),
+        ("must be a dataclass", lambda: memory.collection(Color)),
         ("a name or a class", lambda: memory.collection(Product("Tea", 1))),
-        ("not a list", lambda: products.put([])),
-        ("not a dict", lambda: products.put_many({"name": "Tea"})),
+        ("got a list", lambda: products.put([])),
+        ("got a dict", lambda: products.put_many({"name": "Tea"})),
         ("row 2", lambda: products.put_many([Product("Tea", 1), {}])),
     ):
         with pytest.raises(errors.InvalidArgument, match=words):

@@ -95,7 +95,7 @@ def test_what_a_document_may_be_given_as(database: EmbeddedDatabase) -> None:
     for value in (1, [1], {"a": object()}, object()):
         with pytest.raises(errors.InvalidArgument):
             database.put("x", value)
-    with pytest.raises(errors.InvalidArgument, match="stands in it"):
+    with pytest.raises(errors.InvalidArgument, match="Put it in the JSON"):
         database.put("x", b"{}", collection="Users")
     with pytest.raises(errors.InvalidJson):
         database.put("x", b'{"a":}')
@@ -116,7 +116,7 @@ def test_batches_are_all_or_nothing(database: EmbeddedDatabase) -> None:
     with pytest.raises(RuntimeError), database.batch() as batch:
         batch.put("a/4", {})
         raise RuntimeError
-    with pytest.raises(errors.InvalidArgument, match="handed over"):
+    with pytest.raises(errors.InvalidArgument, match="already committed"):
         batch.commit()
         batch.commit()
     assert database.collections() == {"A": 3} and "a/3" not in database
@@ -243,7 +243,7 @@ def test_what_cannot_be_opened_is_refused_by_name(tmp_path: Path) -> None:
     with socket.socket() as server:
         server.bind(("127.0.0.1", 0))
         for url in (f"ftp://127.0.0.1:{server.getsockname()[1]}/shop", "mem://shop"):
-            with pytest.raises(errors.InvalidArgument, match="neither a folder nor mem://"):
+            with pytest.raises(errors.InvalidArgument, match="must be a folder, mem://"):
                 pynori.open(url)
     with pytest.raises(errors.StorageFailed):
         pynori.open(tmp_path / "no" / "such" / "parent")

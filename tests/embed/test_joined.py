@@ -127,7 +127,7 @@ def test_holders_close_amid_queries(tmp_path: Path) -> None:
 def test_a_stopped_holder_is_named(start: Start, tmp_path: Path) -> None:
     holder = start("import os, signal\nos.kill(os.getpid(), signal.SIGSTOP)")
     assert os.WSTOPSIG(os.waitpid(holder.pid, os.WUNTRACED)[1]) == signal.SIGSTOP
-    with pytest.raises(errors.DatabaseInUse, match=f"process {holder.pid} .* has not answered"):
+    with pytest.raises(errors.DatabaseInUse, match=f"process {holder.pid} .* did not respond"):
         pynori.open(tmp_path / "db", timeout=0.05)
 
 

@@ -1,0 +1,82 @@
+"""Generates docs/python-reference.md from the docstrings: `python -m pynori.testing.reference`."""
+
+from __future__ import annotations
+
+import inspect
+import re
+from collections.abc import Iterator
+from functools import cached_property
+from typing import Any
+
+import pynori
+
+INTRODUCTION = """\
+# Python API reference
+
+<!-- Generated from the docstrings: python -m pynori.testing.reference > docs/python-reference.md -->
+
+Every name on this page is an attribute of `pynori`, and the exceptions are in `pynori.errors`. The
+[Python guide](python.md) explains how they work together.
+"""
+# Members that the modules of the API call on each other.
+INTERNAL = {
+    "Batch": {"add"}, "Collection": {"body_for", "holds", "id_for"}, "Document": {"note", "of"},
+    "Scan": {"keeping", "of"}, "Watch": {"ask", "deadline_ms", "take"},
+}  # fmt: skip
+
+
+def page() -> str:
+    """The Markdown text of the reference. Raises: ValueError for a public name without a docstring."""
+    public = {name: getattr(pynori, name) for name in pynori.__all__ if name not in ("__version__", "errors")}
+    parts = [INTRODUCTION]
+    for name, function in public.items():
+        if inspect.isfunction(function):
+            parts += [f"## {name}\n", _signature(f"pynori.{name}", function), _described(name, function)]
+    for name, kind in public.items():
+        if inspect.isclass(kind):
+            parts += _class(name, kind, public.get(name.removeprefix("Async")) if name.startswith("Async") else None)
+    return "\n".join(parts)
+
+
+def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
+    """An asyncio class only links the methods that its blocking form describes."""
+    yield f"## {name}\n"
+    yield _described(name, kind)
+    shared: dict[bool, list[str]] = {True: [], False: []}
+    for attribute, member in vars(kind).items():
+        is_method = inspect.isfunction(member)
+        if attribute.startswith("_") or attribute in INTERNAL.get(name, ()):
+            continue
+        if is_method and blocking is not None and member.__doc__ == getattr(blocking, attribute, len).__doc__:
+            link = f"[`{attribute}`](#{blocking.__name__.lower()}{attribute})"
+            shared[inspect.iscoroutinefunction(member)].append(link)
+        elif is_method or isinstance(member, property | cached_property):
+            yield f"### {name}.{attribute}\n"
+            if is_method:
+                yield _signature(attribute, member)
+            yield _described(f"{name}.{attribute}", member)
+    for is_awaited, links in shared.items():
+        if links:
+            yield f"{'Coroutines' if is_awaited else 'Called without `await`'}: {', '.join(links)}.\n"
+
+
+def _signature(name: str, function: Any) -> str:
+    signature = inspect.signature(function)
+    plain = [each.replace(annotation=each.empty) for each in signature.parameters.values() if each.name != "self"]
+    call = f"{'await ' if inspect.iscoroutinefunction(function) else ''}{name}{inspect.Signature(plain)}"
+    return f"```text\n{call} -> {signature.return_annotation}\n```\n"
+
+
+def _described(name: str, member: object) -> str:
+    """A docstring as Markdown: its sections become lists."""
+    if not member.__doc__:
+        raise ValueError(f"{name} has no docstring")
+    text = re.sub(r"\n {8}", " ", inspect.cleandoc(member.__doc__))
+    text = re.sub(r"\n {4}(\w+): ", r"\n- `\1`: ", text)
+    text = re.sub(r"\n {4}", " ", text)
+    text = re.sub(r"(?m)^(Args|Attributes|Raises):$", r"**\1**\n", text)
+    return text.replace("**Args**", "**Parameters**").replace("\nReturns: ", "\n**Returns:** ") + "\n"
+
+
+if __name__ == "__main__":
+    print(page(), end="")
