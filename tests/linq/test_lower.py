@@ -204,7 +204,7 @@ def test_failures_when_it_runs() -> None:
         ("from u in docs.Users select new { a = u.name * 2 }", "a string and a number cannot be combined by '*'"),
         ("from u in docs.Users select new { a = u.name.Substring(9) }", "the start is outside"),
         ("from u in docs.Users select new { a = u.list.First(x => x > 9) }", "no such element"),
-        ("from u in docs.Users from x in u.zero select new { x }", "a number is no sequence"),
+        ("from u in docs.Users from x in u.zero select new { x }", "expected a sequence, got a number"),
         ("docs.Select(u => new { a = u.list.ToDictionary(x => 1) })", "to the dictionary (line 1, column 34)"),
         ("docs.Select(u => new { a = u.name & 4 })", "cannot be combined by '&'"),
         ('docs.Select(u => new { a = DateTime.ParseExact("2020/01", "yyyy-MM", null) })', "date of this format"),
