@@ -456,6 +456,7 @@ OPERATIONS_KEPT_MAX: Final = 4_096  # finished operations whose result can be re
 OPERATION_ID_FOLLOWED_MAX: Final = 2**30  # new ids follow a client's own up to here, so no client can use them up
 OPERATION_KEPT_MS: Final = 15 * 60_000  # how long a result can be read; clients ask for it now and then
 SHUTDOWN_GRACE_MS: Final = 10_000  # for running requests when the server stops
+SHUTDOWN_RESPONSE_MS: Final = 1_000  # the end of that time, in which writes are made to respond
 PARENT_WATCH_MS: Final = 500  # between two looks at the process that started the server
 DISK_FREE_WARN_PERCENT: Final = 15
 DISK_FREE_REFUSE_PERCENT: Final = 5

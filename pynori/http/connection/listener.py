@@ -33,8 +33,9 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
 from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
+from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
-from pynori.limits import BUDGET_PARTS, DATABASES_MAX
+from pynori.limits import BUDGET_PARTS, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
@@ -80,6 +81,7 @@ class Listener:
         size_bytes = limits.budget_bytes or budget_bytes(Settings()) // BUDGET_PARTS
         self.bodies = Budget(size_bytes, "request bodies", limits.budget_wait_ms)
         self.answers = Budget(size_bytes, "answers", limits.budget_wait_ms)
+        self.stored_waits = StoredWaits()
         self.linger_s = limits.linger_ms / 1_000
         self.loop = asyncio.get_running_loop()
         self.moment = Moment()  # as of the last tick: exact enough for deadlines
@@ -118,16 +120,32 @@ class Listener:
         return self.handshakes is not None
 
     async def drain(self, grace_seconds: float) -> None:
-        """Accept nothing more, close what is idle, let what runs finish within the grace time. Then `close`."""
+        """Accept nothing more, close what is idle, let what runs finish within the grace time. Then `close`.
+
+        Every write that has begun gets a response, also with a grace time of 0: see `core/stopping.py`.
+        """
         if self._sockets is not None:
             self._sockets.close()
         self.moment.draining = True
         for connection in list(self.connections):
             if connection.idle:
                 connection.close(linger=False)
-        if self.connections:
+        deadline, last_s = self.loop.time() + grace_seconds, SHUTDOWN_RESPONSE_MS / 1_000
+        await self._until_empty(grace_seconds - last_s)
+        self.stored_waits.end()
+        for connection in self.connections:
+            connection.end_upload()
+        step_s = last_s / 2 if any(connection.is_writing for connection in self.connections) else 0
+        await self._until_empty(step_s)
+        for connection in list(self.connections):
+            connection.give_up()
+        # A client that is cut before it has read its response may lose it.
+        await self._until_empty(max(step_s, deadline - self.loop.time()))
+
+    async def _until_empty(self, timeout_s: float) -> None:
+        if self.connections and timeout_s > 0:
             self._empty = self.loop.create_future()
-            await asyncio.wait([self._empty], timeout=grace_seconds)
+            await asyncio.wait([self._empty], timeout=timeout_s)
 
     def freeze(self) -> None:
         """Hear no more requests: they hang, as with a server that is stuck. The present ones are still answered."""

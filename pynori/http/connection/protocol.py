@@ -3,7 +3,7 @@
 Heads and framing are read by httptools (llhttp in its strict mode); limits, bodies, order, back-pressure and closing
 are ours. Requests run one after the other, so pipelined ones see what the earlier ones did. A handler that answers at
 once costs no task; see response.py. The native half, `pynori_core.http`, collects heads. Clients that repeat
-themselves take the ways of short_cuts.py.
+themselves take the ways of fast_path.py.
 
 Invariants:
 - `current` is the request whose answer is due; `queue` holds later ones, in order. current None => queue empty, unless
@@ -22,10 +22,10 @@ from typing import Any, NoReturn, Protocol
 import httptools
 from pynori_core.http import Moment
 
-from pynori.errors import BadRequest, Overloaded, PynoriError
+from pynori.errors import BadRequest, OperationCanceled, OutcomeNotKnown, Overloaded, PynoriError
 from pynori.http.connection.admission import Admission
 from pynori.http.connection.fast_path import ShortCutListener, ShortCuts
-from pynori.http.core.access import ANYBODY, Caller
+from pynori.http.core.access import ANYBODY, Caller, Permission
 from pynori.http.core.body import ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
 from pynori.http.core.head import (
@@ -120,6 +120,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         self.queue = deque[Request]()
         self.task: asyncio.Task[None] | None = None
         self.deferred: Deferred | None = None
+        self.is_streaming = False  # the head of the current response is out
 
         # Flow and end.
         self.write_paused = False
@@ -378,7 +379,9 @@ class Connection(ShortCuts, asyncio.Protocol):
         except Exception as error:
             answer = error_response(error, request.url)
         if isinstance(answer, StreamResponse):
+            self.is_streaming = True
             await self.send_stream(request, answer)
+            self.is_streaming = False
             request.release()
         elif isinstance(answer, Upgrade):
             self.task = None
@@ -603,6 +606,33 @@ class Connection(ShortCuts, asyncio.Protocol):
     @property
     def is_at_work(self) -> bool:
         return not self.closing and (self.current is not None or self.in_body or self.write_paused)
+
+    @property
+    def is_writing(self) -> bool:
+        """Whether a request that may change something is running, and has no response yet."""
+        current = self.current
+        if self.closing or self.is_streaming or not isinstance(current, Request):
+            return current is True and not self.closing
+        return current.route.permission > Permission.READ or current.route.is_audited
+
+    def end_upload(self) -> None:
+        """Make a handler that still reads its body respond, for the server stops."""
+        if self.request is not None and self.request.stream is not None:
+            reason = "the node is stopping, and reads no more of the request. What it has committed stays stored."
+            self.request.stream.fail(OperationCanceled(reason))
+
+    def give_up(self) -> None:
+        """Begin no further request, for the server stops. A write is told that its outcome is unknown."""
+        if self.is_writing:
+            request = self.current if isinstance(self.current, Request) else self.written_request()
+            error = OutcomeNotKnown(
+                "the node is stopping, and the write may or may not be stored. Read before you repeat it."
+            )
+            self.respond(request, error_response(error, request.url, close=True))
+        elif not self.closing:
+            self.last_request = True
+            self.drop_requests()
+            self.close_if_done()
 
     def close_if_done(self) -> None:
         if self.last_request and self.current is None and not self.queue:

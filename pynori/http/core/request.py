@@ -46,6 +46,7 @@ from pynori.http.core.audit import AuditLine
 from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.core.response import Answer, Reply, Response, settle
+from pynori.http.core.stopping import StoredWaits
 from pynori.limits import REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
 from pynori.runtime.net.address import at_host
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
@@ -252,6 +253,7 @@ class RequestListener(Protocol):
     audit: AuditLog | None
     bodies: Budget
     answers: Budget
+    stored_waits: StoredWaits
 
     def find(self, method: str, path: str) -> tuple[Route, str]:
         """The route, and the name of the database in the path. Raises: RouteNotFound."""

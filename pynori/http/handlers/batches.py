@@ -39,6 +39,7 @@ from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
+from pynori.http.core.stopping import StoredWaits
 from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
 from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
@@ -241,6 +242,7 @@ class Waits:
     """What a save waits for after it is stored, as the query keys of its request say."""
 
     opened: OpenDatabase
+    stored_waits: StoredWaits
     replicas_ms: float | None  # None: it does not wait for replicas
     replica_count: int | None  # None: a majority
     needs_replicas: bool  # without them in time the answer is an error
@@ -254,6 +256,7 @@ class Waits:
         is_majority = request.text("numberofreplicastowaitfor") == MAJORITY
         return cls(
             opened=request.open_database(),
+            stored_waits=request.listener.stored_waits,
             replicas_ms=timespan_ms(request.text(WAIT_FOR_REPLICAS)) if WAIT_FOR_REPLICAS in request.query else None,
             replica_count=None if is_majority else request.number("numberofreplicastowaitfor", 1, 1, 1_000),
             needs_replicas=request.flag("throwontimeoutinwaitforreplicas", True),
@@ -268,13 +271,14 @@ class Waits:
             await self._run(results, self.opened.database.last_etag)
         except Unavailable as error:
             # After these errors clients send the save once more, to another node.
-            raise TimeoutExpired(f"The save is stored, but nothing tells more about it: {error}") from error
+            raise TimeoutExpired(f"the save is stored, but the wait after it failed: {error}") from error
 
     async def _run(self, results: Sequence[Any], etag: int) -> None:
         if self.replicas_ms is not None:
-            await self.opened.replication.wait_for_replicas(
+            wait = self.opened.replication.wait_for_replicas(
                 etag, self.replica_count, self.replicas_ms, throw=self.needs_replicas
             )
+            await self.stored_waits.run(wait, "the replicas", self.needs_replicas)
         if self.indexes_ms is None:
             return
         # What a patch has written says no collection: then every index is concerned.
@@ -287,7 +291,8 @@ class Waits:
         """Wait for indexes alone. collections: that were written; None: any. Raises: TimeoutExpired."""
         if self.indexes_ms is not None:
             try:
-                await self.opened.indexes.wait_for_save(etag, collections, self.index_names, self.indexes_ms / 1_000)
+                wait = self.opened.indexes.wait_for_save(etag, collections, self.index_names, self.indexes_ms / 1_000)
+                await self.stored_waits.run(wait, "the indexes", self.needs_indexes)
             except TimeoutExpired:
                 if self.needs_indexes:
                     raise
