@@ -42,7 +42,7 @@ def compact_closed(directory: Path) -> tuple[int, int]:
     from pynori_core.documents import DocumentStore
     from pynori_core.tools import Compaction, exchange
 
-    from pynori.embed.store import DEFINITIONS, INDEXES
+    from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES
     from pynori.runtime.folders import sync_directory
     from pynori.server.databases.compaction import size_bytes
 
@@ -57,9 +57,10 @@ def compact_closed(directory: Path) -> tuple[int, int]:
         compaction.copy()
         compaction.finish()
     # A folder of `pynori.open` keeps its definitions at any moment. Indexes that an interruption loses are built anew.
-    if (directory / DEFINITIONS).exists():
-        with whole_file(target / DEFINITIONS) as file:
-            file.write((directory / DEFINITIONS).read_bytes())
+    for name in (DEFINITIONS, CONFIGURATION):
+        if (directory / name).exists():
+            with whole_file(target / name) as file:
+                file.write((directory / name).read_bytes())
         sync_directory(target)
     exchange(str(directory), str(target))
     if (target / INDEXES).is_dir():

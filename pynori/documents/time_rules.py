@@ -1,4 +1,4 @@
-"""Time rules: a document expires, is refreshed or is archived at the moment that its metadata names.
+"""Expiration, refresh and archival: a document expires, is refreshed or is archived as its metadata says.
 
 The writer knows nothing of them. A sweep reads the documents that are new since the last one, and notes their moments
 in the order of time. Then it takes the notes that are due. A note is only a hint: the document decides, and the write
@@ -7,7 +7,6 @@ states the change vector that was read. So a document that was given more time s
 
 from __future__ import annotations
 
-import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import closing
@@ -21,6 +20,8 @@ from pynori_core.documents import Batch, DocumentSnapshot, StoredDocument, key_o
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.kinds import Flag, Kind, note_command
+from pynori.documents.stream import readers
+from pynori.documents.stream.follower import StoredFollower
 from pynori.errors import Conflict, with_our_errors
 from pynori.runtime import log
 from pynori.runtime.clock import wire_ticks
@@ -82,11 +83,13 @@ class Sweeper:
         self._applied = applied
         self._database = database
         self._rule = rule
-        self._read_etag = 0  # up to here all moments are noted; the stored position may be behind it
+        lag_max = limits.TIME_RULE_POSITION_ETAGS
+        self._follower = StoredFollower(database, rule.notes_id, lag_max=lag_max, sees_deletions=False)
 
     async def sweep(self, now: datetime, documents_max: int) -> int:
         """Apply the rule to documents that are due, the oldest first; returns their number. Raises: PynoriError."""
-        await self._note_new_moments()
+        async for notes in self._follower.backlog(self._new_notes):
+            await self._follower.acknowledge(notes)
         done, step = 0, limits.TIME_RULE_DOCUMENTS_STEP
         while done < documents_max:
             batch, documents = self._due_batch(wire_ticks(now), min(step, documents_max - done))
@@ -106,32 +109,15 @@ class Sweeper:
                 step = min(2 * step, limits.TIME_RULE_DOCUMENTS_STEP)
         return done
 
-    async def _note_new_moments(self) -> None:
-        database, name = self._database, self._rule.notes_id
-        self._read_etag = max(self._read_etag, database.position(name))
-        last_etag = database.last_etag
-        while self._read_etag < last_etag:
-            batch, etag = self._new_notes()
-            is_far = etag - database.position(name) > limits.TIME_RULE_POSITION_ETAGS
-            if (len(batch) or is_far) and not database.growth_refused:  # a full disk would refuse the position
-                batch.set_position(name, etag)
-            if len(batch):
-                await database.submit_accepted(batch)  # expiry makes room
-            else:
-                await asyncio.sleep(0)
-            self._read_etag = etag
-
-    @with_our_errors
-    def _new_notes(self) -> tuple[Batch, int]:
+    def _new_notes(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Batch, int]:
         """The notes for the next documents of the item stream, and the etag up to which they reach."""
         batch = Batch()
-        with closing(self._database.snapshot()) as snapshot:
-            heads = snapshot.heads_since(self._read_etag, limits.TIME_RULE_DOCUMENTS_STEP)
-            for head in heads:
-                if (ticks := due_ticks(snapshot, head.id, self._rule)) is not None:
-                    name = ticks.to_bytes(TICKS_SIZE_BYTES, "big") + key_of(head.id)
-                    note_command(self._rule.notes_id, name, head.id.encode()).add(batch)
-            return batch, heads[-1].etag if heads else snapshot.counts()[2]
+        heads, etag = readers.heads(snapshot, etag, limits.TIME_RULE_DOCUMENTS_STEP)
+        for head in heads:
+            if (ticks := due_ticks(snapshot, head.id, self._rule)) is not None:
+                name = ticks.to_bytes(TICKS_SIZE_BYTES, "big") + key_of(head.id)
+                note_command(self._rule.notes_id, name, head.id.encode()).add(batch)
+        return batch, etag
 
     @with_our_errors
     def _due_batch(self, now_ticks: int, count: int, notes_only: bool = False) -> tuple[Batch, list[StoredDocument]]:

@@ -16,6 +16,7 @@ from pynori_core.base import EngineError
 from pynori_core.documents import DocumentSnapshot, StreamItem, format_database_id, parse_vector
 
 from pynori import limits
+from pynori.documents.stream.readers import Departure, heads, with_departures
 from pynori.errors import InvalidArgument, with_our_errors
 
 Kind = Literal["put", "delete", "conflict"]
@@ -60,24 +61,29 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
         ending = _ending(seen, database.id, skips)
         changes: list[ChangedDocument] = []
         size_bytes = 0
-        for count, item in enumerate(snapshot.heads_since(first_etag, limits.WATCH_ITEMS_STEP), 1):
-            place = f"{database.id}|{item.etag}|{ending}"
+        batch = heads(snapshot, first_etag, limits.WATCH_ITEMS_STEP)
+        items, read_etag = with_departures(
+            snapshot, first_etag, batch, [collection] if collection else [], limits.WATCH_ITEMS_STEP
+        )
+        for item in items:
             if _concerns(item, collection) and not (skips and covers(seen, counts_of(item.change_vector))):
-                stored = snapshot.get(item.id) if item.kind == "DOCUMENT" else None
+                place = f"{database.id}|{item.etag}|{ending}"
+                kind = "delete" if isinstance(item, Departure) else KINDS[item.kind]
+                stored = snapshot.get(item.id) if kind == "put" else None
                 text = msgspec.Raw(b"null" if stored is None else stored.json)
-                changes.append(
-                    ChangedDocument(KINDS[item.kind], item.id, item.collection, item.change_vector, place, text)
-                )
+                changes.append(ChangedDocument(kind, item.id, item.collection, item.change_vector, place, text))
                 size_bytes += len(text)
-            if count == limits.WATCH_ITEMS_STEP or size_bytes > limits.WATCH_PAGE_SIZE_BYTES:
-                return ChangePage(changes, place, True, first_etag)
+                if size_bytes > limits.WATCH_PAGE_SIZE_BYTES:
+                    return ChangePage(changes, place, True, first_etag)
+        if read_etag < last_etag:
+            return ChangePage(changes, f"{database.id}|{read_etag}|{ending}", True, first_etag)
     place = f"{database.id}|{last_etag}|{_ending(merged(seen, known), database.id, skips and not covers(known, seen))}"
     if changes:
         changes[-1].position = place
     return ChangePage(changes, place, False, first_etag)
 
 
-def _concerns(item: StreamItem, collection: str | None) -> bool:
+def _concerns(item: StreamItem | Departure, collection: str | None) -> bool:
     return item.collection != "@hilo" if collection is None else item.collection.lower() == collection.lower()
 
 

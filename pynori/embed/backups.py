@@ -21,7 +21,7 @@ from pynori.cluster.consensus.store import SMALL_TABLES, Store
 from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
 from pynori.cluster.state.backed_up_records import backed_up
-from pynori.embed.definitions import FolderDefinitions, data_directory_of
+from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration
 from pynori.embed.store import INDEXES, NODE_TAG
 from pynori.errors import DatabaseInUse, OperationFailed
 from pynori.runtime.clock import SystemClock
@@ -75,8 +75,9 @@ class _FolderSource(Source):
     @contextmanager
     def moment(self) -> Iterator[Moment]:
         static, automatic = FolderDefinitions(self._directory, self.database_id, self.key).index_tables(self.name)
+        record = {"Indexes": static, "AutoIndexes": automatic, **read_configuration(self._directory, self.key)}
         with closing(self.snapshot()) as snapshot:
-            yield Moment(snapshot, SystemClock().now(), {"Indexes": static, "AutoIndexes": automatic})
+            yield Moment(snapshot, SystemClock().now(), record)
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
         return self._held.while_still(index, call)

@@ -1,7 +1,8 @@
 """The index definitions of an embedded database: a small record that the cluster's own commands change.
 
 A folder keeps it in `indexes.json`, and the indexes below `Indexes`. A folder in the data directory of a stopped server
-uses that server's indexes, each of which knows its definition.
+uses that server's indexes, each of which knows its definition. The configuration of the other parts is stored
+beside it, in `configuration.json`.
 """
 
 from __future__ import annotations
@@ -9,13 +10,13 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import msgspec
 from pynori_core.base import EngineError
 
 from pynori.cluster.commands import indexes as commands
-from pynori.embed.store import DEFINITIONS, INDEXES, NODE_TAG
+from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES, NODE_TAG
 from pynori.errors import Corrupt, OperationFailed, StorageFailed
 from pynori.indexes.folders import IndexFolders
 from pynori.security.keys import Key
@@ -36,6 +37,14 @@ class Saved(msgspec.Struct, rename="pascal"):
     format: int
     indexes: Table = {}
     auto_indexes: Table = {}
+
+
+class Configured(msgspec.Struct, rename="pascal"):
+    format: int
+    record: Table
+
+
+Stored = TypeVar("Stored", Saved, Configured)
 
 
 class _Change:
@@ -65,7 +74,7 @@ class FolderDefinitions:
         self._analyzers: dict[str, str] = {}
         self._is_of_server = False
         if self._path is not None and self._path.exists():
-            self._saved = _read(self._path, key)
+            self._saved = _read(self._path, key, Saved, "define your indexes")
         elif directory is not None:
             self._is_of_server = data_directory_of(directory) is not None
             if self._is_of_server:
@@ -117,19 +126,30 @@ def save_definitions(directory: Path, static: Table, automatic: Table, key: Key 
     _write(directory / DEFINITIONS, Saved(FORMAT, static, automatic), key)
 
 
-def _read(path: Path, key: Key | None) -> Saved:
+def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any]:
+    """The fields of a database record that a folder has. Raises: Corrupt, StorageFailed."""
+    if directory is None or not (directory / CONFIGURATION).exists():
+        return {}
+    return _read(directory / CONFIGURATION, key, Configured, "configure the database").record
+
+
+def save_configuration(directory: Path, record: Table, key: Key | None) -> None:
+    _write(directory / CONFIGURATION, Configured(FORMAT, record), key)
+
+
+def _read(path: Path, key: Key | None, shape: type[Stored], repair: str) -> Stored:
     try:
-        saved = msgspec.json.decode(read_file(path, key), type=Saved)
+        saved = msgspec.json.decode(read_file(path, key), type=shape)
     except OSError as error:
         raise StorageFailed(f"{path} cannot be read: {error.strerror}") from error
     except (msgspec.DecodeError, UnicodeDecodeError) as error:
-        raise Corrupt(f"{path} is damaged: {error}. Delete it, and define your indexes again") from error
+        raise Corrupt(f"{path} is damaged: {error}. Delete it, and {repair} again.") from error
     if saved.format != FORMAT:
         raise StorageFailed(f"{path} has format {saved.format}, but this version of Pynori reads format {FORMAT}")
     return saved
 
 
-def _write(path: Path, saved: Saved, key: Key | None) -> None:
+def _write(path: Path, saved: Saved | Configured, key: Key | None) -> None:
     try:
         replace_file(path, msgspec.json.format(msgspec.json.encode(saved)), key)
     except OSError as error:

@@ -33,11 +33,12 @@ from pynori.api.snapshot import sizes
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.watching import ChangePage, changes_after
 from pynori.embed.ids import NewIds
-from pynori.embed.store import MEMORY
+from pynori.embed.store import CONFIGURATION, MEMORY
 from pynori.errors import DatabaseClosed, PynoriError, from_engine, with_our_errors
 from pynori.runtime.scheduling import threads
 
 if TYPE_CHECKING:
+    from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
 
 with contextlib.suppress(RuntimeError):
@@ -67,9 +68,17 @@ class Held(Backend):
         self._lock = threading.Lock()  # guards _snapshots and _closing
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
         self._closing = False
-        self._loading = threading.Lock()  # guards _queries
+        self._loading = threading.RLock()  # guards _parts and _queries
+        self._parts: EmbeddedParts | None = None
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # each is called once, after the next commit
+        if self._directory is not None and (self._directory / CONFIGURATION).exists():
+            try:
+                self.parts()
+            except BaseException:
+                self._writer.close()
+                store.close()
+                raise
 
     @property
     def is_forked(self) -> bool:
@@ -109,9 +118,9 @@ class Held(Backend):
     def _stop_background(self) -> None:
         self._wake()
         with self._loading:
-            if self._queries is not None:
-                self._queries.close()
-                self._queries = None
+            if self._parts is not None:
+                self._parts.close()
+                self._parts = self._queries = None
         with contextlib.suppress(PynoriError):  # the numbers stay unused then
             self._ids.give_back()
 
@@ -257,10 +266,21 @@ class Held(Backend):
             if self._queries is None:
                 from pynori.embed.queries import EmbeddedQueries
 
-                self._queries = EmbeddedQueries(
-                    self.store, self._writer, self._directory, self.name, self._options, self._sleepers.add
-                )
+                self._queries = EmbeddedQueries(self.parts())
             return self._queries
+
+    def parts(self) -> EmbeddedParts:
+        """Expiration, revisions and the other parts that a server's database has too. The first call starts them."""
+        self._check_open()
+        with self._loading:
+            self._check_open()
+            if self._parts is None:
+                from pynori.embed.parts import EmbeddedParts
+
+                self._parts = EmbeddedParts(
+                    self.store, self._writer, self._directory, self.name, self._options, self._sleepers.add, self._wake
+                )
+            return self._parts
 
     # ---- backups
 

@@ -1,139 +1,71 @@
 """The server's indexes and query service inside this process, without a socket.
 
-They live on an event loop in a thread of their own. It plans a query and waits for the index; the caller's thread then
-reads the answer.
+They live on the event loop of the database's parts. It plans a query and waits for the index; the caller's thread then
+reads the result.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import threading
-from collections.abc import Callable, Coroutine
-from concurrent.futures import CancelledError
+from collections.abc import Callable
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
-from pynori_core.documents import DocumentStore
-from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.options import Options
-from pynori.documents.database import Database, DatabaseOptions
 from pynori.embed.definitions import FolderDefinitions
+from pynori.embed.parts import CLOSED, EmbeddedParts
 from pynori.errors import DatabaseClosed, OperationCanceled
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
+from pynori.parts.part import Part
 from pynori.queries.ready import ReadyQueries
 from pynori.queries.request import from_body
 from pynori.queries.running import RunningQueries
 from pynori.queries.service import Prepared, prepare
-from pynori.runtime.clock import SystemClock
-from pynori.runtime.scheduling.loop_thread import LoopThread
-from pynori.vectors.embedder import Embedder
-
-T = TypeVar("T")
-CLOSED = "the database is closed"
 
 
-class EmbeddedQueries:
-    """Any thread may call it. after_commit: has a function called once, after the next write."""
+class EmbeddedQueries(Part):
+    """A part that opens with the first query, and closes with the others. Any thread may call it."""
 
-    def __init__(
-        self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options,
-        after_commit: Callable[[Callable[[], object]], None],
-    ) -> None:  # fmt: skip
-        self._clock = SystemClock()
+    def __init__(self, embedded: EmbeddedParts) -> None:
+        self._embedded = embedded
+        self._database, self._clock, self._thread = embedded.database, embedded.clock, embedded.thread
+        self._on_loop = embedded.on_loop
         self._running = RunningQueries()
-        self._after_commit = after_commit
-        self._entering = threading.Lock()  # no call reaches the loop after `close` has begun
-        self._is_closed = False
-        self._calls: set[asyncio.Task[Any]] = set()
-        self._thread = LoopThread("indexes", asyncio.SelectorEventLoop())
-        opening = asyncio.run_coroutine_threadsafe(
-            self._open(store, writer, directory, name, options), self._thread.loop
-        )
-        try:
-            opening.result()
-        except BaseException:
-            if opening.exception() is None:  # the wait was interrupted
-                self._thread.run(self._close())
-            self._thread.close()
-            raise
+        embedded.open_on_loop(self._open, lambda: self._indexes.close())
+        embedded.parts.add(self)
 
-    async def _open(
-        self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options
-    ) -> None:
-        embedder = None if options.embed is None else Embedder(options.embed)
-        chosen = DatabaseOptions(embedder=embedder, key=options.database_key)
-        async with contextlib.AsyncExitStack() as opened:
-            self._database = database = Database(store, directory, name, chosen, self._clock, writer)
-            opened.push_async_callback(database.close)
-            await database.tombstones.stop()  # `changes` and `watch` may begin anywhere
-            definitions = FolderDefinitions(directory, database.id, chosen.key)
-            threads = IndexThreads(self._thread.pool)
-            self._indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
-            opened.push_async_callback(self._indexes.close)
+    async def _open(self) -> None:
+        database = self._database
+        definitions = FolderDefinitions(database.directory, database.id, database.options.key)
+        threads = IndexThreads(self._thread.pool)
+        self._indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
+        try:
             await self._indexes.open()
-            self._ready = ReadyQueries(database, self._indexes, self._clock)
-            self._opened = opened.pop_all()
-        self._follow()
+        except BaseException:
+            await self._indexes.close()
+            raise
+        self._ready = ReadyQueries(database, self._indexes, self._clock)
+        database.note_commit()
 
-    def _follow(self) -> None:
-        """Let the indexes read what is new, and again a while after the next write. A query wakes its index itself."""
-        if not self._is_closed:
-            self._after_commit(self._committed)
-            self._database.note_commit()
-
-    def _committed(self) -> None:
-        loop = self._thread.loop
-        with contextlib.suppress(RuntimeError):  # it has been closed
-            loop.call_soon_threadsafe(loop.call_later, limits.EMBEDDED_INDEX_WAKE_MS / 1_000, self._follow)
-
-    def close(self) -> None:
-        with self._entering:
-            self._is_closed = True
-        try:
-            self._thread.run(self._close())
-        finally:
-            self._thread.close()
-
-    async def _close(self) -> None:
+    async def close(self) -> None:
         for each in self._running.all():
             each.job.cancel(DatabaseClosed(CLOSED))
         async with self._indexes.steady():  # a call that makes an index must not be cut off
-            for call in self._calls:
-                call.cancel()
-        await asyncio.gather(*self._calls, return_exceptions=True)
-        await self._opened.aclose()
-
-    def _on_loop(self, work: Callable[[], Coroutine[Any, Any, T]]) -> T:
-        async def call() -> T:
-            task = asyncio.current_task()
-            assert task is not None
-            self._calls.add(task)
-            try:
-                return await work()
-            finally:
-                self._calls.discard(task)
-
-        with self._entering:
-            if self._is_closed:
-                raise DatabaseClosed(CLOSED)
-            future = asyncio.run_coroutine_threadsafe(call(), self._thread.loop)
-        try:
-            return future.result()
-        except CancelledError:
-            raise DatabaseClosed(CLOSED) from None
+            calls = self._embedded.cancel_calls()
+        await calls
+        await self._indexes.close()
 
     def answer(self, body: bytes) -> bytes:
         """The answer to the body of `POST /queries`."""
         try:
             return self._answer(body)
         except Exception as error:
-            if self._is_closed:  # whatever the query has made of an index that closed under it
+            if self._embedded.is_closed:  # whatever the query has made of an index that closed under it
                 raise DatabaseClosed(CLOSED) from error
             raise
 

@@ -17,6 +17,7 @@ from pynori.security.keys import Key
 NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it
 MEMORY = "mem://"
 DEFINITIONS = "indexes.json"
+CONFIGURATION = "configuration.json"
 INDEXES = "Indexes"
 
 

@@ -35,12 +35,12 @@ def test_a_task_of_each_type_lives_by_the_same_requests(run, open_api, kind: Tas
             one = f"key={task_id}&type={kind.name}"
             task = await answered(api, "GET", f"/task?{one}")
             assert (task["TaskName"], task["TaskType"], task["TaskState"]) == ("mine", kind.name, "Enabled")
-            runner = kind.runner(api.server.databases.find("db"))
-            assert runner.task_status(task_id) is not None
+            runner = api.server.databases.find("db").tasks
+            assert runner.status(task_id) is not None
             listed = (await answered(api, "GET", "/tasks"))["OngoingTasks"]
             assert [each["TaskId"] for each in listed] == [task_id]
             off = await answered(api, "POST", f"/admin/tasks/state?{one}&disable=true")
-            assert off["TaskId"] == task_id and runner.task_status(task_id) is None
+            assert off["TaskId"] == task_id and runner.status(task_id) is None
             assert (await answered(api, "GET", f"/task?type={kind.name}&taskName=mine"))["TaskState"] == "Disabled"
             gone = await answered(api, "DELETE", f"/admin/tasks?id={task_id}&type={kind.name}")
             assert gone["ResponsibleNode"] is None

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from pynori.server.base.part import Part
+from pynori.parts.part import Part
 from pynori.server.server import Server
 from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.waiting import until

@@ -33,7 +33,8 @@ def test_damage_is_told_and_forgotten(tmp_path: Path, caplog: pytest.LogCaptureF
     async def main() -> None:
         server = await Server.start(Settings(data_dir=tmp_path / "data", scrub_megabytes_per_second=0))
         await filled(server)
-        scrubber = server.scrubber = Scrubber(server.databases, SystemClock(), RATE)
+        scrubber = Scrubber(server.databases, SystemClock(), RATE)
+        server.services.append(scrubber)
         opened = server.databases.find("shop")
         await scrubber.scrub(opened)
         assert scrubber.problems() == [] and not health.full(server)["problems"]

@@ -29,6 +29,7 @@ from pynori.cluster.membership.swim_types import (
 )
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
+from pynori.runtime.clock_watch import ClockWatch
 from pynori.runtime.rand import Rand
 
 
@@ -83,6 +84,7 @@ class Gossip:
 
     def __init__(self, clock: Clock, rand: Rand, period_ms: float) -> None:
         self._clock = clock
+        self.clock_watch = ClockWatch(clock)
         self._options = options(rand.below, period_ms)
         self._swim = Swim(self._options, 0, 0.0)
         self._transport: Transport | None = None  # none before the begin and after the end

@@ -22,6 +22,8 @@ from pynori.documents.series.reads import Series, metadata_of
 from pynori.documents.series.rollups import Levels
 from pynori.documents.series.rows import RowName
 from pynori.documents.series.times import TIME_MAX
+from pynori.documents.stream.follower import StoredFollower
+from pynori.documents.stream.readers import reach
 from pynori.errors import DocumentConflict, DocumentDoesNotExist, with_our_errors
 from pynori.limits import SERIES_POLICY_DOCUMENTS_AT_ONCE, SERIES_POLICY_ROWS_STEP
 from pynori.text.filters import lower
@@ -32,34 +34,35 @@ Changed = dict[str, list[RowName]]  # segments, by the lower-case name of their 
 POSITION: Final = "rollups"  # the etag up to which changed segments are rolled up
 
 
+def segment_follower(database: Database, sees_deletions: bool = True) -> StoredFollower:
+    return StoredFollower(database, POSITION, sees_deletions=sees_deletions, in_thread=True)
+
+
 class PolicyRound:
     """now: the time by which frames are over and entries have expired. Belongs to the database's event loop."""
 
-    def __init__(self, database: Database, configuration: Configuration, now: int) -> None:
+    def __init__(
+        self, database: Database, configuration: Configuration, now: int, follower: StoredFollower | None = None
+    ) -> None:
+        """follower: keeps the deletions of segments from one round to the next."""
+        self._follower = follower or segment_follower(database, sees_deletions=False)
         self._database = database
         self._configuration = configuration
         self._now = now
-        self._began_at = database.position(POSITION)
+        self._began_at = self._follower.etag
         self._reading = asyncio.Lock()  # a round takes one thread; only its writes wait side by side
 
     async def run(self) -> None:
         """Raises: PynoriError."""
-        await self._follow_stream()
+        async for changed in self._follower.backlog(self._changed):
+            await self._each(changed)
+            await self._follower.acknowledge()
         after = ""
         while ids := await self._read(partial(_owners, after)):
             await self._each({id: {} for id in ids})
             after = ids[-1]
 
-    async def _follow_stream(self) -> None:
-        etag, end = self._began_at, self._database.last_etag
-        while etag < end:
-            changed, etag = await self._read(partial(self._changed, etag))
-            await self._each(changed)
-            batch = self._database.batch()
-            batch.set_position(POSITION, etag)
-            await self._database.submit(batch)
-
-    def _changed(self, etag: int, snapshot: DocumentSnapshot) -> tuple[dict[str, Changed], int]:
+    def _changed(self, snapshot: DocumentSnapshot, etag: int) -> tuple[dict[str, Changed], int]:
         """The next changed segments by the id of their document, and the etag up to which they go."""
         items = snapshot.extensions_since(Kind.SEGMENT, etag, SERIES_POLICY_ROWS_STEP, bodies=False)
         changed: dict[str, Changed] = {}
@@ -67,7 +70,7 @@ class PolicyRound:
             if self._configuration.policies_of(item.collection).policies:
                 row = RowName.of(item.name)
                 changed.setdefault(item.id, {}).setdefault(row.series.partition(ROLLUP_SEPARATOR)[0], []).append(row)
-        return changed, items[-1].etag if len(items) == SERIES_POLICY_ROWS_STEP else snapshot.counts()[2]
+        return changed, reach(snapshot, items, SERIES_POLICY_ROWS_STEP)
 
     async def _each(self, documents: dict[str, Changed]) -> None:
         """Visit documents side by side, so that their writes share commits."""

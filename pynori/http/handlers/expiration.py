@@ -8,7 +8,7 @@ from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.router import segments
 from pynori.http.handlers.databases import setting
-from pynori.server.parts.expiration import checked_configuration
+from pynori.parts.expiration import checked_configuration
 
 
 def get(request: Request) -> Response:

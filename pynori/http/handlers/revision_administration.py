@@ -17,8 +17,8 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.shapes import as_pynori_error
+from pynori.parts.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, checked_rule
 from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, TEXTS, FieldType, typed
-from pynori.server.parts.revisions import CONFLICTS_DEFAULT, REVISION_FIELDS, checked_rule
 
 # The field of the record, by the word before `/config` in the path.
 RECORD_FIELDS = {"revisions": "Revisions", "conflicts": "RevisionsForConflicts", "bin-cleaner": "RevisionsBin"}

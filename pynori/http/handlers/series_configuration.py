@@ -18,7 +18,7 @@ from pynori.documents.series.configuration import (
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
-from pynori.server.parts.series_policies import checked_series
+from pynori.parts.series_policies import checked_series
 from pynori.text.filters import lower
 
 

@@ -200,9 +200,8 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
     """A task as clients read it."""
     node, disabled = responsible_node(record, task["TaskId"]), bool(task.get("Disabled"))
     status = None
-    if node == request.server.node_tag and not disabled and kind.runner is not None:
-        runner = kind.runner(request.server.databases.find(record["DatabaseName"]))
-        status = runner.task_status(task["TaskId"])
+    if node == request.server.node_tag and not disabled and kind.stays_loaded:
+        status = request.server.databases.find(record["DatabaseName"]).tasks.status(task["TaskId"])
     connection, error = status or ("None" if disabled else "NotOnThisNode", None)
     working = request.server.backups.shape(record["DatabaseName"], task["TaskId"]) if kind is BACKUP else {}
     url = request.server.state.node_urls(request.base_url()).get(node)

@@ -1,55 +1,37 @@
-"""Checks the types in the bodies of administration and in compare-exchange values, before anything is changed.
-
-As RavenDB does, the server takes a switch also as "true", "false", 0 or 1, and a whole number also as a text. Null
-stands for a field that is not given. Fields that no table names stay as they are, for clients send many.
-"""
+"""Checks the types in the bodies of administration and in compare-exchange values, before anything is changed."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Mapping
 from datetime import UTC, datetime
-from typing import Any, NamedTuple
+from typing import Any
 
 import msgspec
 
 from pynori.errors import InvalidArgument, InvalidJson, LimitExceeded
 from pynori.limits import COMPARE_EXCHANGE_VALUE_SIZE_BYTES_MAX, STATE_COMMAND_SIZE_BYTES_MAX
+from pynori.parts.fields import (
+    NAMED_OBJECTS,
+    NAMED_TEXTS,
+    NUMBER,
+    OBJECT,
+    OBJECTS,
+    SHOWN_SIZE_MAX,
+    SWITCH,
+    TEXT,
+    TEXTS,
+    FieldType,
+    typed,
+)
 from pynori.runtime.clock import wire_ticks
 from pynori.runtime.durations import timespan_ms
 
-SHOWN_SIZE_MAX = 60  # characters of a wrong value in its refusal
+__all__ = [
+    "NAMED_OBJECTS", "NAMED_TEXTS", "NUMBER", "OBJECT", "OBJECTS", "SWITCH", "TEXT", "TEXTS", "FieldType",
+    "ValueBody", "duration_ms", "expiry_of", "not_supported", "typed", "value_of",
+]  # fmt: skip
+
 DURATION_DAYS_MAX = 36_500  # so that it can be added to any date of our time
-
-
-class FieldType(NamedTuple):
-    """A type for msgspec, and what a refusal calls it."""
-
-    type: Any
-    name: str
-
-
-SWITCH = FieldType(bool, "true or false")
-NUMBER = FieldType(int, "a whole number")
-TEXT = FieldType(str, "a text")
-TEXTS = FieldType(list[str], "a list of texts")
-OBJECT = FieldType(dict[str, Any], "an object")
-OBJECTS = FieldType(list[dict[str, Any]], "a list of objects")
-NAMED_TEXTS = FieldType(dict[str, str | None], "an object of texts")
-NAMED_OBJECTS = FieldType(dict[str, dict[str, Any]], "an object of objects")
-
-
-def typed(given: Mapping[str, Any], /, **types: FieldType) -> dict[str, Any]:
-    """A copy in which the named fields have their types, unless they are missing or null. Raises: InvalidArgument."""
-    checked = dict(given)
-    for name, wanted in types.items():
-        if given.get(name) is not None:
-            try:
-                checked[name] = msgspec.convert(given[name], wanted.type, strict=False)
-            except msgspec.ValidationError:
-                shown = msgspec.json.encode(given[name]).decode()[:SHOWN_SIZE_MAX]
-                raise InvalidArgument(f"'{name}' must be {wanted.name}, but is {shown}") from None
-    return checked
 
 
 def duration_ms(field: str, value: Any) -> int:

@@ -14,8 +14,8 @@ from typing import Any
 
 from pynori import limits
 from pynori.errors import InvalidArgument, OperationCanceled, OperationFailed, Overloaded, PynoriError
+from pynori.parts.part import Part
 from pynori.runtime.clock import Clock, wire_time
-from pynori.server.base.part import Part
 
 # The .NET client makes an object of the class that `$type` names. These are the classes of progress and of result, by
 # the kind of operation; an operation of another kind names them itself.

@@ -336,9 +336,9 @@ class Databases(OpenDatabases):
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
 
     def look_at_majority(self) -> None:
-        """Pause the ongoing tasks of this node while it hears of no majority, for other nodes may do them by now."""
+        """Pause the tasks of this node while it has no majority or its clock is in doubt, and resume them."""
         for each in self.open_databases():
-            each.replication.look_at_majority()
+            each.tasks.look()
 
     async def close_all(self) -> None:
         self.is_closing = True

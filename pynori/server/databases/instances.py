@@ -20,12 +20,11 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import RequestTimeout, Unavailable
+from pynori.parts.assembly import has_periodic_work
 from pynori.runtime import log
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.ongoing import TASK_TYPES
 from pynori.server.databases.open_databases import OpenDatabases
-from pynori.server.parts.expiration import rules_of
-from pynori.server.parts.series_policies import has_policies
 from pynori.server.process import open_files
 
 
@@ -82,9 +81,9 @@ class Instances:
         record = self._state.records.shared(name)
         if len(self._state.records.instances(name)) > 1 or record["Topology"]["ReplicationFactor"] > 1:
             return True
-        if rules_of(record) or has_policies(record):
+        if has_periodic_work(record):
             return True
-        kinds = (kind for kind in TASK_TYPES if kind.runner is not None)
+        kinds = (kind for kind in TASK_TYPES if kind.stays_loaded)
         return any(not task.get("Disabled") for kind in kinds for task in record.get(kind.list_name) or ())
 
     def may_load(self, key: str) -> bool:

@@ -2,7 +2,7 @@
 
 A definition stands in a list of the record and has TaskId, Name and Disabled; it may name a MentorNode and a connection
 string. One member of the database does the task (`responsible.py`). A new type is a row here, and a part of
-`OpenDatabase` that runs it. Backups are run by the server, which loads a database for them.
+`OpenDatabase` that assigns a `Task` for each definition to the runner (`parts/runner.py`).
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, replace
-from typing import Any, Protocol
+from typing import Any
 
 from pynori import limits
 from pynori.cluster.commands import backups
@@ -18,7 +18,6 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
-from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups import definition, status
 from pynori.server.tasks.responsible import all_tasks
@@ -35,13 +34,6 @@ CONNECTION_STRINGS = {
 }
 
 
-class Runner(Protocol):
-    """Does the tasks of one type, those for which this node is responsible."""
-
-    def task_status(self, task_id: int) -> tuple[str, str | None] | None:
-        """The `TaskConnectionStatus` of a task, and its error if there is one; None: the task does not run here."""
-
-
 @dataclass(frozen=True, slots=True)
 class TaskType:
     """One type of ongoing tasks."""
@@ -52,9 +44,12 @@ class TaskType:
     body_field: str  # what holds the definition in the body there
     string_types: tuple[str, ...]  # of connection strings, one of which a definition names; (): it names none
     title: str  # of a task without a name; " to " and its connection string follow, if it names one
-    runner: Callable[[OpenDatabase], Runner] | None  # None: the database need not stay loaded
+    stays_loaded: bool  # the database's own runner has it; False: a service loads the database for each run
     shape: Callable[[Record, Record], dict[str, Any]]  # of a record and a definition: the fields of this type alone
     checked: Callable[[dict[str, Any]], dict[str, Any]] = dict  # a definition as it is stored; raises to refuse it
+    definitions: Callable[[Record], list[dict[str, Any]]] | None = None  # None: all that stand in its list
+    count_limit: str = ""  # the name in `limits` of how many a database may have
+    checked_when_disabled: bool = True  # False: a record may bring anything, until the task is switched on
 
 
 BACKUP = TaskType(
@@ -64,9 +59,12 @@ BACKUP = TaskType(
     body_field="",
     string_types=(),
     title="Backup",
-    runner=None,
+    stays_loaded=False,
     shape=definition.shape,
     checked=definition.checked,
+    definitions=backups.backup_tasks,
+    count_limit="BACKUP_TASKS_MAX",
+    checked_when_disabled=False,
 )
 TASK_TYPES = (
     TaskType(
@@ -76,7 +74,7 @@ TASK_TYPES = (
         body_field="Watcher",
         string_types=("Raven",),
         title="External Replication",
-        runner=lambda opened: opened.replication,
+        stays_loaded=True,
         shape=external_replication.shape,
         checked=external_replication.checked,
     ),
@@ -95,7 +93,7 @@ def task_type(name: str) -> TaskType:
 
 def tasks_of(record: Record, kind: TaskType) -> list[dict[str, Any]]:
     """The definitions of a type."""
-    return backups.backup_tasks(record) if kind is BACKUP else list(record[kind.list_name])
+    return kind.definitions(record) if kind.definitions else list(record[kind.list_name])
 
 
 def find_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> dict[str, Any] | None:
@@ -157,8 +155,8 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
         # A program that defines its task anew at each start must not put off the first run each time.
         if created_at := own_task(record, kind, id).get("CreatedAt"):
             task = {**task, "CreatedAt": created_at}
-    elif kind is BACKUP and len(tasks_of(record, kind)) >= limits.BACKUP_TASKS_MAX:
-        raise LimitExceeded(f"BACKUP_TASKS_MAX: the database has {limits.BACKUP_TASKS_MAX} backup tasks")
+    elif kind.count_limit and len(tasks_of(record, kind)) >= (count_max := getattr(limits, kind.count_limit)):
+        raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {kind.title.lower()} tasks")
     else:
         taken = {each["TaskId"] for each in all_tasks(record)}
         id = next(number for number in itertools.count(first_id) if number not in taken)
@@ -184,10 +182,9 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _brought(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
-    """A backup task that is switched off may hold anything. It is checked when somebody switches it on."""
     try:
         return named(kind, given)
     except InvalidArgument:
-        if kind is not BACKUP or not typed(given, Disabled=SWITCH).get("Disabled"):
+        if kind.checked_when_disabled or not typed(given, Disabled=SWITCH).get("Disabled"):
             raise
         return named(replace(kind, checked=dict), given)

@@ -1,6 +1,6 @@
 """One database of this node that serves requests: its files, and the parts that live as long as these are open.
 
-A new part is a class with the face of `Part`, and one line in `OpenDatabase`.
+A new part is a subclass of `Part`, and one line in `parts/assembly.py`; if it needs the cluster, in `OpenDatabase`.
 """
 
 from __future__ import annotations
@@ -8,33 +8,31 @@ from __future__ import annotations
 import contextlib
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.errors import DatabaseDoesNotExist, PynoriError
 from pynori.indexes.worker import IndexThreads
+from pynori.parts.assembly import Parts
+from pynori.parts.part import Part
 from pynori.queries.ready import ReadyQueries
 from pynori.queries.running import RunningQueries
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.base.operations import Operations
-from pynori.server.base.part import Part
 from pynori.server.databases.record_checks import why_failed
 from pynori.server.parts.changes.feed import ChangeFeed
 from pynori.server.parts.cluster_transactions import ClusterTransactions
-from pynori.server.parts.expiration import TimeRules
 from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
-from pynori.server.parts.revisions import DatabaseRevisions
-from pynori.server.parts.series_policies import SeriesPolicies
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
+from pynori.server.tasks.host import ClusterHost
 from pynori.server.tasks.replication_standby import ReplicationStandby
 
-P = TypeVar("P", bound=Part)
 UNFOLLOWED = "a record that cannot be followed"  # as an owner of tombstones
 
 
@@ -63,23 +61,17 @@ class OpenDatabase:
         self._state = state
         self.running_queries = RunningQueries()  # each ends when the snapshots close that it reads
         self._unfollowed: list[Problem] = []  # why parts could not follow the record as it is now
-        self._parts: list[Part] = []  # in the order in which they open
-        self.revisions = self._part(DatabaseRevisions(database, clock))
-        self.indexes = self._part(DatabaseIndexes(database, record, state, index_path, threads, clock))
-        self.limits = self._part(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
+        self._parts = parts = Parts(database, ClusterHost(database, state, clock))
+        self.tasks, self.revisions = parts.tasks, parts.revisions
+        self.indexes = parts.add(DatabaseIndexes(database, record, state, index_path, threads, clock))
+        self.limits = parts.add(DatabaseLimits(database, record, state, self.indexes, tenants or Tenants(), clock))
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
-        self.transactions = self._part(ClusterTransactions(database, record, state))
-        self.replication = self._part(DatabaseReplication(database, record, state, self.transactions, clock))
-        self._part(ReplicationStandby(database, record, state, self.replication))
-        self.time_rules = self._part(TimeRules(database, state, clock))
-        self._part(SeriesPolicies(database, clock))
-        self.changes = self._part(ChangeFeed(database, self.indexes, state))
-        self.operations = self._part(Operations(clock, self.changes.operation_changed))
-        self.backups = self._part(DatabaseBackups(database, state))
-
-    def _part(self, part: P) -> P:
-        self._parts.append(part)
-        return part
+        self.transactions = parts.add(ClusterTransactions(database, record, state))
+        self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
+        parts.add(ReplicationStandby(database, record, state, self.replication))
+        self.changes = parts.add(ChangeFeed(database, self.indexes, state))
+        self.operations = parts.add(Operations(clock, self.changes.operation_changed))
+        self.backups = parts.add(DatabaseBackups(database, state))
 
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""
@@ -145,6 +137,5 @@ class OpenDatabase:
 
     async def close(self) -> None:
         """Close the parts, the last one first, then the files."""
-        for part in reversed(self._parts):
-            await part.close()
+        await self._parts.close()
         await self.database.close()

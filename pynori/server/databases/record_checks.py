@@ -10,6 +10,9 @@ from pynori.documents.time_rules import TIME_RULES
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import check_database_settings
 from pynori.indexes.tables import checked_tables
+from pynori.parts.expiration import checked_configuration
+from pynori.parts.revisions import REVISION_FIELDS
+from pynori.parts.series_policies import checked_series
 from pynori.server.base.bodies import (
     NAMED_OBJECTS,
     NAMED_TEXTS,
@@ -22,9 +25,6 @@ from pynori.server.base.bodies import (
     not_supported,
     typed,
 )
-from pynori.server.parts.expiration import checked_configuration
-from pynori.server.parts.revisions import REVISION_FIELDS
-from pynori.server.parts.series_policies import checked_series
 from pynori.server.parts.tenants.settings import check_limits
 
 # Fields of a record that switch on what the server would not do: lists of tasks.

@@ -24,10 +24,10 @@ from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
+from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.base.part import Part
 
 
 class ClusterTransactions(Part):

@@ -14,10 +14,10 @@ from pynori.errors import DatabaseDoesNotExist
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.settings import skipped_settings
 from pynori.indexes.worker import IndexThreads
+from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
-from pynori.server.base.part import Part
 from pynori.server.process import open_files
 
 

@@ -14,33 +14,31 @@ from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Forbidden
+from pynori.parts.part import Part
+from pynori.parts.runner import TaskRunner
 from pynori.replication.conflicts import ConflictRules
 from pynori.replication.outgoing import INTERNAL, Destination, owner_of
 from pynori.replication.replication import Replication
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
-from pynori.server.base.part import Part
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
-
-CUT_OFF = (
-    "paused: this node reaches no majority of its cluster, so another node may be running this task; "
-    "it resumes when there is a majority"
-)
 
 
 class DatabaseReplication(Replication, Part):
     """Replication of an open database, as its record and the cluster's topology say."""
 
     def __init__(
-        self, database: Database, record: Record, state: ClusterState, transactions: ClusterTransactions, clock: Clock
-    ) -> None:
+        self, database: Database, record: Record, state: ClusterState, transactions: ClusterTransactions,
+        tasks: TaskRunner, clock: Clock,
+    ) -> None:  # fmt: skip
         super().__init__(
             database, database.scripts, clock, ConflictRules(), self._introduce, lambda: transactions.own, state.tls
         )  # fmt: skip
         self._state = state
         self._group = group_id(record)
+        self._runner = tasks
 
     def _introduce(self) -> Mapping[str, Any]:
         return {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
@@ -57,28 +55,14 @@ class DatabaseReplication(Replication, Part):
         receivers = [owner_of(tag) for tag in siblings]
         for task in record[external_replication.LIST_NAME]:
             if responsible_node(record, task["TaskId"]) == node:
-                target = external_replication.destination_of(record, task)
-                receivers.append(target.owner)
-                if target.urls and not task.get("Disabled"):
-                    wanted.append(target)
+                receivers.append(external_replication.destination_of(record, task).owner)
+        self._runner.assign(self, external_replication.feeds(self, record))
+        wanted += [each.destination for each in self._runner.tasks() if isinstance(each, external_replication.Feed)]
         holders = {*record["Topology"]["Members"], *record["Topology"]["Rehabs"]}.intersection(siblings)
-        self.look_at_majority()
         self.link_to(wanted, ConflictRules.of_record(record), receivers, holders)
-
-    def look_at_majority(self) -> None:
-        """Pause the links of tasks while no majority is heard of: another node may do these tasks by now."""
-        self.pause_tasks(CUT_OFF if self._state.driver.is_cut_off else "")
 
     def is_busy(self) -> bool:
         return bool(self.incoming or self.outgoing)
-
-    def task_status(self, task_id: int) -> tuple[str, str | None] | None:
-        """See `ongoing.Runner`."""
-        for link in self.outgoing:
-            if not link.destination.is_internal and link.destination.task_id == task_id:
-                connection = "NotActive" if link.is_paused else "Active" if link.is_connected else "Reconnect"
-                return connection, link.failure or None
-        return None
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """As `Replication.accept`. Raises: Forbidden, for an instance of another database that has the same name."""

@@ -6,7 +6,9 @@ from collections.abc import Mapping
 from typing import Any
 
 from pynori.errors import InvalidArgument
+from pynori.parts.runner import Task
 from pynori.replication.outgoing import Destination
+from pynori.replication.replication import Replication
 from pynori.runtime.durations import timespan_text
 from pynori.server.base.bodies import duration_ms
 
@@ -38,6 +40,29 @@ def destination_of(record: Mapping[str, Any], task: Mapping[str, Any]) -> Destin
         task_id=task["TaskId"],
         delay_ms=delay_ms(task),
     )
+
+
+class Feed(Task):
+    """`Replication` keeps a link for each one that runs here. The link reconnects by itself."""
+
+    def __init__(self, replication: Replication, destination: Destination) -> None:
+        self.id, self.key = destination.task_id, f"replication/{destination.task_id}"
+        self.title = f"the external replication '{destination.name}'"
+        self.definition = self.destination = destination
+        self._replication = replication
+
+    def pause(self, reason: str) -> None:
+        self._replication.pause_tasks(reason)
+
+    def status(self) -> tuple[str, str | None]:
+        link = next((each for each in self._replication.outgoing if each.destination == self.destination), None)
+        return "Active" if link and link.is_connected else "Reconnect", link.failure or None if link else None
+
+
+def feeds(replication: Replication, record: Mapping[str, Any]) -> list[Feed]:
+    """The tasks that are switched on and have an address."""
+    destinations = (destination_of(record, task) for task in record[LIST_NAME] if not task.get("Disabled"))
+    return [Feed(replication, each) for each in destinations if each.urls]
 
 
 def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:

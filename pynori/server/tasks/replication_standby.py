@@ -13,10 +13,10 @@ from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.watching import counts_of
+from pynori.parts.part import Part
 from pynori.replication.outgoing import OutgoingLink
 from pynori.replication.replication import Replication
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.base.part import Part
 from pynori.server.tasks.external_replication import LIST_NAME
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status

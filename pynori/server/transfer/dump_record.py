@@ -18,6 +18,9 @@ from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import REFUSALS
 from pynori.errors import InvalidArgument
 from pynori.indexes.settings import SETTING_NAMES
+from pynori.parts.expiration import checked_configuration
+from pynori.parts.revisions import REVISION_FIELDS
+from pynori.parts.series_policies import checked_series
 from pynori.server.base.bodies import NAMED_OBJECTS, OBJECT, OBJECTS, FieldType, typed
 from pynori.server.databases import code_checks
 from pynori.server.databases.ongoing import CONNECTION_STRINGS, check_versions, find_task, named, put_task, task_type
@@ -27,9 +30,6 @@ from pynori.server.databases.record_checks import (
     checked_connection_string,
     checked_settings,
 )
-from pynori.server.parts.expiration import checked_configuration
-from pynori.server.parts.revisions import REVISION_FIELDS
-from pynori.server.parts.series_policies import checked_series
 from pynori.server.server import Server
 from pynori.server.tasks.external_replication import LIST_NAME as REPLICATIONS
 

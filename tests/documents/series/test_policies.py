@@ -14,7 +14,7 @@ from pynori.documents.series.policies import PolicyRound
 from pynori.documents.series.reads import Series
 from pynori.documents.series.times import DAY_MS, TIME_MAX, time_of
 from pynori.errors import InvalidArgument
-from pynori.server.parts.series_policies import configuration_of
+from pynori.parts.series_policies import configuration_of
 from tests.documents.test_replication import pull, with_two
 
 HOUR_MS = 3_600_000

@@ -7,70 +7,103 @@ stream holds live rows only: of several versions that were written between two r
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
-from contextlib import closing
+from collections.abc import Callable, Collection
+from dataclasses import dataclass
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot
 
 from pynori import limits
+from pynori.documents.counters import Counter
 from pynori.documents.database import Database, StreamItem
 from pynori.documents.kinds import Kind
-from pynori.errors import PynoriError, with_our_errors
-from pynori.server.parts.changes.extensions import WATCHED_KINDS
+from pynori.documents.series.commands import APPEND, DELETE
+from pynori.documents.series.rows import Header, RowName
+from pynori.documents.series.times import Range
+from pynori.documents.stream.follower import Follower
+from pynori.documents.stream.readers import Departure, heads, with_departures
+from pynori.errors import PynoriError
 
-HOLDER = "changes"  # of tombstones
+Changes = list[StreamItem | Departure]
+
+
+@dataclass(frozen=True, slots=True)
+class WatchedKind:
+    """A kind of extensions that clients can watch: its message, and its four subjects."""
+
+    message: str  # the `Type` of its messages
+    describe: Callable[[StreamItem], dict[str, Any] | None]  # the fields of this kind, with `Name`; None: no message
+    everything: str
+    by_name: str
+    by_document: str
+    by_document_and_name: str
+
+
+def counter_change(item: StreamItem) -> dict[str, Any]:
+    """A deletion keeps only the lower-cased name."""
+    if item.deleted:
+        return {"Type": "Delete", "Name": item.name.decode("utf-8", "replace"), "Value": 0}
+    counter = Counter.of(item)
+    return {"Type": "Put" if counter.is_new else "Increment", "Name": counter.name, "Value": counter.value}
+
+
+def series_change(item: StreamItem) -> dict[str, Any] | None:
+    """Such a row is deleted only with its document."""
+    kind = {APPEND: "Put", DELETE: "Delete"}.get(RowName.of(item.name).start)
+    if item.deleted or kind is None:
+        return None
+    header = Header.of(item.body)
+    return {"Type": kind, "Name": header.series, **Range.between(header.first, header.last).ends()}
+
+
+# By the kind of a StreamItem.
+WATCHED_KINDS = {
+    "COUNTER": WatchedKind(
+        "CounterChange", counter_change, "counters", "counter", "document-counters", "document-counter"
+    ),
+    "SERIES": WatchedKind(
+        "TimeSeriesChange",
+        series_change,
+        "all-timeseries",
+        "timeseries",
+        "all-document-timeseries",
+        "document-timeseries",
+    ),
+}
 
 
 class DocumentChanges:
     """Reports what is committed from now on, until `stop`. Raises: DatabaseClosed."""
 
-    def __init__(
-        self, database: Database, report: Callable[[list[StreamItem]], None], fail: Callable[[str], None]
-    ) -> None:
+    def __init__(self, database: Database, report: Callable[[Changes], None], fail: Callable[[str], None]) -> None:
         """fail: gets the reason when items cannot be read."""
-        self._database = database
-        self._report = report
-        self._fail = fail
-        self._next_step: asyncio.Handle | None = None
         self.reads_items = False  # False: a report is empty, and says only that something has changed
-        self.reads_extensions = False  # also what documents carry
-        self._advance(database.last_etag)
-        database.listen(self._committed)
+        self.reads_extensions = False  # also counters and time series
+        self.collections: Collection[str] = ()  # that are watched as such
+        self._follower = Follower(database, "changes", database.last_etag)
+        self._running = asyncio.create_task(self._run(report, fail), name=f"changes of {database.name}")
 
     def stop(self) -> None:
-        self._database.unlisten(self._committed)
-        self._database.tombstones.release(HOLDER)
-        if self._next_step is not None:
-            self._next_step.cancel()
+        self._running.cancel()
+        self._follower.close()
 
-    def _committed(self) -> None:
-        if self._next_step is None:
-            self._step()
+    async def _run(self, report: Callable[[Changes], None], fail: Callable[[str], None]) -> None:
+        while True:
+            try:
+                changes = await self._follower.next_batch(self._read)
+            except PynoriError as error:
+                fail(str(error))
+                await asyncio.sleep(limits.TASK_RETRY_MS_MIN / 1_000)
+            else:
+                await self._follower.acknowledge()
+                report(changes)
 
-    def _step(self) -> None:
-        self._next_step = None
-        try:
-            last_etag = self._database.last_etag
-            if last_etag == self._etag:
-                return
-            items = self._read() if self.reads_items else []
-        except PynoriError as error:
-            self._fail(str(error))
-            return
-        self._advance(items[-1].etag if items else last_etag)
-        if len(items) == limits.CHANGES_ITEMS_STEP:
-            self._next_step = asyncio.get_running_loop().call_soon(self._step)
-        self._report(items)
-
-    @with_our_errors
-    def _read(self) -> list[StreamItem]:
-        """The next heads. Rows that clients can watch come with their bodies."""
-        if not self.reads_extensions:
-            return self._database.heads_since(self._etag, limits.CHANGES_ITEMS_STEP)
-        with closing(self._database.snapshot()) as snapshot:
-            return [
-                snapshot.extensions_since(Kind[head.kind], head.etag - 1, 1)[0] if head.kind in WATCHED_KINDS else head
-                for head in snapshot.heads_since(self._etag, limits.CHANGES_ITEMS_STEP, extensions=True)
-            ]
-
-    def _advance(self, etag: int) -> None:
-        self._etag = etag
-        self._database.tombstones.hold(HOLDER, etag)
+    def _read(self, snapshot: DocumentSnapshot, etag: int) -> tuple[Changes, int]:
+        """The next heads. Extensions that clients can watch come with their bodies."""
+        if not self.reads_items:
+            return [], snapshot.counts()[2]
+        items, last_etag = heads(snapshot, etag, limits.CHANGES_ITEMS_STEP, self.reads_extensions)
+        for index, head in enumerate(items):
+            if head.kind in WATCHED_KINDS:
+                items[index] = snapshot.extensions_since(Kind[head.kind], head.etag - 1, 1)[0]
+        return with_departures(snapshot, etag, (items, last_etag), self.collections, limits.CHANGES_ITEMS_STEP)

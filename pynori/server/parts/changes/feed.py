@@ -16,12 +16,12 @@ from pynori import limits
 from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, StreamItem
+from pynori.documents.stream.readers import Departure
 from pynori.errors import InvalidArgument, LimitExceeded, Overloaded
 from pynori.indexes.indexes import Indexes
+from pynori.parts.part import Part
 from pynori.server.base.operations import Operation
-from pynori.server.base.part import Part
-from pynori.server.parts.changes.documents import DocumentChanges
-from pynori.server.parts.changes.extensions import WATCHED_KINDS, WatchedKind
+from pynori.server.parts.changes.documents import WATCHED_KINDS, Changes, DocumentChanges, WatchedKind
 from pynori.server.parts.changes.indexes import IndexChanges
 from pynori.text.filters import lower
 
@@ -127,6 +127,7 @@ class ChangeFeed(Part):
                 self._document_changes = DocumentChanges(self._database, self._documents_changed, self._end_all)
             self._document_changes.reads_items = reads_items
             self._document_changes.reads_extensions = reads_extensions
+            self._document_changes.collections = self._watchers["collection"]
         elif self._document_changes is not None:
             self._document_changes.stop()
             self._document_changes = None
@@ -153,9 +154,12 @@ class ChangeFeed(Part):
 
     # ---- changes
 
-    def _documents_changed(self, items: list[StreamItem]) -> None:
+    def _documents_changed(self, items: Changes) -> None:
         self._expire_caches()
         for item in items:
+            if isinstance(item, Departure):
+                _publish_document(self._watching(("collection", lower(item.collection))), "Delete", item)
+                continue
             if item.kind in WATCHED_KINDS:
                 self._extension_changed(WATCHED_KINDS[item.kind], item)
             if item.kind not in DOCUMENT_CHANGES:
@@ -163,11 +167,7 @@ class ChangeFeed(Part):
             id = lower(item.id)
             prefixes = [("prefix", id[:length]) for length in self._prefix_lengths]
             if watchers := self._watching(("docs", ""), ("doc", id), ("collection", lower(item.collection)), *prefixes):
-                change = {
-                    "Type": DOCUMENT_CHANGES[item.kind], "Id": item.id, "CollectionName": item.collection,
-                    "ChangeVector": item.change_vector,
-                }  # fmt: skip
-                _publish(watchers, "DocumentChange", change)
+                _publish_document(watchers, DOCUMENT_CHANGES[item.kind], item)
 
     def _extension_changed(self, kind: WatchedKind, item: StreamItem) -> None:
         change = kind.describe(item)
@@ -212,6 +212,11 @@ def _topic(subject: str, name: str | None) -> Topic:
     if name is None:
         raise InvalidArgument(f"'Param' must name the {subject}")
     return subject, lower(name)
+
+
+def _publish_document(watchers: set[Watcher], kind: str, item: StreamItem | Departure) -> None:
+    change = {"Type": kind, "Id": item.id, "CollectionName": item.collection, "ChangeVector": item.change_vector}
+    _publish(watchers, "DocumentChange", change)
 
 
 def _publish(watchers: set[Watcher], kind: str, value: dict[str, Any]) -> None:

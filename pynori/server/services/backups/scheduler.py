@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from datetime import datetime, timedelta
+from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -20,6 +21,7 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.errors import OperationFailed
+from pynori.parts.runner import Host, Task, TaskRunner
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
@@ -33,6 +35,19 @@ from pynori.server.tasks.backups.definition import Configuration, Places, Plan, 
 from pynori.server.tasks.backups.status import Status, Statuses
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey
+
+
+class DueBackup(Task):
+    """One scheduled run. Its failures go to the task's status in the cluster, which also says when to try again."""
+
+    needs_majority = False
+
+    def __init__(self, database: str, work: Callable[[], Awaitable[None]]) -> None:
+        self.key, self.title = f"backup/{database}", f"the backup of {database}"
+        self._work = work
+
+    async def run(self) -> None:
+        await self._work()
 
 
 class Backups(Service):
@@ -53,7 +68,8 @@ class Backups(Service):
         # By lower-case name and id, the tasks that are switched on: the plan, or why this node cannot follow it.
         self._plans: dict[str, dict[int, Plan | str]] = {}
         self._runs: dict[TaskKey, Run] = {}  # under way
-        self._scheduled: set[TaskKey] = set()  # from the loading of the database to the end of the run
+        # Has each due backup from the loading of its database to the end of the run.
+        self._runner = TaskRunner(Host(clock, state.gossip.clock_watch))
         self._away_ms: dict[str, float] = {}  # since when nodes cannot be reached
         self._started_ms = 0.0
         self._changed = asyncio.Event()
@@ -69,6 +85,7 @@ class Backups(Service):
     async def stop(self) -> None:
         """Start nothing more. The backups that run end with their databases."""
         await self._tasks.cancel()
+        await self._runner.close()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._statuses.publish(), limits.BACKUP_LOOK_MS / 1_000)
 
@@ -214,7 +231,7 @@ class Backups(Service):
             self._due_at[database] = min((self._next_time(*each) for each in self._plans_of(database)), default=now)
         for _, database in sorted((at, database) for database, at in self._due_at.items() if at <= now):
             for name, plan in sorted(self._plans_of(database), key=lambda each: self._next_time(*each)):
-                if len(self._scheduled) >= self._settings.backups_running_max:
+                if len(self._runner.tasks()) >= self._settings.backups_running_max:
                     return
                 self._start_if_due(self._key(name, plan.id), plan)
 
@@ -223,9 +240,9 @@ class Backups(Service):
 
     def _start_if_due(self, key: TaskKey, plan: Plan) -> None:
         # A database makes one backup at a time: a second one would only take the place of another database's.
-        if not any(key.database == each.database for each in self._scheduled) and self._wanted(key, plan):
-            self._scheduled.add(key)
-            self._tasks.start(f"backup of {key.database}", self._run_scheduled(key, plan))
+        due = DueBackup(key.database, partial(self._run_scheduled, key, plan))
+        if not any(each.key == due.key for each in self._runner.tasks()) and self._wanted(key, plan):
+            self._runner.start(due)
 
     def _wanted(self, key: TaskKey, plan: Plan) -> dict[str, bool]:
         """The destinations to which this node has to write now, each with whether its backup is a full one."""
@@ -259,5 +276,3 @@ class Backups(Service):
         except Exception as error:
             for kind in self._wanted(key, plan):
                 note_failure(self._node, key, plan.name, kind, error)
-        finally:
-            self._scheduled.remove(key)

@@ -9,8 +9,8 @@ from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.documents.watching import counts_of
+from pynori.parts.part import Part
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.base.part import Part
 from pynori.server.tasks.backups.definition import destination_kinds
 from pynori.server.tasks.backups.status import Made, agreed_status
 

@@ -1,14 +1,15 @@
-"""The face that all parts of an open database have.
+"""The interface of the parts of an open database.
 
-A part is opened with the database, follows its record, and is closed with it. `OpenDatabase` holds the parts.
+A part is opened with the database, follows its record, and is closed with it. `assembly.py` holds the parts.
 """
 
 from __future__ import annotations
 
 from typing import Any
 
-from pynori.cluster.model.records import Record
 from pynori.runtime.problems import Problem
+
+Record = dict[str, Any]  # of a database; that of an embedded one has only what was configured
 
 
 class Part:

@@ -10,18 +10,17 @@ from typing import Any
 from pynori_core.documents import Batch, CommandResult, key_of
 
 from pynori import limits
-from pynori.cluster.model.records import Record
 from pynori.documents.database import Database
 from pynori.documents.revision_upkeep import empty_bin
 from pynori.documents.revisions import NO_LIMIT, RevisionRule, RevisionRules
 from pynori.errors import InvalidArgument, PynoriError
-from pynori.runtime import log
+from pynori.parts.fields import NAMED_OBJECTS, NUMBER, OBJECT, SWITCH, TEXT, typed
+from pynori.parts.part import Part, Record
+from pynori.parts.runner import Task, TaskRunner
 from pynori.runtime.clock import Clock, wire_ticks
 from pynori.runtime.durations import timespan_ms
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.base.bodies import NAMED_OBJECTS, NUMBER, OBJECT, SWITCH, TEXT, typed
-from pynori.server.base.part import Part
 
 COUNT, AGE = "MinimumRevisionsToKeep", "MinimumRevisionAgeToKeep"
 REMOVALS = "MaximumRevisionsToDeleteUponDocumentUpdate"
@@ -108,24 +107,21 @@ def _fingerprint(rules: RevisionRules) -> int:
 class DatabaseRevisions(Part):
     """Keeps the writer's rules equal to the record's. Of a group, the first member empties the bin for all."""
 
-    def __init__(self, database: Database, clock: Clock) -> None:
+    def __init__(self, database: Database, runner: TaskRunner) -> None:
         self.rules = RevisionRules()
         self._database = database
-        self._clock = clock
+        self._runner = runner
         self._handed: int | None = database.position(POSITION)  # None: the last try has failed
-        self._bin: dict[str, Any] | None = None
         self._failure = ""
         self._tasks = Tasks()
 
     def follow(self, record: Record) -> None:
-        self.rules = revision_rules(record)
-        self._hand_over()
+        if "Revisions" in record:  # an embedded database without them keeps the rules that a restore has brought
+            self.rules = revision_rules(record)
+            self._hand_over()
         cleaner = checked_bin(record.get("RevisionsBin") or {"Disabled": True})
-        if cleaner["Disabled"] or record["Topology"]["Members"][:1] != [self._database.node_tag]:
-            self._bin = None
-        elif cleaner != self._bin:
-            self._bin = cleaner
-            self._tasks.start(f"revisions bin of {self._database.name}", self._clean(cleaner))
+        tasks = [] if cleaner["Disabled"] else [EmptyBin(self._database, cleaner, self._runner.host.clock)]
+        self._runner.assign(self, tasks)
 
     def problems(self) -> list[Problem]:
         return [Problem("revisions", self._failure)] if self._failure else []
@@ -159,11 +155,17 @@ class DatabaseRevisions(Part):
             await asyncio.sleep(limits.REVISION_RULES_RETRY_MS / 1_000)
             self._hand_over()
 
-    async def _clean(self, cleaner: dict[str, Any]) -> None:
-        while self._bin is cleaner:
-            try:
-                age_ticks = cleaner[BIN_AGE] * 60_000 * TICKS_PER_MS
-                await empty_bin(self._database, wire_ticks(self._clock.now()) - age_ticks)
-            except PynoriError as error:  # a busy queue; the next round tries again
-                log.error("revisions", f"emptying the bin failed: {error}", db=self._database.name)
-            await asyncio.sleep(cleaner[BIN_INTERVAL])
+
+class EmptyBin(Task):
+    key = "revisions/bin"
+    title = "emptying the revisions bin"
+    needs_clock = True
+
+    def __init__(self, database: Database, cleaner: Mapping[str, Any], clock: Clock) -> None:
+        self.definition, self.interval_ms = cleaner, cleaner[BIN_INTERVAL] * 1_000
+        self._age_ticks = cleaner[BIN_AGE] * 60_000 * TICKS_PER_MS
+        self._database = database
+        self._clock = clock
+
+    async def run(self) -> None:
+        await empty_bin(self._database, wire_ticks(self._clock.now()) - self._age_ticks)

@@ -1,0 +1,185 @@
+"""The parts of an embedded database: those of a server's, on an event loop in a thread of its own.
+
+It starts with the first call that needs it, or at the opening of a folder that has a configuration. The configuration
+is the part of a server's database record that `pynori.parts` follows; a folder keeps it in `configuration.json`.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import copy
+import threading
+from collections.abc import Awaitable, Callable, Mapping
+from concurrent.futures import CancelledError, Future
+from pathlib import Path
+from typing import Any, TypeVar
+
+from pynori_core.documents import DocumentStore
+from pynori_core.writer import DocumentWriter
+
+from pynori import limits
+from pynori.api.options import Options
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.embed.definitions import data_directory_of, read_configuration, save_configuration
+from pynori.errors import DatabaseClosed, InvalidArgument, OperationFailed
+from pynori.parts.assembly import CONFIGURATIONS, Parts
+from pynori.parts.runner import Host
+from pynori.runtime.clock import SystemClock
+from pynori.runtime.clock_watch import ClockWatch
+from pynori.runtime.problems import Problem
+from pynori.runtime.scheduling.loop_thread import LoopThread
+from pynori.vectors.embedder import Embedder
+
+T = TypeVar("T")
+CLOSED = "the database is closed"
+Wake = Callable[[], object]
+
+
+class EmbeddedParts:
+    """Any thread may call it. `database` and `parts` belong to the loop: use them within `on_loop`."""
+
+    database: Database
+    parts: Parts
+
+    def __init__(
+        self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options,
+        after_commit: Callable[[Wake], None], committed: Wake,
+    ) -> None:  # fmt: skip
+        """after_commit: has a function called once, after the program's next write. committed: tells it of ours."""
+        self.clock = SystemClock()
+        self.is_closed = False
+        self._after_commit = after_commit
+        self._committed = committed
+        self._told_etag = store.last_etag
+        self._record = read_configuration(directory, options.database_key)
+        self._entering = threading.Lock()  # no call reaches the loop after `close` has begun
+        self._calls: set[asyncio.Task[Any]] = set()
+        self.thread = LoopThread("parts", asyncio.SelectorEventLoop())
+        try:
+            self.open_on_loop(lambda: self._open(store, writer, directory, name, options), self._close)
+        except BaseException:
+            self.thread.close()
+            raise
+
+    async def _open(
+        self, store: DocumentStore, writer: DocumentWriter, directory: Path | None, name: str, options: Options
+    ) -> None:
+        embedder = None if options.embed is None else Embedder(options.embed)
+        chosen = DatabaseOptions(embedder=embedder, key=options.database_key)
+        async with contextlib.AsyncExitStack() as opened:
+            self.database = database = Database(store, directory, name, chosen, self.clock, writer)
+            opened.push_async_callback(database.close)
+            await database.tombstones.stop()  # `changes` and `watch` may begin anywhere
+            self.parts = Parts(database, Host(self.clock, ClockWatch(self.clock)))
+            opened.push_async_callback(self.cancel_calls)
+            opened.push_async_callback(self.parts.close)
+            self._follow(self._record)
+            database.listen(self._tell_program)
+            opened.callback(database.unlisten, self._tell_program)
+            self._opened = opened.pop_all()
+        self._tell_parts()
+
+    def close(self) -> None:
+        with self._entering:
+            self.is_closed = True
+        try:
+            self.thread.run(self._close())
+        finally:
+            self.thread.close()
+
+    async def _close(self) -> None:
+        await self._opened.aclose()
+
+    # ---- calls from other threads
+
+    def on_loop(self, work: Callable[[], Awaitable[T]]) -> T:
+        """Wait for work on the loop. Raises: DatabaseClosed, and what the work raises."""
+        try:
+            return self._submit(work).result()
+        except CancelledError:
+            raise DatabaseClosed(CLOSED) from None
+
+    def open_on_loop(self, open: Callable[[], Awaitable[None]], close: Callable[[], Awaitable[None]]) -> None:
+        """As `on_loop`. If the wait is interrupted, what has opened is closed again."""
+        opening = self._submit(open)
+        try:
+            opening.result()
+        except BaseException:
+            if opening.exception() is None:
+                self.on_loop(close)
+            raise
+
+    def _submit(self, work: Callable[[], Awaitable[T]]) -> Future[T]:
+        async def call() -> T:
+            task = asyncio.current_task()
+            assert task is not None
+            self._calls.add(task)
+            try:
+                return await work()
+            finally:
+                self._calls.discard(task)
+
+        with self._entering:
+            if self.is_closed:
+                raise DatabaseClosed(CLOSED)
+            return asyncio.run_coroutine_threadsafe(call(), self.thread.loop)
+
+    def cancel_calls(self) -> Awaitable[object]:
+        """Returns what waits for their end."""
+        calls = self._calls - {asyncio.current_task()}
+        for call in calls:
+            call.cancel()
+        return asyncio.gather(*calls, return_exceptions=True)
+
+    # ---- the configuration
+
+    def configuration(self, field: str) -> dict[str, Any] | None:
+        """A field of CONFIGURATIONS, as a server's record has it. None: it is not set."""
+        return copy.deepcopy(self._record.get(field))
+
+    def configure(self, field: str, value: Mapping[str, Any]) -> None:
+        """Set such a field. It is durable, and holds for later writes. Raises: InvalidArgument, OperationFailed."""
+        if field not in CONFIGURATIONS:
+            raise InvalidArgument(f"the field must be one of {', '.join(CONFIGURATIONS)}, got {field!r:.60}")
+        checked, directory = CONFIGURATIONS[field](value), self.database.directory
+        if directory is not None and data_directory_of(directory) is not None:
+            raise OperationFailed("this folder belongs to a server, which stores its configuration. Change it there.")
+
+        async def change() -> None:
+            if (record := {**self._record, field: checked}) != self._record:
+                if directory is not None:
+                    save_configuration(directory, record, self.database.options.key)
+                self._follow(record)
+
+        self.on_loop(change)
+
+    def problems(self) -> list[Problem]:
+        async def collect() -> list[Problem]:
+            return [each for part in self.parts for each in part.problems()]
+
+        return self.on_loop(collect)
+
+    def _follow(self, record: dict[str, Any]) -> None:
+        self._record = record
+        for part in self.parts:
+            part.follow(record)
+
+    # ---- commits, in both directions
+
+    def _tell_parts(self) -> None:
+        """Let them read what is new, and again a while after the next write. A query wakes its index itself."""
+        if not self.is_closed:
+            self._after_commit(self._tell_parts_soon)
+            self.database.note_commit()
+
+    def _tell_parts_soon(self) -> None:
+        loop = self.thread.loop
+        with contextlib.suppress(RuntimeError):  # it has been closed
+            loop.call_soon_threadsafe(loop.call_later, limits.EMBEDDED_INDEX_WAKE_MS / 1_000, self._tell_parts)
+
+    def _tell_program(self) -> None:
+        """Wake its watches, for a part may have written."""
+        if (etag := self.database.last_etag) != self._told_etag:
+            self._told_etag = etag
+            self._committed()

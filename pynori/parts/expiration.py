@@ -1,0 +1,65 @@
+"""Runs expiration, refresh and archival as a database's record says. Of a group, the first member runs them for all."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Mapping
+from typing import Any
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.time_rules import EXPIRATION, TIME_RULES, Sweeper, TimeRule
+from pynori.errors import InvalidArgument
+from pynori.parts.fields import NUMBER, SWITCH, typed
+from pynori.parts.part import Part, Record
+from pynori.parts.runner import Host, Task, TaskRunner
+
+DOCUMENTS_MAX = "MaxItemsToProcess"  # field of a configuration: documents of one sweep
+
+
+def checked_configuration(rule: TimeRule, given: Mapping[str, Any]) -> dict[str, Any]:
+    """The configuration of a rule with all its fields. Raises: InvalidArgument."""
+    found = typed(given, Disabled=SWITCH, **{rule.interval_field: NUMBER, DOCUMENTS_MAX: NUMBER})
+    numbers = {name: found.get(name) for name in (rule.interval_field, DOCUMENTS_MAX)}
+    for name, number in numbers.items():
+        if number is not None and not found.get("Disabled") and not 1 <= number <= sys.maxsize:
+            raise InvalidArgument(f"'{name}' must be 1 or more, within 64 bits, but is {number}")
+    return {"Disabled": bool(found.get("Disabled")), **numbers}
+
+
+def rules_of(record: Mapping[str, Any]) -> list[TimeRule]:
+    """The rules that a record switches on."""
+    configurations = ((rule, record.get(rule.record_field)) for rule in TIME_RULES)
+    return [rule for rule, each in configurations if isinstance(each, Mapping) and not each.get("Disabled")]
+
+
+class TimeRules(Part):
+    """One task for each rule that is switched on."""
+
+    def __init__(self, database: Database, tasks: TaskRunner) -> None:
+        self._database = database
+        self._tasks = tasks
+
+    def follow(self, record: Record) -> None:
+        wanted = {rule: checked_configuration(rule, record[rule.record_field]) for rule in rules_of(record)}
+        self._tasks.assign(self, (Sweep(self._database, self._tasks.host, *each) for each in wanted.items()))
+
+
+class Sweep(Task):
+    needs_clock = True
+
+    def __init__(self, database: Database, host: Host, rule: TimeRule, configuration: Mapping[str, Any]) -> None:
+        self.key, self.title, self.definition = rule.name, f"the last sweep of {rule.name}", configuration
+        self.interval_ms = (configuration[rule.interval_field] or 0) * 1_000 or limits.TIME_RULE_INTERVAL_MS
+        # A node that was away hears first which documents were given more time.
+        self.delay_ms = min(self.interval_ms, host.catch_up_ms)
+        self._documents_max = configuration[DOCUMENTS_MAX] or sys.maxsize
+        self._database = database
+        self._host = host
+        self._rule = rule
+
+    def open(self) -> None:
+        self._sweeper = Sweeper(self._database, self._rule, self._host.expired if self._rule is EXPIRATION else None)
+
+    async def run(self) -> None:
+        await self._sweeper.sweep(self._host.clock.now(), self._documents_max)

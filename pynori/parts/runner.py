@@ -1,0 +1,238 @@
+"""Runs the background tasks for which this node is responsible: starts, replaces, pauses, retries and cancels them.
+
+A part describes its tasks with `assign` whenever the record changes. Every node does so with the same tasks, and its
+`Host` says which of them are this node's. So failover is an ordinary change of the record: one runner cancels the task,
+another starts it. Until then two nodes may believe that a task is theirs, so each run first asks the majority.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from pynori import limits
+from pynori.documents.database import StoredDocument
+from pynori.errors import PynoriError
+from pynori.parts.part import Part
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.clock_watch import ClockWatch
+from pynori.runtime.problems import Problem
+from pynori.runtime.scheduling.tasks import Tasks
+
+NO_MAJORITY = (
+    "paused: this node can reach no majority of its cluster, so another node may have taken the task over; "
+    "it resumes when there is a majority"
+)
+
+
+class Task:
+    """One piece of background work. Making one does nothing: the runner drops those that it already has."""
+
+    key = ""  # unique in its runner: "kind" or "kind/id"; also the key of its problem
+    title = ""  # in messages, before "failed"
+    id = 0  # of an ongoing task, which has its responsible member; 0: the first member runs it
+    definition: object = None  # a task with another definition replaces this one
+    interval_ms: float | None = None  # between the starts of two runs; None: it is done when `run` returns
+    delay_ms: float = 0  # before the first run, also after a pause
+    is_local = False  # every instance runs it for itself
+    needs_majority = True  # it pauses without one
+    needs_clock = False  # it acts on the time of day, and pauses while the clock is in doubt
+
+    def open(self) -> None:
+        """This node has become responsible. What the task takes here, it keeps through pauses and retries."""
+
+    async def run(self) -> None:
+        """Do the work; by default, wait until cancelled. An error becomes a problem, and it is run again."""
+        await asyncio.Event().wait()
+
+    def pause(self, reason: str) -> None:
+        """Called after `open` and with each change; "": it may work. The runner cancels `run` itself."""
+
+    def status(self) -> tuple[str, str | None]:
+        """The `TaskConnectionStatus` and the error of a task that is neither paused nor waiting for a retry."""
+        return "Active", None
+
+    def close(self) -> None:
+        """The task is gone, replaced, or another node's. `run` is cancelled, and may not have ended yet."""
+
+
+class Host:
+    """What parts know of the place where they run. This one is a process on its own; a server has a subclass."""
+
+    catch_up_ms = 0  # how long after its start a node may lack what others have written
+
+    def __init__(self, clock: Clock, clock_watch: ClockWatch) -> None:
+        self.clock = clock
+        self.clock_watch = clock_watch
+
+    def is_responsible(self, task: Task) -> bool:
+        return True
+
+    def has_majority(self) -> bool:
+        """As far as this node has noticed."""
+        return True
+
+    async def confirm_majority(self) -> None:
+        """Return when this node knows all that its cluster had agreed on before the call. Raises: PynoriError."""
+
+    async def expired(self, documents: list[StoredDocument]) -> None:
+        """Remove what is kept elsewhere for documents that expiration has deleted."""
+
+
+@dataclass(slots=True)
+class _Assigned:
+    task: Task
+    pause: str = ""  # why it must not work now
+    failure: str = ""  # of its last run
+    failed_since: datetime | None = None
+    running: asyncio.Task[None] | None = None
+
+    def recover(self) -> None:
+        self.failure, self.failed_since = "", None
+
+
+class TaskRunner(Part):
+    """The tasks of one database, or of one service. Belongs to one event loop."""
+
+    def __init__(self, host: Host, database: str | None = None) -> None:
+        self.host = host
+        self._database = database
+        self._assigned: dict[str, _Assigned] = {}
+        self._keys: dict[object, set[str]] = {}  # by owner
+        self._coroutines = Tasks()
+        self._is_closed = False
+
+    def assign(self, owner: object, tasks: Iterable[Task]) -> None:
+        """These are all tasks of `owner` from now on, whichever node is responsible for them."""
+        mine = {each.key: each for each in tasks if self._is_mine(each)}
+        for key in sorted(self._keys.get(owner, set()) - mine.keys()):
+            self._end(key)
+        self._keys[owner] = set(mine)
+        for task in mine.values():
+            self.start(task)
+
+    def start(self, task: Task) -> None:
+        """Run a task here, unless one with its key and definition is running."""
+        before = self._assigned.get(task.key)
+        if self._is_closed or (before is not None and before.task.definition == task.definition):
+            return
+        self._end(task.key)
+        task.open()
+        self._assigned[task.key] = assigned = _Assigned(task, self._why_paused(task))
+        assigned.running = None if before is None else before.running
+        task.pause(assigned.pause)
+        self._restart(assigned)
+
+    def tasks(self) -> Sequence[Task]:
+        """Those that this node has now."""
+        return [each.task for each in self._assigned.values()]
+
+    def look(self) -> None:
+        """Pause the tasks that must not work now, and resume the others."""
+        for assigned in self._assigned.values():
+            if self._note_pause(assigned):
+                self._restart(assigned)
+
+    def status(self, task_id: int) -> tuple[str, str | None] | None:
+        """The `TaskConnectionStatus` of an ongoing task, and its error; None: it does not run here."""
+        for each in self._assigned.values():
+            if each.task.id == task_id:
+                if each.pause:
+                    return "NotActive", each.pause
+                return ("Reconnect", each.failure) if each.failure else each.task.status()
+        return None
+
+    def problems(self) -> list[Problem]:
+        failed = (each for each in self._assigned.values() if each.failure)
+        return [Problem(each.task.key, each.failure, since=each.failed_since) for each in failed]
+
+    async def close(self) -> None:
+        self._is_closed = True
+        for key in list(self._assigned):
+            self._end(key)
+        await self._coroutines.finish()
+
+    def _is_mine(self, task: Task) -> bool:
+        return task.is_local or self.host.is_responsible(task)
+
+    def _why_paused(self, task: Task) -> str:
+        if task.needs_majority and not self.host.has_majority():
+            return NO_MAJORITY
+        doubt = self.host.clock_watch.doubt() if task.needs_clock else ""
+        return doubt and f"paused: {doubt}"
+
+    def _note_pause(self, assigned: _Assigned) -> bool:
+        """Returns whether the task has been paused or resumed."""
+        before, assigned.pause = assigned.pause, self._why_paused(assigned.task)
+        if assigned.pause != before:
+            assigned.task.pause(assigned.pause)
+        return bool(before) != bool(assigned.pause)
+
+    def _end(self, key: str) -> None:
+        if (assigned := self._assigned.pop(key, None)) is not None:
+            if assigned.running is not None:
+                assigned.running.cancel()
+            assigned.task.close()
+
+    def _restart(self, assigned: _Assigned) -> None:
+        if (before := assigned.running) is not None:
+            before.cancel()
+        assigned.running = self._coroutines.start(assigned.task.title, self._keep(assigned, before))
+
+    async def _keep(self, assigned: _Assigned, before: asyncio.Task[None] | None) -> None:
+        """before: the coroutine that it replaces. Two never work at once."""
+        task, clock, retry_ms = assigned.task, self.host.clock, 0.0
+        if before is not None:
+            try:
+                await asyncio.wait([before])
+            finally:
+                await asyncio.wait([before])  # if it is replaced in turn, the next one waits for both
+        if wait_ms := task.delay_ms:
+            await asyncio.sleep(wait_ms / 1_000)
+        while True:
+            began_ms, longest_ms = clock.monotonic_ms(), task.interval_ms or limits.TASK_RETRY_MS_MAX
+            if not await self._may_run(assigned):
+                wait_ms = min(longest_ms, limits.TASK_RETRY_MS_MIN)
+            elif not await self._run_once(assigned):
+                retry_ms = min(max(2 * retry_ms, limits.TASK_RETRY_MS_MIN), limits.TASK_RETRY_MS_MAX)
+                wait_ms = min(longest_ms, retry_ms)
+            elif task.interval_ms is not None:
+                retry_ms, wait_ms = 0, task.interval_ms - (clock.monotonic_ms() - began_ms)
+            else:
+                assigned.running = None
+                return self._end(task.key)
+            await asyncio.sleep(max(0, wait_ms) / 1_000)
+
+    async def _may_run(self, assigned: _Assigned) -> bool:
+        task = assigned.task
+        try:
+            if task.needs_majority and not task.is_local and self.host.has_majority():
+                await self.host.confirm_majority()
+            self._note_pause(assigned)
+            return not assigned.pause and (not task.needs_majority or self._is_mine(task))
+        except PynoriError:
+            return False
+
+    async def _run_once(self, assigned: _Assigned) -> bool:
+        """Returns whether it succeeded."""
+        # One that runs until it is cancelled never returns. It has recovered once it has run for a while.
+        is_endless = assigned.failure and assigned.task.interval_ms is None
+        loop = asyncio.get_running_loop()
+        recovery = loop.call_later(limits.TASK_RETRY_MS_MIN / 1_000, assigned.recover) if is_endless else None
+        try:
+            await assigned.task.run()
+        except Exception as error:  # a busy queue, a full disk, or a mistake in this program
+            failure = f"{assigned.task.title} failed: {error}"
+            if failure != assigned.failure:
+                trace = None if isinstance(error, PynoriError) else error
+                log.error(assigned.task.key.partition("/")[0], failure, error=trace, db=self._database)
+            assigned.failure, assigned.failed_since = failure, assigned.failed_since or self.host.clock.now()
+            return False
+        finally:
+            if recovery is not None:
+                recovery.cancel()
+        assigned.recover()
+        return True

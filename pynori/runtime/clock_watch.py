@@ -1,0 +1,105 @@
+"""Says whether the time of day can be trusted, for work that deletes data by it. Two things cast doubt on it.
+
+A jump: the time of day has moved against the monotonic clock. A node's *steady* time ignores a jump, until the new time
+has held for CLOCK_JUMP_DISTRUST_MS or the other nodes confirm it. A jump back deletes nothing, so it casts no doubt.
+
+Skew: the time of day differs from the steady time of the other nodes. What they have told is carried forward on this
+node's monotonic clock, so a jump here shows at once, and a node that has failed still counts as a witness.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import NamedTuple
+
+from pynori import limits
+from pynori.runtime.clock import Clock, SystemClock, suspended_ms
+
+NOT_COMPARED = "the clock has not been compared with those of the other nodes yet"
+
+
+class Reading(NamedTuple):
+    """What a node tells of its clock, in milliseconds since 1970."""
+
+    now_ms: float
+    steady_ms: float
+
+
+class ClockWatch:
+    """That of one node or embedded database. Belongs to one event loop."""
+
+    def __init__(self, clock: Clock) -> None:
+        self._clock = clock
+        # All times are kept as offsets from `_elapsed_ms`, which do not change as time passes.
+        self._steady = self._latest = self._offset()
+        self._jumped_ms = 0.0  # when the offset became `_latest`
+        self._tags: Collection[str] = ()  # of the other nodes
+        self._needed = 0  # how many of them make a majority with this one
+        self._others: dict[str, Reading | None] = {}  # None: its version tells no time
+
+    def set_nodes(self, tags: Collection[str], voters: int) -> None:
+        """tags: of the other nodes. voters: the number of nodes of which a majority decides."""
+        self._tags, self._needed = tags, min(len(tags), voters // 2)
+        self._others = {tag: each for tag, each in self._others.items() if tag in tags}
+
+    def reading(self) -> Reading:
+        self._look()
+        elapsed_ms = self._elapsed_ms()
+        return Reading(self._latest + elapsed_ms, self._steady + elapsed_ms)
+
+    def hear(self, tag: str, reading: Reading | None) -> None:
+        """A message of another node has just arrived."""
+        if tag in self._tags:
+            elapsed_ms = self._elapsed_ms()
+            self._others[tag] = reading and Reading(reading.now_ms - elapsed_ms, reading.steady_ms - elapsed_ms)
+
+    def differences_ms(self) -> dict[str, float]:
+        """By tag, how far the clock of each other node is ahead of this one."""
+        own = self._offset()
+        return {tag: each.now_ms - own for tag, each in sorted(self._others.items()) if each is not None}
+
+    def doubt(self) -> str:
+        """Why nothing may be deleted by the time of day now; "": it may."""
+        self._look()
+        if len(self._others) < self._needed:
+            return NOT_COMPARED
+        if differing := self._outvoted_by():
+            tag, behind_ms = next(iter(differing.items()))
+            return f"the clock of this node is {distance(behind_ms)} that of node {tag}"
+        if self._latest > self._steady:
+            return f"the clock has jumped forward by {_duration(self._latest - self._steady)}"
+        return ""
+
+    def _outvoted_by(self) -> dict[str, float]:
+        """The nodes that differ from this one, each with how far this one is ahead; empty if they are a minority."""
+        ahead = {tag: self._latest - each.steady_ms for tag, each in sorted(self._others.items()) if each is not None}
+        differing = {tag: by_ms for tag, by_ms in ahead.items() if abs(by_ms) > limits.CLOCK_SKEW_MS_MAX}
+        return differing if 2 * len(differing) > len(ahead) else {}
+
+    def _look(self) -> None:
+        offset, elapsed_ms = self._offset(), self._elapsed_ms()
+        if abs(offset - self._latest) > limits.CLOCK_JUMP_MS_MAX:
+            self._jumped_ms = elapsed_ms
+        self._latest = offset
+        is_confirmed = any(self._others.values()) and not self._outvoted_by()
+        is_small = abs(offset - self._steady) <= limits.CLOCK_JUMP_MS_MAX
+        if is_small or is_confirmed or elapsed_ms - self._jumped_ms >= limits.CLOCK_JUMP_DISTRUST_MS:
+            self._steady = offset
+
+    def _offset(self) -> float:
+        return self._clock.now().timestamp() * 1_000 - self._elapsed_ms()
+
+    def _elapsed_ms(self) -> float:
+        """A machine that wakes from sleep has made no jump."""
+        return self._clock.monotonic_ms() + (suspended_ms() if isinstance(self._clock, SystemClock) else 0)
+
+
+def distance(ahead_ms: float) -> str:
+    """Such as "3 days ahead of"."""
+    return f"{_duration(abs(ahead_ms))} {'ahead of' if ahead_ms > 0 else 'behind'}"
+
+
+def _duration(milliseconds: float) -> str:
+    units = ((86_400_000, "days"), (3_600_000, "hours"), (60_000, "minutes"))
+    size, name = next((each for each in units if milliseconds >= 2 * each[0]), (1_000, "seconds"))
+    return f"{round(milliseconds / size):,} {name}"
