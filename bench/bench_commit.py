@@ -1,67 +1,34 @@
-"""Durable single commits against the disk's own limit: a preallocated 4 KB overwrite with fdatasync, in the same run.
+"""Durable single commits beside the disk's own limit, a preallocated 4 KB overwrite with fdatasync. Goal: 1.1."""
 
-Run: PYTHONPATH=ext:. python bench/bench_commit.py [directory]. Prints rates and their ratio; the goal is 0.9. The two
-are measured in turns, because other load on the machine comes and goes; the medians are compared.
-"""
-
+import itertools
 import os
-import statistics
-import sys
-import tempfile
-import time
-from pathlib import Path
 
 from pynori_core.storage import Env
 
-ROUNDS = 9
-COMMITS = 1500
+COMMITS = 300
 PAGES = 4
+BLOCKS = 4_096
 
 
-def overwrite_rate(path: Path) -> float:
-    """4 KB overwrites a second, each with fdatasync, of a file that was written before."""
-    block = os.urandom(4096)
-    descriptor = os.open(path, os.O_RDWR)
-    start = time.perf_counter()
-    for index in range(COMMITS):
-        os.pwrite(descriptor, block, (index % 4096) * 4096)
-        os.fdatasync(descriptor)
-    elapsed = time.perf_counter() - start
-    os.close(descriptor)
-    return COMMITS / elapsed
-
-
-def commit_rate(env: Env, pages: list[int], start_value: int) -> float:
-    """Commits a second that change a few bytes in each of the pages."""
-    start = time.perf_counter()
-    for index in range(COMMITS):
-        value = (start_value + index).to_bytes(8, "little") * 4
+def test_commit(measure, tmp_path) -> None:
+    """Each commit changes a few bytes in each of four pages."""
+    block, numbers = os.urandom(4_096), itertools.count()
+    with (tmp_path / "plain").open("wb", buffering=0) as file, Env.create(tmp_path / "env") as env:
+        file.write(b"\1" * (4_096 * BLOCKS))
+        os.fsync(file.fileno())
         with env.write() as txn:
-            for page in pages:
-                txn.patch(page, 256 + (index * 32) % 4096, value)
-    return COMMITS / (time.perf_counter() - start)
+            pages = [txn.allocate(type=2) for _ in range(PAGES)]
 
+        def overwrite() -> None:
+            for number in itertools.islice(numbers, COMMITS):
+                os.pwrite(file.fileno(), block, number % BLOCKS * 4_096)
+                os.fdatasync(file.fileno())
 
-def main() -> None:
-    parent = sys.argv[1] if len(sys.argv) > 1 else "."
-    with tempfile.TemporaryDirectory(dir=parent) as directory:
-        plain = Path(directory) / "plain"
-        with plain.open("wb") as file:
-            file.write(b"\1" * (4096 * 4096))
-            os.fsync(file.fileno())
-        with Env.create(Path(directory) / "env") as env:
-            with env.write() as txn:
-                pages = [txn.allocate(type=2) for _ in range(PAGES)]
-            overwrites, commits = [], []
-            for round_number in range(ROUNDS):
-                overwrites.append(overwrite_rate(plain))
-                commits.append(commit_rate(env, pages, round_number * COMMITS))
-            statistics_after = env.statistics()
-    overwrite, commit = statistics.median(overwrites), statistics.median(commits)
-    print(f"overwrite 4 KB + fdatasync: {overwrite:,.0f}/s")
-    print(f"commit of {PAGES} changed pages: {commit:,.0f}/s, ratio {commit / overwrite:.2f}")
-    print(f"journal bytes a commit: {statistics_after['journal_bytes'] / statistics_after['commits']:,.0f}")
+        def commit() -> None:
+            for number in itertools.islice(numbers, COMMITS):
+                value = number.to_bytes(8, "little") * 4
+                with env.write() as txn:
+                    for page in pages:
+                        txn.patch(page, 256 + number * 32 % 4_096, value)
 
-
-if __name__ == "__main__":
-    main()
+        measure(commit, COMMITS, ("overwrite and fdatasync", overwrite))

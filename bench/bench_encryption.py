@@ -1,26 +1,19 @@
-"""What encryption costs: a plain and an encrypted database take turns in one run.
+"""An encrypted database beside a plain one. Documents have 1 KB, half of it random.
 
-Run: PYTHONPATH=ext:. python bench/bench_encryption.py [directory]. The goals are 1.5 times the plain time for the read
-of a warm document, and 1.3 times for merged writes. Documents have 1 KB, half of it random.
+Goals: 1.5 for the read of a warm document, and 1.3 for merged writes.
 """
 
 import asyncio
 import json
 import random
-import statistics
-import sys
-import tempfile
-import time
-from collections.abc import Awaitable, Callable
-from pathlib import Path
 
-from pynori_core.storage import set_page_budget
+import pytest
+from pynori_core.storage import page_budget, set_page_budget
 
 from pynori.documents.database import Batch, Database, DatabaseOptions
 from pynori.security.keys import Key
 
-ROUNDS = 5
-DOCUMENTS = 51_200
+DOCUMENTS = 25_600
 WRITERS = 64
 DICE = random.Random(1)
 IDS = [f"orders/{number}" for number in DICE.sample(range(DOCUMENTS), DOCUMENTS)]
@@ -44,37 +37,40 @@ async def write(database: Database, each: int = 1) -> None:
     database.checkpoint()
 
 
-async def read(database: Database) -> None:
+def read(database: Database) -> None:
     for number in range(DOCUMENTS):
         database.get(f"orders/{number}")
 
 
-async def compare(title: str, work: Callable[[Database], Awaitable[None]], both: list[Database], rounds: int) -> None:
-    times: list[list[float]] = [[], []]
-    for _ in range(rounds):
-        for database, taken in zip(both, times, strict=True):
-            start = time.perf_counter()
-            await work(database)
-            taken.append((time.perf_counter() - start) / DOCUMENTS * 1e6)
-    plain, encrypted = map(statistics.median, times)
-    print(f"{title:<38} plain {plain:6.2f} µs, encrypted {encrypted:6.2f} µs, ratio {encrypted / plain:.2f}")
-
-
-async def main(folder: Path) -> None:
+@pytest.fixture
+def opened(run, tmp_path):
+    """Opens the plain and the encrypted database, both filled."""
     options = {"plain": DatabaseOptions(), "encrypted": DatabaseOptions(key=Key.generate())}
-    both = [await Database.create(folder / name, name, each) for name, each in options.items()]
-    await compare(f"merged write, {WRITERS} writers", write, both, ROUNDS)
-    await compare("the same in batches of 100", lambda database: write(database, 100), both, ROUNDS)
-    await compare("warm read", read, both, ROUNDS)
+    for name, each in options.items():
+        database = run(Database.create(tmp_path / name, name, each))
+        run(write(database, 100))
+        run(database.close())
+    both, budget = [], page_budget()
+
+    def open_both() -> list[Database]:
+        both.extend(run(Database.open(tmp_path / name, name, each)) for name, each in options.items())
+        return both
+
+    yield open_both
     for database in both:
-        await database.close()
-    set_page_budget(DOCUMENTS * 1_000 // 5)
-    both = [await Database.open(folder / name, name, each) for name, each in options.items()]
-    await compare("read, a tenth of the pages decrypted", read, both, 1)
-    for database in both:
-        await database.close()
+        run(database.close())
+    set_page_budget(budget)
 
 
-if __name__ == "__main__":
-    with tempfile.TemporaryDirectory(dir=sys.argv[1] if len(sys.argv) > 1 else ".") as directory:
-        asyncio.run(main(Path(directory)))
+@pytest.mark.parametrize("batch", [1, 100])
+def test_merged_write(measure, run, opened, batch: int) -> None:
+    plain, encrypted = opened()
+    measure(lambda: run(write(encrypted, batch)), DOCUMENTS, ("plain", lambda: run(write(plain, batch))))
+
+
+@pytest.mark.parametrize("decrypted", ["all", "a tenth"])
+def test_read(measure, opened, decrypted: str) -> None:
+    if decrypted != "all":
+        set_page_budget(DOCUMENTS * 1_000 // 5)
+    plain, encrypted = opened()
+    measure(lambda: read(encrypted), DOCUMENTS, ("plain", lambda: read(plain)))

@@ -1,42 +1,26 @@
-"""Full-text search beside tantivy and SQLite's FTS5 in one run: building, and the ten best of each question.
+"""Full-text search over 100,000 strings beside tantivy and SQLite's FTS5: the ten best matches by BM25.
 
-    python bench/bench_fulltext.py [--texts 100000]
-
-Texts are runs of 10 to 60 words out of the comments and docstrings of Python's standard library. Questions are rare and
-common words, two and three words by `or` and `and`, phrases and beginnings. All sides rank by BM25 and give the numbers
-of ten entries. Pynori starts from the text of the search and counts all matches. tantivy gets ready queries over one
-segment in memory, without stop words as ours, and is measured with and without that count. Prints microseconds a
-question, and our rate as a multiple of tantivy's with the count.
+The strings are runs of 10 to 60 words out of the comments and docstrings of Python's standard library. Pynori starts
+from the text of the search. tantivy gets ready queries over one segment in memory, with the same stop words. Both count
+all matches.
 """
 
-from __future__ import annotations
-
-import argparse
 import random
 import re
 import sqlite3
-import statistics
-import sys
 import sysconfig
-import time
 from collections import Counter
-from collections.abc import Callable, Sequence
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
-ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT / "ext"), str(ROOT)]
+import pytest
+import tantivy
+from pynori_core import text as engine
+from pynori_core.index import IndexSnapshot, IndexStore, NativeAnalyzer, best_of
 
-import tantivy  # noqa: E402
-from pynori_core import text as engine  # noqa: E402
-from pynori_core.index import IndexSnapshot, IndexStore, NativeAnalyzer, best_of  # noqa: E402
+from pynori.text.analyzers import STANDARD
 
-from pynori.runtime import codecs  # noqa: E402, F401
-from pynori.text.analyzers import STANDARD  # noqa: E402
-
-Built = TypeVar("Built")
-SECONDS = 0.1  # that one kind of question is asked, on each side
+KINDS = ["rare word", "common word", "two, or", "three, or", "two, and", "phrase", "beginning", "rare and common"]
 
 
 def made_texts(count: int) -> list[str]:
@@ -127,51 +111,30 @@ def ask_sqlite(connection: sqlite3.Connection, words: list[str], how: str) -> li
     return connection.execute("select rowid from texts where texts match ? order by rank limit 10", (text,)).fetchall()
 
 
-def microseconds(questions: Sequence[Callable[[], object]]) -> float:
-    rounds: list[float] = []
-    end = time.perf_counter() + SECONDS
-    while time.perf_counter() < end or not rounds:
-        begin = time.perf_counter()
-        for question in questions:
-            question()
-        rounds.append((time.perf_counter() - begin) / len(questions))
-    return statistics.median(rounds) * 1e6
+@pytest.fixture(scope="module")
+def texts() -> list[str]:
+    return made_texts(100_000)
 
 
-def timed(name: str, build: Callable[[list[str]], Built], texts: list[str]) -> Built:
-    begin = time.perf_counter()
-    made = build(texts)
-    print(f"building, {name}: {time.perf_counter() - begin:.2f} s")
-    return made
+@pytest.fixture(scope="module")
+def sides(texts):
+    with built(texts) as store, store.read() as snapshot:
+        yield asked(texts), snapshot, built_by_tantivy(texts), built_by_sqlite(texts)
 
 
-def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__.split("\n")[0])
-    parser.add_argument("--texts", type=int, default=100_000)
-    options = parser.parse_args()
-    texts = made_texts(options.texts)
-    size = sum(map(len, texts))
-    print(f"{len(texts)} texts, {size / 1e6:.0f} MB")
-    begin = time.perf_counter()
-    analyzed = sum(engine.count(text.encode(), STANDARD.native or 0) for text in texts)
-    print(f"cutting alone: {size / (time.perf_counter() - begin) / 1e6:.0f} MB/s, {analyzed} terms")
-    store = timed("Pynori", built, texts)
-    index = timed("tantivy", built_by_tantivy, texts)
-    connection = timed("FTS5", built_by_sqlite, texts)
-    search = index.searcher().search
-    heads = ("matches", "tantivy's", "Pynori us", "tantivy us", "no count", "FTS5 us", "rate")
-    print(f"{'question':16}" + "".join(f"{head:>11}" for head in heads))
-    with store.read() as snapshot:
-        for kind, questions in asked(texts).items():
-            ours = [partial(ask, snapshot, text_of(words, how, " "), how == "and") for words, how in questions]
-            theirs = [partial(search, tantivy_query(index, *each), 10) for each in questions]
-            uncounted = [partial(each, count=False) for each in theirs]
-            sqlite = [partial(ask_sqlite, connection, *each) for each in questions]
-            matches = statistics.mean(each() for each in ours), statistics.mean(each().count for each in theirs)
-            times = [microseconds(side) for side in (ours, theirs, uncounted, sqlite)]
-            print(f"{kind:16}" + "".join(f"{each:11.1f}" for each in (*matches, *times, times[1] / times[0])))
-    store.close()
+def test_build(measure, texts) -> None:
+    some = texts[:20_000]
+    measure(lambda: built(some).close(), len(some), ("tantivy", lambda: built_by_tantivy(some)))
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("peer", ["tantivy", "FTS5"])
+@pytest.mark.parametrize("kind", KINDS)
+def test_search(measure, sides, kind: str, peer: str) -> None:
+    questions, snapshot, index, connection = sides
+    some = questions[kind][: 50 if peer == "tantivy" else 5]
+    ours = [partial(ask, snapshot, text_of(words, how, " "), how == "and") for words, how in some]
+    if peer == "tantivy":
+        theirs = [partial(index.searcher().search, tantivy_query(index, *each), 10) for each in some]
+    else:
+        theirs = [partial(ask_sqlite, connection, *each) for each in some]
+    measure(lambda: [each() for each in ours], len(some), (peer, lambda: [each() for each in theirs]))

@@ -1,18 +1,16 @@
-"""Scripts: what a patch, a map, a reduce and a projection cost a document of 1 KB, and patches through the database.
+"""Patches, maps, reduces and projections in JavaScript over documents of 1 KB.
 
-Each is the best of interleaved rounds. The floor is the engine itself: parsing and writing the same JSON in a bare
-context, which nothing over quickjs-ng can go below. `--seconds` bounds the whole run.
+The reference parses and writes the same JSON in a bare context, which nothing on top of quickjs-ng can beat.
 """
 
-import argparse
 import asyncio
+import itertools
 import json
 import random
-import time
-from collections.abc import Callable
 
+import pytest
 import quickjs
-from bench_json import order
+from shared import order
 
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.patch import PatchCommand, PatchScript
@@ -32,100 +30,82 @@ REDUCE = f"groupBy(x => x.Company).aggregate(g => ({{ Company: g.key, Total: {TO
 PATCH = PatchScript("this.Count = (this.Count || 0) + args.by; this.Seen = true", b'{"by":1}')
 
 
-def best_of(calls: dict[str, Callable[[], object]], seconds: float) -> dict[str, float]:
-    """Microseconds of a document in the fastest round of each call, the calls taking turns."""
-    best = dict.fromkeys(calls, float("inf"))
-    end = time.perf_counter() + seconds
-    while time.perf_counter() < end:
-        for name, call in calls.items():
-            start = time.perf_counter()
-            call()
-            best[name] = min(best[name], time.perf_counter() - start)
-    return {name: duration / DOCUMENTS * 1e6 for name, duration in best.items()}
+@pytest.fixture(scope="module")
+def documents() -> list[bytes]:
+    rand, texts = random.Random(1), []
+    for n in range(DOCUMENTS):
+        metadata = {"@collection": "Orders", "@id": f"orders/{n}", "@change-vector": f"A:{n}-x"}
+        texts.append(json.dumps({**order(rand, 3), "@metadata": metadata}, separators=(",", ":")).encode())
+    return texts
 
 
-def functions(documents: list[bytes], seconds: float) -> None:
-    """The script functions by themselves."""
+@pytest.fixture
+def measure_all(measure, documents):
+    """Times a call that handles all documents."""
     bare = quickjs.Context().eval("(function(text){return JSON.stringify(JSON.parse(text))})")
-    engine, scripts, workers = ScriptEngine(), Scripts(), ScriptWorkers()
-    program = PATCH.program("")
-    fragile = [text[:-1] + b',"Tax":1.0}' for text in documents]
-    simple, mapped = JavaScriptMap(engine, [SIMPLE_MAP]), JavaScriptMap(engine, [MAP])
-    loading, in_child = JavaScriptMap(engine, [LOADING_MAP]), JavaScriptMap(workers, [SIMPLE_MAP])
-    reduce = JavaScriptReduce(engine, REDUCE)
-    entries = [json.dumps({"Company": f"c/{n % 10}", "Total": n}).encode() for n in range(DOCUMENTS)]
-    groups = [entries[n::10] for n in range(10)]
-    projection = Program("project", ("{ company: o.Company, lines: o.Lines.length, by: $by }",), ("o",))
+    reference = "bare quickjs-ng", lambda: [bare(text.decode()) for text in documents]
+    return lambda call: measure(call, DOCUMENTS, reference)
 
-    def patch(texts: list[bytes]) -> None:
+
+@pytest.mark.parametrize("ending", [b"}", b',"Tax":1.0}'], ids=["plain", "numbers kept"])
+def test_patch(measure_all, documents, ending: bytes) -> None:
+    scripts, program, texts = Scripts(), PATCH.program(""), [text[:-1] + ending for text in documents]
+
+    def patch() -> None:
         for text in texts:
             scripts.call_short(program, document_input(text, "orders/1", PATCH.arguments), load_nothing)
 
-    def project() -> None:
-        call_all(engine, projection, [document_input(text, None, b'{"by":1}') for text in documents], load_nothing)
+    measure_all(patch)
 
-    def parse_and_write() -> None:
-        for text in documents:
-            bare(text.decode())
 
-    best = best_of(
-        {
-            "floor: parse and write": parse_and_write,
-            "patch": lambda: patch(documents),
-            "patch, numbers kept": lambda: patch(fragile),
-            "map of two fields": lambda: simple.map_batch(documents),
-            "map of two fields, in a child": lambda: in_child.map_batch(documents),
-            "map with a sum": lambda: mapped.map_batch(documents),
-            "map that loads": lambda: loading.map_batch(documents, lambda id: b'{"Name":"x"}'),
-            "reduce of 10 groups": lambda: (reduce.keys(entries), reduce.reduce_batch(groups)),
-            "projection": project,
-        },
-        seconds,
-    )
-    floor = best["floor: parse and write"]
-    for name, duration_us in best.items():
-        rate = 1e6 / duration_us
-        print(f"    {name:30} {duration_us:7.1f} us, {rate:8.0f} documents/s ({duration_us / floor:.2f} of the floor)")
-    start = time.perf_counter()
-    for n in range(20):
-        engine.define(Program("patch", (f"this.n = {n}",)))
-    print(f"    {'compile a new program':30} {(time.perf_counter() - start) / 20 * 1e6:7.0f} us")
+@pytest.mark.parametrize("source", [SIMPLE_MAP, MAP, LOADING_MAP], ids=["two fields", "sum", "load"])
+def test_map(measure_all, documents, source: str) -> None:
+    mapper = JavaScriptMap(ScriptEngine(), [source])
+    measure_all(lambda: mapper.map_batch(documents, lambda id: b'{"Name":"x"}'))
+
+
+def test_map_in_a_child(measure_all, documents) -> None:
+    workers = ScriptWorkers()
+    mapper = JavaScriptMap(workers, [SIMPLE_MAP])
+    measure_all(lambda: mapper.map_batch(documents))
     workers.close()
 
 
-async def through_the_database(documents: list[bytes]) -> None:
-    """Patches of many documents and of one, as a server does them, in memory."""
-    database = await Database.create(None, "bench", DatabaseOptions(in_memory=True))
-    await asyncio.gather(*(database.put(f"orders/{n}", text) for n, text in enumerate(documents)))
-    for name, ids in (
-        ("one after the other", None),
-        ("of many documents at once", [f"orders/{n}" for n in range(DOCUMENTS)]),
-        ("of one document at once", ["orders/0"] * DOCUMENTS),
-    ):
-        start = time.perf_counter()
-        if ids is None:
-            for n in range(DOCUMENTS):
-                await database.prepare([PatchCommand(f"orders/{n}", PATCH)])
+def test_reduce(measure_all) -> None:
+    reduce = JavaScriptReduce(ScriptEngine(), REDUCE)
+    entries = [json.dumps({"Company": f"c/{n % 10}", "Total": n}).encode() for n in range(DOCUMENTS)]
+    groups = [entries[n::10] for n in range(10)]
+    measure_all(lambda: (reduce.keys(entries), reduce.reduce_batch(groups)))
+
+
+def test_projection(measure_all, documents) -> None:
+    engine = ScriptEngine()
+    program = Program("project", ("{ company: o.Company, lines: o.Lines.length, by: $by }",), ("o",))
+    measure_all(
+        lambda: call_all(engine, program, [document_input(d, None, b'{"by":1}') for d in documents], load_nothing)
+    )
+
+
+def test_compile(measure) -> None:
+    engine, numbers = ScriptEngine(), itertools.count()
+    measure(lambda: engine.define(Program("patch", (f"this.n = {next(numbers)}",))))
+
+
+@pytest.mark.parametrize("how", ["one after the other", "many documents at once", "one document at once"])
+def test_patch_in_a_database(measure_all, run, documents, how: str) -> None:
+    database = run(Database.create(None, "bench", DatabaseOptions(in_memory=True)))
+    ids = [f"orders/{0 if how == 'one document at once' else n}" for n in range(DOCUMENTS)]
+
+    async def fill() -> None:
+        await asyncio.gather(*(database.put(f"orders/{n}", text) for n, text in enumerate(documents)))
+
+    async def patch() -> None:
+        if how == "one after the other":
+            for id in ids:
+                await database.prepare([PatchCommand(id, PATCH)])
         else:
             await asyncio.gather(*(database.prepare([PatchCommand(id, PATCH)]) for id in ids))
-        duration_us = (time.perf_counter() - start) / DOCUMENTS * 1e6
-        print(f"    {name:30} {duration_us:7.1f} us, {1e6 / duration_us:8.0f} patches/s")
-    await database.close()
 
-
-def main() -> None:
-    options = argparse.ArgumentParser(description=__doc__.splitlines()[0] if __doc__ else None)
-    options.add_argument("--seconds", type=float, default=10.0)
-    rand = random.Random(1)
-    documents = []
-    for n in range(DOCUMENTS):
-        metadata = {"@collection": "Orders", "@id": f"orders/{n}", "@change-vector": f"A:{n}-x"}
-        documents.append(json.dumps({**order(rand, 3), "@metadata": metadata}, separators=(",", ":")).encode())
-    print(f"functions, documents of {sum(map(len, documents)) // DOCUMENTS} bytes:")
-    functions(documents, options.parse_args().seconds)
-    print("patches through the database:")
-    asyncio.run(through_the_database(documents))
-
-
-if __name__ == "__main__":
-    main()
+    run(fill())
+    measure_all(lambda: run(patch()))
+    run(database.close())

@@ -1,24 +1,16 @@
-"""What the calls of `pynori.open` cost: in the holder, in a process that has joined it, and as a table beside a scan.
-
-python bench/bench_python.py [DOCUMENTS]
-"""
-
-from __future__ import annotations
+"""The calls of `pynori.open`: in the holder of a folder, in a process that has joined it, and as an Arrow table."""
 
 import subprocess
 import sys
-import tempfile
-import timeit
 from collections import deque
-from collections.abc import Callable
 
 import pyarrow
+import pytest
 
 import pynori
 
-
-def seconds(call: Callable[[], object], number: int = 1) -> float:
-    return min(timeit.repeat(call, "gc.enable()", number=number, repeat=3)) / number
+DOCUMENTS = 50_000
+HOLDER = "import pynori, sys; db = pynori.open(sys.argv[1]); print(); sys.stdin.read()"
 
 
 def order(n: int) -> dict[str, object]:
@@ -28,38 +20,43 @@ def order(n: int) -> dict[str, object]:
     }  # fmt: skip
 
 
-def calls(title: str, db: pynori.Database) -> None:
+@pytest.fixture(params=["holder", "joined"])
+def db(request, tmp_path):
+    folder = str(tmp_path / "db")
+    if request.param == "holder":
+        with pynori.open(folder) as opened:
+            yield opened
+        return
+    command = [sys.executable, "-uc", HOLDER, folder]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as holder:
+        holder.stdout.readline()
+        with pynori.open(folder) as opened:
+            yield opened
+
+
+@pytest.mark.parametrize("call", ["put", "get", "query"])
+def test_call(measure, db, call: str) -> None:
     orders = db.collection("Orders")
     id, value = orders.put_many(map(order, range(1_000)))[0], order(0)
-    named = {
-        "put": lambda: db.put(id, value), "get": lambda: db.get(id), "query": lambda: orders.query("n = $n", n=7)[0],
-    }  # fmt: skip
-    print(f"{title:8}", *(f"{name} {seconds(call, 500) * 1e6:6.1f} us " for name, call in named.items()))
+    calls = {
+        "put": lambda: db.put(id, value),
+        "get": lambda: db.get(id),
+        "query": lambda: orders.query("n = $n", n=7)[0],
+    }
+    measure(calls[call])
 
 
-def own_database() -> None:
-    with pynori.open("mem://") as db:
-        db.put("orders/1", order(1))
-        assert db.query("from Orders where n = 1")
+def test_a_database_for_one_test(measure) -> None:
+    def open_put_query_close() -> None:
+        with pynori.open("mem://") as db:
+            db.put("orders/1", order(1))
+            assert db.query("from Orders where n = 1")
+
+    measure(open_put_query_close)
 
 
-def main() -> None:
-    count = int(sys.argv[1]) if sys.argv[1:] else 100_000
-    print(f"a test's own database: open, put, query, close {seconds(own_database, 20) * 1e3:.1f} ms")
-    with tempfile.TemporaryDirectory() as folder:
-        with pynori.open(f"{folder}/held") as db:
-            calls("holder", db)
-        holder = [sys.executable, "-uc", "import pynori, sys; db = pynori.open(sys.argv[1]); print(); sys.stdin.read()"]
-        with subprocess.Popen([*holder, f"{folder}/joined"], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as process:
-            process.stdout.readline()
-            with pynori.open(f"{folder}/joined") as db:
-                calls("joined", db)
-        with pynori.open(f"{folder}/large") as db:
-            filled = timeit.timeit(lambda: db.collection("Orders").put_many(map(order, range(count))), number=1)
-            scan = seconds(lambda: deque(db.scan(collection="Orders"), 0))
-            table = seconds(lambda: pyarrow.table(db.query("from Orders")))
-    print(f"{count:,} documents: put_many {filled:.2f} s, scan {scan:.2f} s, table {table:.2f} s: {table / scan:.2f} x")
-
-
-if __name__ == "__main__":
-    main()
+def test_table(measure, tmp_path) -> None:
+    with pynori.open(tmp_path / "db") as db:
+        db.collection("Orders").put_many(map(order, range(DOCUMENTS)))
+        scan = "scan", lambda: deque(db.scan(collection="Orders"), 0)
+        measure(lambda: pyarrow.table(db.query("from Orders")), DOCUMENTS, scan)

@@ -1,18 +1,10 @@
-"""What the raft core itself costs: no network, no disk, three nodes in one thread.
+"""The Raft core alone: no network, no disk, all nodes in one thread."""
 
-    PYTHONPATH=ext:. python bench/bench_raft.py
-
-`one node`: a proposal from propose to committed, on a cluster of one. `three nodes`: proposals a second through leader
-and two followers, all their work included, by proposals in one round. `idle`: ticks a second of groups in which nothing
-happens, heartbeats left out: what silent groups cost.
-"""
-
-import sys
-import time
+import pytest
 
 from pynori.cluster.raft import HardState, Membership, MemoryStorage, Options, RaftNode, RaftSnapshot
 
-SECONDS = 2.0
+GROUPS = 1_000
 COMMAND = b"x" * 100
 
 
@@ -51,49 +43,30 @@ def work_off(nodes: list[tuple[RaftNode, MemoryStorage]]) -> int:
     return applied
 
 
-def proposals_per_second(count: int, batch: int) -> float:
-    """Measure a cluster in memory; `batch` commands are proposed in each round."""
-    nodes = create(count)
+@pytest.mark.parametrize("batch", [1, 10, 1_000])
+@pytest.mark.parametrize("count", [1, 3])
+def test_proposal(measure, count: int, batch: int) -> None:
+    """From proposed to applied, with the work of all `count` nodes."""
+    nodes, commands = create(count), [COMMAND] * batch
     leader = nodes[0][0]
     leader.campaign()
     work_off(nodes)
-    assert leader.is_leader
-    commands = [COMMAND] * batch
-    applied = 0
-    start = time.perf_counter()
-    while time.perf_counter() - start < SECONDS:
+
+    def propose() -> None:
         leader.propose_many(commands)
-        applied += work_off(nodes)
-    return applied / (time.perf_counter() - start)
+        assert work_off(nodes) == batch
+
+    measure(propose, batch)
 
 
-def idle_ticks_per_second(groups: int) -> float:
-    """Measure followers of silent groups, whose only event is the tick."""
-    followers = [create(3)[1][0] for _ in range(groups)]
+def test_tick_of_an_idle_group(measure) -> None:
+    followers = [create(3)[1][0] for _ in range(GROUPS)]
     for follower in followers:
         follower.set_election_timeout(10**9)
-    ticks = 0
-    start = time.perf_counter()
-    while time.perf_counter() - start < SECONDS:
+
+    def tick() -> None:
         for follower in followers:
             follower.tick()
             follower.has_ready()
-        ticks += groups
-    return ticks / (time.perf_counter() - start)
 
-
-def main() -> int:
-    """Print all figures."""
-    for batch in (1, 10, 100):
-        rate = proposals_per_second(1, batch)
-        print(f"one node     batch {batch:4d}   {rate:10,.0f} proposals/s   {1e6 / rate:7.2f} us each", flush=True)
-    for batch in (1, 10, 100, 1000):
-        rate = proposals_per_second(3, batch)
-        print(f"three nodes  batch {batch:4d}   {rate:10,.0f} proposals/s   {1e6 / rate:7.2f} us each", flush=True)
-    rate = idle_ticks_per_second(1000)
-    print(f"idle         1000 groups  {rate:10,.0f} ticks/s       {1e6 / rate:7.2f} us each")
-    return 0
-
-
-if __name__ == "__main__":
-    sys.exit(main())
+    measure(tick, GROUPS)

@@ -1,26 +1,15 @@
-"""Recovery of a journal of 256 MB, the start of a small database, and creation and closing of empty ones.
+"""Recovery of a journal, and the life of an empty environment. Goals: 2 s for 256 MB, 5 ms to create and close."""
 
-Run: PYTHONPATH=ext:. python bench/bench_recovery.py [directory]. Goals: 2 s for 256 MB, 5 ms to create and close.
-"""
-
+import itertools
 import random
 import shutil
-import statistics
-import sys
-import tempfile
-import time
 from pathlib import Path
 
 from pynori_core.storage import Env
 
-import pynori.runtime.codecs  # installs LZ4
-
-assert pynori.runtime.codecs
-
 JOURNAL_BYTES = 256 << 20
 PAGES = 12_000
 PAGES_A_TXN = 64
-ROUNDS = 20
 
 
 def fill(directory: Path, copy: Path) -> int:
@@ -42,34 +31,33 @@ def fill(directory: Path, copy: Path) -> int:
         return int(env.statistics()["commits"])
 
 
-def main() -> None:
-    parent = sys.argv[1] if len(sys.argv) > 1 else "."
-    with tempfile.TemporaryDirectory(dir=parent) as name:
-        directory = Path(name)
-        commits = fill(directory / "env", directory / "crash")
-        start = time.perf_counter()
-        env = Env.open(directory / "crash")
-        elapsed = time.perf_counter() - start
-        env.close()
-        print(f"recovery of {JOURNAL_BYTES >> 20} MB, {commits} transactions: {elapsed:.2f} s")
-        times: dict[str, list[float]] = {"create": [], "first commit": [], "close": [], "open": []}
-        for index in range(ROUNDS):
-            small = directory / f"small{index}"
-            marks = [time.perf_counter()]
-            env = Env.create(small)
-            marks.append(time.perf_counter())
-            with env.write() as txn:
-                txn.allocate(type=2)
-            marks.append(time.perf_counter())
-            env.close()
-            marks.append(time.perf_counter())
-            env = Env.open(small)
-            marks.append(time.perf_counter())
-            env.close()
-            for (_, values), before, after in zip(times.items(), marks, marks[1:], strict=False):
-                values.append((after - before) * 1000)
-        print(", ".join(f"{what} {statistics.median(values):.2f} ms" for what, values in times.items()))
+def test_recovery_of_256_mb(measure, tmp_path) -> None:
+    fill(tmp_path / "env", tmp_path / "crash")
+    copy, opened = tmp_path / "copy", []
+
+    def remove() -> None:
+        opened.pop().close()
+        shutil.rmtree(copy)
+
+    reference = "reading the files", lambda: sum(len(each.read_bytes()) for each in (tmp_path / "crash").iterdir())
+    measure(
+        lambda: opened.append(Env.open(copy)),
+        beside=reference,
+        before=lambda: shutil.copytree(tmp_path / "crash", copy),
+        after=remove,
+    )
 
 
-if __name__ == "__main__":
-    main()
+def test_create_commit_close(measure, tmp_path) -> None:
+    numbers = itertools.count()
+
+    def create() -> None:
+        with Env.create(tmp_path / str(next(numbers))) as env, env.write() as txn:
+            txn.allocate(type=2)
+
+    measure(create)
+
+
+def test_open_close(measure, tmp_path) -> None:
+    Env.create(tmp_path / "env").close()
+    measure(lambda: Env.open(tmp_path / "env").close())

@@ -1,19 +1,15 @@
-"""Items between two instances in memory: reading them out, taking them in, and writing them in the first place.
-
-Run: PYTHONPATH=ext:. python bench/bench_replication.py [documents]. Prints documents and megabytes a second of each, in
-turns in the same run, and their ratios to the merged write rate; then the same with one half of the ids in conflict.
-"""
+"""Items between two instances in memory: reading them out and applying them, beside writing them in the first place."""
 
 import asyncio
-import statistics
-import sys
 import time
 
+import pytest
 from pynori_core.documents import format_database_id
 
 from pynori.documents.database import Database, DatabaseOptions
 
-ROUNDS = 3
+DOCUMENTS = 20_000
+SOURCE = format_database_id(bytes(16))
 BATCH_DOCUMENTS = 100
 WAITING_MAX = 32
 FRAME_ITEMS_MAX = 4096
@@ -41,55 +37,61 @@ async def write(database: Database, count: int, side: str) -> float:
     return time.perf_counter() - start
 
 
-def read(database: Database, skip: str) -> tuple[float, list[bytes]]:
-    """Seconds for all frames, and they."""
-    start = time.perf_counter()
+def read(database: Database, skip: str) -> list[bytes]:
     frames, since, ended = [], 0, False
     while not ended:
         sent = database.outgoing(since, skip, FRAME_ITEMS_MAX, FRAME_BYTES_MAX)
         frames.append(sent.frame)
         since, ended = sent.last_etag, sent.ended
-    return time.perf_counter() - start, frames
+    return frames
 
 
-async def take_in(database: Database, frames: list[bytes], source: str) -> tuple[float, int]:
-    """Seconds for all frames, one after the other as over one link; and how many conflicts came of them."""
-    start = time.perf_counter()
-    conflicts = 0
+async def apply(database: Database, frames: list[bytes]) -> None:
+    """One frame after the other, as over one link."""
     for number, frame in enumerate(frames, 1):
-        conflicts += len((await database.apply(frame, source, number, "")).conflicts)
-    return time.perf_counter() - start, conflicts
+        await database.apply(frame, SOURCE, number, "")
 
 
-async def round_of(count: int) -> list[float]:
-    sender = await Database.create(None, "sender", DatabaseOptions(in_memory=True))
-    receiver = await Database.create(None, "receiver", DatabaseOptions(in_memory=True, node_tag="B"))
-    apart = await Database.create(None, "apart", DatabaseOptions(in_memory=True, node_tag="C"))
-    source = format_database_id(bytes(16))
-    written = await write(sender, count, "a")
-    read_out, frames = read(sender, "")
-    skipped, _ = read(sender, sender.change_vector)
-    taken_in, _ = await take_in(receiver, frames, source)
-    again, _ = await take_in(receiver, frames, source)
-    await write(apart, count // 2, "b")
-    in_conflict, conflicts = await take_in(apart, frames, source)
-    assert receiver.statistics().documents == count and conflicts == count // 2 == apart.conflict_count
-    size_mb = sum(map(len, frames)) / 1e6
-    for database in (sender, receiver, apart):
-        await database.close()
-    return [written, read_out, skipped, taken_in, again, in_conflict, size_mb]
+async def instance(tag: str) -> Database:
+    return await Database.create(None, tag, DatabaseOptions(in_memory=True, node_tag=tag))
 
 
-async def main() -> None:
-    count = int(sys.argv[1]) if len(sys.argv) > 1 else 50_000
-    rounds = [await round_of(count) for _ in range(ROUNDS)]
-    *seconds, size_mb = [statistics.median(column) for column in zip(*rounds, strict=True)]
-    names = ("merged writes", "outgoing", "outgoing, all skipped", "apply", "apply, all known",
-             "apply, half in conflict")  # fmt: skip
-    print(f"{count} documents, {size_mb:.1f} MB of frames; ratios to merged writes")
-    for name, each in zip(names, seconds, strict=True):
-        print(f"{name:<26}{count / each:>12,.0f} documents/s{size_mb / each:>9.1f} MB/s{seconds[0] / each:>8.2f}")
+async def first_writes() -> float:
+    database = await instance("A")
+    seconds = await write(database, DOCUMENTS, "a")
+    await database.close()
+    return seconds
 
 
-if __name__ == "__main__":
-    asyncio.run(main())
+@pytest.fixture(scope="module")
+def sender(run):
+    database = run(instance("A"))
+    run(write(database, DOCUMENTS, "a"))
+    yield database
+    run(database.close())
+
+
+@pytest.mark.parametrize("receiver_has", ["nothing", "all"])
+def test_read(measure, run, sender, receiver_has: str) -> None:
+    skip = sender.change_vector if receiver_has == "all" else ""
+    measure(lambda: read(sender, skip), DOCUMENTS, ("merged writes", lambda: run(first_writes())))
+
+
+@pytest.mark.parametrize("receiver_has", ["nothing", "all", "half in conflict"])
+def test_apply(measure, run, sender, receiver_has: str) -> None:
+    frames, receivers = read(sender, ""), []
+
+    async def begin() -> None:
+        receivers.append(await instance("B"))
+        if receiver_has == "all":
+            await apply(receivers[0], frames)
+        elif receiver_has == "half in conflict":
+            await write(receivers[0], DOCUMENTS // 2, "b")
+
+    measure(
+        lambda: run(apply(receivers[0], frames)),
+        DOCUMENTS,
+        ("merged writes", lambda: run(first_writes())),
+        before=lambda: run(begin()),
+        after=lambda: run(receivers.pop().close()),
+    )

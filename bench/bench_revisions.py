@@ -1,36 +1,25 @@
-"""What revisions cost a put of 1 KB on a real disk, as ratios to a database that has never had any.
+"""Durable puts of 1 KB with revisions, beside a database that has never had any."""
 
-python bench/bench_revisions.py [--writes 1600]
-"""
-
-from __future__ import annotations
-
-import argparse
 import asyncio
 import json
 import random
-import statistics
-import tempfile
-import time
-from pathlib import Path
 
-import uvloop
+import pytest
 
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.documents.revisions import RevisionRule, RevisionRules
 
-ROUNDS = 41
 DOCUMENTS = 2_000
 RULES = {
-    "no revisions": None,
     "of another collection": RevisionRules(None, {b"others": RevisionRule()}),
     "all are kept": RevisionRules(RevisionRule()),
     "5 are kept": RevisionRules(RevisionRule(5)),
 }
-SHAPES = {"1 caller": (1, 1, 0.02), "64 callers": (64, 1, 1), "batches of 100": (4, 100, 1)}  # callers, puts, share
+# Callers, puts in a batch, puts in a round.
+SHAPES = {"1 caller": (1, 1, 32), "64 callers": (64, 1, 1_600), "batches of 100": (4, 100, 1_600)}
 
 
-async def seconds(database: Database, puts: list[tuple[str, bytes]], callers: int, size: int) -> float:
+async def write(database: Database, puts: list[tuple[str, bytes]], callers: int, size: int) -> None:
     async def caller(first: int) -> None:
         for start in range(first * size, len(puts), callers * size):
             batch = database.batch()
@@ -38,9 +27,7 @@ async def seconds(database: Database, puts: list[tuple[str, bytes]], callers: in
                 batch.put(id, body)
             await database.submit(batch)
 
-    began = time.perf_counter()
     await asyncio.gather(*map(caller, range(callers)))
-    return time.perf_counter() - began
 
 
 def random_put(dice: random.Random) -> tuple[str, bytes]:
@@ -48,26 +35,21 @@ def random_put(dice: random.Random) -> tuple[str, bytes]:
     return f"posts/{dice.randrange(DOCUMENTS)}", json.dumps({**fields, "@metadata": {"@collection": "Posts"}}).encode()
 
 
-async def main(count: int, folder: Path) -> None:
-    databases = {name: await Database.create(folder / name, "db", DatabaseOptions()) for name in RULES}
-    for name, rules in RULES.items():
-        if rules is not None:
-            await databases[name].extend(rules.command())
+@pytest.mark.parametrize("shape", SHAPES)
+@pytest.mark.parametrize("rules", RULES)
+def test_put(measure, run, tmp_path, rules: str, shape: str) -> None:
+    callers, size, count = SHAPES[shape]
     dice = random.Random(1)
-    for shape, (callers, size, share) in SHAPES.items():
-        rounds = []
-        for _ in range(ROUNDS):
-            puts = [random_put(dice) for _ in range(int(count * share))]
-            rounds.append([await seconds(each, puts, callers, size) / len(puts) for each in databases.values()])
-        medians = [statistics.median(each) for each in zip(*rounds, strict=True)]
-        ratios = ", ".join(f"{name} {each / medians[0]:.2f}" for name, each in zip(RULES, medians, strict=True))
-        print(f"{shape}: {1 / medians[0]:,.0f} puts/s; {ratios}")
-    for each in databases.values():
-        await each.close()
+    puts = [random_put(dice) for _ in range(count)]
+    plain, revised = (run(Database.create(tmp_path / name, "db", DatabaseOptions())) for name in ("plain", "revised"))
 
+    async def configure() -> None:
+        await revised.extend(RULES[rules].command())
+        for _ in range(6):  # until the oldest revisions have to go
+            await write(revised, puts, callers, size)
 
-if __name__ == "__main__":
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--writes", type=int, default=1_600)
-    with tempfile.TemporaryDirectory() as place:
-        uvloop.run(main(parser.parse_args().writes, Path(place)))
+    run(configure())
+    reference = "no revisions", lambda: run(write(plain, puts, callers, size))
+    measure(lambda: run(write(revised, puts, callers, size)), count, reference)
+    run(plain.close())
+    run(revised.close())

@@ -1,11 +1,6 @@
-"""The RQL parser on queries as clients send them: microseconds for each, parsed anew and out of the cache.
+"""The RQL parser on queries as clients send them. Goal: a typical query is parsed in under 60 µs."""
 
-Prints one line a query; `--seconds` bounds the whole run. Goal: a typical query under 60 µs parsed anew.
-"""
-
-import argparse
-import time
-from collections.abc import Callable
+import pytest
 
 from pynori.rql.format import format_query
 from pynori.rql.parser import parse, parse_text
@@ -31,28 +26,15 @@ QUERIES = {
 }
 
 
-def microseconds(call: Callable[[str], object], text: str, seconds: float) -> float:
-    """The best mean of several short rounds."""
-    best, end, rounds = float("inf"), time.perf_counter() + seconds, 20
-    while time.perf_counter() < end:
-        start = time.perf_counter()
-        for _ in range(rounds):
-            call(text)
-        best = min(best, (time.perf_counter() - start) / rounds)
-    return best * 1e6
+@pytest.mark.parametrize("name", QUERIES)
+def test_parse(measure, name: str) -> None:
+    measure(lambda: parse_text(QUERIES[name]))
 
 
-def main() -> None:
-    arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--seconds", type=float, default=6.0)
-    seconds = arguments.parse_args().seconds / (3 * len(QUERIES))
-    print(f"{'query':12} {'characters':>10} {'parse µs':>9} {'cached µs':>9} {'format µs':>9}")
-    for name, text in QUERIES.items():
-        tree = parse_text(text)
-        parsed, cached = microseconds(parse_text, text, seconds), microseconds(parse, text, seconds)
-        formatted = microseconds(lambda _, tree=tree: format_query(tree), text, seconds)
-        print(f"{name:12} {len(text):10} {parsed:9.1f} {cached:9.2f} {formatted:9.1f}")
+def test_parse_from_the_cache(measure) -> None:
+    measure(lambda: parse(QUERIES["builder"]))
 
 
-if __name__ == "__main__":
-    main()
+def test_format(measure) -> None:
+    trees = [parse_text(text) for text in QUERIES.values()]
+    measure(lambda: [format_query(tree) for tree in trees], len(trees))

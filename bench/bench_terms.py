@@ -1,16 +1,13 @@
-"""Facets and suggestions over an index in memory: milliseconds for each question, the best of some rounds.
+"""Facets and suggestions over an index of 100,000 entries in memory.
 
-`--entries` is the size of the index (100,000 in about two seconds). Goals: counting fifty
-terms costs less than a millisecond for 100,000 entries; suggestions look at a million terms within two seconds.
+Goals: counting fifty terms takes less than a millisecond; suggestions look at 500,000 terms a second.
 """
 
-import argparse
 import random
 import string
-import time
-from collections.abc import Callable
 from datetime import UTC, datetime
 
+import pytest
 from pynori_core.index import IndexSnapshot, IndexStore, Matches
 
 from pynori.queries.results.facets import Facets, facets_of
@@ -50,31 +47,21 @@ def below(snapshot: IndexSnapshot, condition: Expression, within: Matches) -> Ma
     return snapshot.range(field.number, None, VALUES.scalar(condition.right), include_high=False, within=within)
 
 
-def best_ms(call: Callable[[], object]) -> float:
-    best = float("inf")
-    for _ in range(5):
-        start = time.perf_counter()
-        call()
-        best = min(best, time.perf_counter() - start)
-    return best * 1_000
+@pytest.fixture(scope="module")
+def snapshot():
+    with filled(100_000) as store, store.read() as opened:
+        yield opened
 
 
-def main() -> None:
-    arguments = argparse.ArgumentParser(description=__doc__)
-    arguments.add_argument("--entries", type=int, default=100_000)
-    with filled(arguments.parse_args().entries) as store, store.read() as snapshot:
-        everything = snapshot.all()
-        for text in FACETS:
-            asked = facets_of(parse(f"from index 'i' select {text}"), VALUES, lambda id: None)
-            facets = Facets(
-                snapshot, lambda path: snapshot.field(path.text), lambda node, within: below(snapshot, node, within)
-            )
-            print(f"{best_ms(lambda facets=facets, asked=asked: facets.answer(asked[0], everything)):9.2f} ms  {text}")
-        for text in SUGGESTIONS:
-            suggest = suggests_of(parse(f"from index 'i' select {text}"), VALUES)[0]
-            spent = best_ms(lambda suggest=suggest: answer(suggest, snapshot, lambda path: snapshot.field(path.text)))
-            print(f"{spent:9.2f} ms  {text}")
+@pytest.mark.parametrize("text", FACETS, ids=["count", "sums", "ranges", "many terms"])
+def test_facet(measure, snapshot, text: str) -> None:
+    (asked,) = facets_of(parse(f"from index 'i' select {text}"), VALUES, lambda id: None)
+    facets = Facets(snapshot, lambda path: snapshot.field(path.text), lambda *node: below(snapshot, *node))
+    everything = snapshot.all()
+    measure(lambda: facets.answer(asked, everything))
 
 
-if __name__ == "__main__":
-    main()
+@pytest.mark.parametrize("text", SUGGESTIONS, ids=["Levenshtein", "JaroWinkler"])
+def test_suggestion(measure, snapshot, text: str) -> None:
+    (suggest,) = suggests_of(parse(f"from index 'i' select {text}"), VALUES)
+    measure(lambda: answer(suggest, snapshot, lambda path: snapshot.field(path.text)))

@@ -112,7 +112,7 @@ def get_hinted(Environment env, uint64_t count, uint64_t range_, uint64_t seed, 
     with nogil:
         for index in range(count):
             number = next_random(&seed) % range_
-            code = tree_get_hinted(&tree, hints[number], key, make_key(True, number, key), &value)
+            code = tree_get_hinted(&tree, hints[number], 0, key, make_key(True, number, key), &value)
             if code != OK:
                 break
             memcpy(out, value.data, value.size)

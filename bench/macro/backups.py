@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from http_load import document
+from harness import document
 from node import Node, bulk_bodies, serving
 
 from pynori import limits

@@ -28,8 +28,8 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-from cities import ROOT, install_packages
-from http_load import HERE, document, free_port, processor_seconds, running
+from cities import install_packages
+from harness import HERE, ROOT, document, free_port, processor_seconds, running
 
 Place = dict[str, Any]
 Request = tuple[str, str, str]  # method, path below the database, body

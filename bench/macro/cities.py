@@ -22,14 +22,13 @@ import time
 from pathlib import Path
 from typing import Any
 
+from harness import HERE, ROOT, Served
 from ravendb import DocumentStore
 from ravendb.documents.operations.statistics import GetCollectionStatisticsOperation
 from ravendb.exceptions.raven_exceptions import ConcurrencyException
 from ravendb.serverwide.database_record import DatabaseRecord
 from ravendb.serverwide.operations.common import CreateDatabaseOperation
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
 DATABASE = "Places"
 BATCH_DOCUMENTS = 5  # documents that one session saves together, all stamped with the same round
 WRITERS = 4
@@ -66,14 +65,9 @@ class ServerProcess:
     def start(self) -> float:
         """Start and wait until it listens; return the seconds that took."""
         began = time.monotonic()
-        command = [sys.executable, "-m", "pynori", "serve", "--url", self.url, "--data-dir", str(self.data_directory)]
-        self.process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout is not None
-        for line in self.process.stdout:
-            if line.startswith("Server available on:"):
-                self.url = line.split(":", 1)[1].strip()
-                return time.monotonic() - began
-        raise SystemExit(f"FAILED: the server ended with exit code {self.process.wait()} before it listened")
+        served = Served("--url", self.url, "--data-dir", str(self.data_directory))
+        self.process, self.url = served.process, served.url
+        return time.monotonic() - began
 
     def kill(self) -> None:
         if self.process is None:

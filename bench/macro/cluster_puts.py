@@ -12,23 +12,16 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import json
 import re
 import shutil
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
-import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
-sys.path.insert(0, str(HERE))
-
-from http_load import free_port  # noqa: E402 - the benches are scripts, not a package
+from harness import fetch, free_port, processes, wait_for
 
 TAG = """
 local count = 0
@@ -63,39 +56,6 @@ end
 
 
 @contextlib.contextmanager
-def processes(commands: list[list[str]]) -> Iterator[None]:
-    quiet = subprocess.DEVNULL
-    started = [subprocess.Popen(each, cwd=ROOT, stdout=quiet, stderr=quiet) for each in commands]
-    try:
-        yield
-    finally:
-        for each in started:
-            each.terminate()
-        for each in started:
-            each.wait(20)
-
-
-def answer(method: str, url: str, body: object = None) -> dict[str, object]:
-    data = None if body is None else json.dumps(body).encode()
-    with urllib.request.urlopen(urllib.request.Request(url, data, method=method), timeout=20) as response:
-        found: dict[str, object] = json.loads(response.read() or b"{}")
-        return found
-
-
-def wait_for(what: str, call: object) -> None:
-    deadline = time.monotonic() + 30
-    while True:
-        try:
-            if call():  # type: ignore[operator]
-                return
-        except OSError:
-            pass
-        if time.monotonic() > deadline:
-            sys.exit(f"{what} did not come about")
-        time.sleep(0.05)
-
-
-@contextlib.contextmanager
 def pynori(directory: Path) -> Iterator[str]:
     """Three nodes with a database; the address of one of them."""
     urls = [f"http://127.0.0.{node}:{free_port()}" for node in (1, 2, 3)]
@@ -105,12 +65,12 @@ def pynori(directory: Path) -> Iterator[str]:
     ]
     with processes(commands):
         for url in urls:
-            wait_for("a node of Pynori", lambda url=url: answer("GET", f"{url}/build/version"))
-        answer("PUT", f"{urls[0]}/admin/databases?name=db&replicationFactor=1", {"DatabaseName": "db"})
+            wait_for("a node of Pynori", lambda url=url: fetch("GET", f"{url}/build/version"))
+        fetch("PUT", f"{urls[0]}/admin/databases?name=db&replicationFactor=1", {"DatabaseName": "db"})
         for url in urls[1:]:
-            answer("PUT", f"{urls[0]}/admin/cluster/node?url={url}")
+            fetch("PUT", f"{urls[0]}/admin/cluster/node?url={url}")
         wait_for(
-            "a cluster of Pynori", lambda: len(answer("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 3
+            "a cluster of Pynori", lambda: len(fetch("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 3
         )  # type: ignore[index]
         yield urls[0]
 
@@ -128,7 +88,7 @@ def etcd(directory: Path, program: str) -> Iterator[str]:
         for number, (peer, url) in enumerate(zip(peers, urls, strict=True))
     ]  # fmt: skip
     with processes(commands):
-        wait_for("etcd", lambda: answer("POST", f"{urls[0]}/v3/kv/put", {"key": "YQ==", "value": "YQ=="}))
+        wait_for("etcd", lambda: fetch("POST", f"{urls[0]}/v3/kv/put", {"key": "YQ==", "value": "YQ=="}))
         yield urls[0]
 
 

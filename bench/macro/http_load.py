@@ -11,22 +11,17 @@ from __future__ import annotations
 
 import argparse
 import contextlib
-import json
-import os
 import re
 import shlex
-import socket
 import statistics
 import subprocess
 import sys
 import tempfile
-import time
 import urllib.request
-from collections.abc import Iterator
 from pathlib import Path
 
-HERE = Path(__file__).resolve().parent
-ROOT = HERE.parent.parent
+from harness import HERE, document, free_port, running
+
 CLIENT_FIELDS = {
     "User-Agent": "python-requests/2.32.3",
     "Accept-Encoding": "gzip, deflate",
@@ -50,47 +45,6 @@ function request()
   return requests[count]
 end
 """
-
-
-def document(size_bytes: int) -> str:
-    """A document whose JSON has about this size."""
-    lines = []
-    while len(json.dumps(lines)) < size_bytes - 120:
-        number = len(lines)
-        lines.append({"Product": f"products/{number}", "Quantity": number, "Price": number * 1.25})
-    return json.dumps({"Company": "companies/1", "Lines": lines, "@metadata": {"@collection": "Orders"}})
-
-
-def processor_seconds(pid: int) -> float:
-    """What all threads of a process have used so far."""
-    user, system = Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:13]
-    return (int(user) + int(system)) / os.sysconf("SC_CLK_TCK")
-
-
-def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return int(probe.getsockname()[1])
-
-
-@contextlib.contextmanager
-def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A server process, from its first answer to its end."""
-    process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
-    try:
-        deadline = time.monotonic() + 60
-        while True:
-            try:
-                urllib.request.urlopen(url + "/build/version", timeout=1).close()
-                break
-            except OSError:
-                if time.monotonic() > deadline or process.poll() is not None:
-                    raise SystemExit(f"no answer from: {' '.join(command)}") from None
-                time.sleep(0.05)
-        yield process
-    finally:
-        process.terminate()
-        process.wait(20)
 
 
 def send(method: str, url: str, body: str) -> bytes:

@@ -13,7 +13,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from steps import private_megabytes
+from harness import private_megabytes
 
 GROUPS = Path("/sys/fs/cgroup")
 WATCH_S = 0.005

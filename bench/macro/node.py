@@ -14,16 +14,14 @@ import contextlib
 import json
 import random
 import statistics
-import subprocess
-import sys
 import tempfile
 import threading
 import time
-import urllib.request
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
+from harness import Served, fetch
 from queries import orders
 
 from pynori.runtime.resources import private_bytes
@@ -37,13 +35,11 @@ MAPS = {
 }
 
 
-class Node:
+class Node(Served):
     """A server's process, and the most memory that it has had."""
 
-    def __init__(self, process: subprocess.Popen[str]) -> None:
-        assert process.stdout is not None
-        self.process = process
-        self.url = next(line for line in process.stdout if line.startswith("Server available")).split()[-1]
+    def __init__(self, *settings: str) -> None:
+        super().__init__("--log-level=warn", *settings)
         self.peak_bytes = 0
         threading.Thread(target=self._watch, daemon=True).start()
 
@@ -53,9 +49,8 @@ class Node:
             time.sleep(0.005)
 
     def call(self, method: str, path: str, body: Any = None) -> Any:
-        data = body if body is None or isinstance(body, bytes) else json.dumps(body).encode()
-        with urllib.request.urlopen(urllib.request.Request(self.url + path, data, method=method)) as answer:
-            return json.loads(answer.read() or b"null")
+        """Over a connection of its own, for threads share the node."""
+        return fetch(method, self.url + path, body)
 
     def define(self, name: str) -> None:
         indexes = [{"Name": index, "Maps": [text]} for index, text in MAPS.items()]
@@ -78,15 +73,10 @@ class Node:
 
 @contextlib.contextmanager
 def serving(words: list[str]) -> Iterator[Node]:
-    command = [sys.executable, "-m", "pynori", "serve", "--log-level=warn", *words]
     began = time.monotonic()
-    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
-        try:
-            node = Node(process)
-            print(f"{'start':40} {time.monotonic() - began:6.2f} s", flush=True)
-            yield node
-        finally:
-            process.terminate()
+    with Node(*words) as node:
+        print(f"{'start':40} {time.monotonic() - began:6.2f} s", flush=True)
+        yield node
 
 
 def bulk_bodies(count: int) -> list[bytes]:

@@ -14,21 +14,20 @@ times as long the others take as Pynori by its own client.
 from __future__ import annotations
 
 import argparse
-import http.client
 import json
 import os
 import random
 import shutil
 import sqlite3
 import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent.parent
+from harness import Served
+
 COUNTRIES = [f"Country {number:03}" for number in range(200)]
 STATUSES = ["Open", "Paid", "Sent", "Returned"]
 BULK_DOCUMENTS = 20_000
@@ -85,26 +84,14 @@ def timed(ask: Ask, asked: list[tuple[str, int]]) -> tuple[list[float], list[lis
 # ---------------------------------------------------------------- Pynori
 
 
-class Pynori:
+class Pynori(Served):
     """A server process with the documents in it."""
 
     TEXT = "from Orders where ShipTo.Country = $country and Total >= $total order by OrderedAt desc limit 10"
 
     def __init__(self, folder: Path, *settings: str) -> None:
-        command = [sys.executable, "-m", "pynori", "serve", "--url", "http://127.0.0.1:0", "--data-dir", str(folder)]
-        self.process = subprocess.Popen([*command, *settings], cwd=ROOT, stdout=subprocess.PIPE, text=True)
-        assert self.process.stdout is not None
-        line = next(line for line in self.process.stdout if line.startswith("Server available on:"))
-        self.url = line.split(":", 1)[1].strip()
-        self.connection = http.client.HTTPConnection(self.url.removeprefix("http://").rstrip("/"), timeout=900)
+        super().__init__("--data-dir", str(folder), *settings)
         self.call("PUT", "/admin/databases?name=Shop&replicationFactor=1", {"DatabaseName": "Shop"})
-
-    def call(self, method: str, path: str, body: Any) -> Any:
-        self.connection.request(method, path, json.dumps(body) if not isinstance(body, bytes) else body)
-        answer = self.connection.getresponse()
-        data = answer.read()
-        assert answer.status in (200, 201, 204), (path, answer.status, data[:500])
-        return json.loads(data) if data else None
 
     def fill(self, count: int) -> None:
         commands: list[str] = []
@@ -156,11 +143,6 @@ class Pynori:
                 return [session.advanced.get_document_id(each) or each.get("Id", "") for each in found]
 
         return ask
-
-    def close(self) -> None:
-        self.connection.close()
-        self.process.terminate()
-        self.process.wait(60)
 
 
 # ---------------------------------------------------------------- the others

@@ -18,7 +18,8 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
-from http_load import PUT_SCRIPT, document, free_port, load, running, send
+from harness import document, free_port, running
+from http_load import PUT_SCRIPT, load, send
 
 KEYS = 10_000
 

@@ -24,11 +24,7 @@ import time
 from pathlib import Path
 from urllib.parse import urlsplit
 
-HERE = Path(__file__).resolve().parent
-sys.path.insert(0, str(HERE))
-
-from cluster_puts import answer, processes, wait_for  # noqa: E402 - the benches are scripts, not a package
-from http_load import document, free_port  # noqa: E402
+from harness import document, fetch, free_port, processes, wait_for
 
 BATCH = 64
 WRITERS = 8
@@ -76,7 +72,7 @@ def fill(url: str, db: str, count: int, body: str) -> None:
 
 
 def documents(url: str, db: str) -> int:
-    return int(answer("GET", f"{url}/databases/{db}/stats")["CountOfDocuments"])  # type: ignore[call-overload]
+    return int(fetch("GET", f"{url}/databases/{db}/stats")["CountOfDocuments"])  # type: ignore[call-overload]
 
 
 def throughput(urls: list[str], count: int, body: str) -> None:
@@ -92,7 +88,7 @@ def throughput(urls: list[str], count: int, body: str) -> None:
     print(f"{count:,} documents in batches of {BATCH}: one node alone {alone:,.0f}/s; "
           f"of two, {written:,.0f}/s written, {replicated:,.0f}/s on both; ratio {replicated / alone:.2f}")  # fmt: skip
     begun = time.monotonic()
-    answer("PUT", f"{urls[0]}/admin/databases/node?name=alone&node=B")
+    fetch("PUT", f"{urls[0]}/admin/databases/node?name=alone&node=B")
     wait_for("all documents on the new instance", lambda: documents(urls[1], "alone") >= count)
     fed = count / (time.monotonic() - begun)
     print(f"a new instance is fed with {fed:,.0f}/s; ratio to one node's writes {fed / alone:.2f}")
@@ -169,12 +165,12 @@ def main() -> None:
             for number, url in enumerate(urls)
         ]))  # fmt: skip
         for url in urls:
-            wait_for("a node", lambda url=url: answer("GET", f"{url}/build/version"))
-        answer("PUT", f"{urls[0]}/admin/databases?name=alone&replicationFactor=1", {"DatabaseName": "alone"})
-        answer("PUT", f"{urls[0]}/admin/cluster/node?url={urls[1]}")
-        wait_for("a cluster", lambda: len(answer("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 2)  # type: ignore[index]
+            wait_for("a node", lambda url=url: fetch("GET", f"{url}/build/version"))
+        fetch("PUT", f"{urls[0]}/admin/databases?name=alone&replicationFactor=1", {"DatabaseName": "alone"})
+        fetch("PUT", f"{urls[0]}/admin/cluster/node?url={urls[1]}")
+        wait_for("a cluster", lambda: len(fetch("GET", f"{urls[0]}/cluster/topology")["Topology"]["Members"]) == 2)  # type: ignore[index]
         record = {"DatabaseName": "pair", "Topology": {"Members": ["A", "B"]}}
-        answer("PUT", f"{urls[0]}/admin/databases?name=pair&replicationFactor=2", record)
+        fetch("PUT", f"{urls[0]}/admin/databases?name=pair&replicationFactor=2", record)
         throughput(urls, given.documents, body)
         lag(urls, given.rate, given.seconds, body)
         assured(urls[0], place, given.connections, given.seconds, body)

@@ -14,7 +14,6 @@ import contextlib
 import json
 import sqlite3
 import tempfile
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
@@ -22,6 +21,7 @@ from typing import Any
 
 import duckdb
 import numpy as np
+from harness import seconds
 from node import serving
 
 BATCH = 100_000
@@ -36,14 +36,8 @@ Batches = list[tuple[Any, Any]]
 Figures = tuple[float, float, list[float]]  # seconds of all appends, of the query, and its result
 
 
-def timed(call: Callable[..., Any], *arguments: Any) -> float:
-    began = time.perf_counter()
-    call(*arguments)
-    return time.perf_counter() - began
-
-
 def figures(append: Callable[[Any], Any], ready: Iterator[Any], averages: Callable[[], list[float]]) -> Figures:
-    return sum(timed(append, each) for each in ready), min(timed(averages) for _ in range(5)), averages()
+    return sum(seconds(append, each) for each in ready), min(seconds(averages) for _ in range(5)), averages()
 
 
 def texts(times: Any) -> list[str]:

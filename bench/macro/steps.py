@@ -10,7 +10,6 @@ Printed: seconds of the step, the server's highest private memory in MB during i
 from __future__ import annotations
 
 import argparse
-import contextlib
 import json
 import multiprocessing
 import random
@@ -22,10 +21,10 @@ from functools import partial
 from multiprocessing.connection import Connection
 from pathlib import Path
 
+from harness import private_megabytes
 from queries import BULK_DOCUMENTS, Pynori
 
 from pynori.client.http import HttpClient
-from pynori.runtime.resources import private_bytes
 
 SAVED = 100_000
 WATCHED = "/databases/Shop/docs?id=watched"
@@ -97,15 +96,6 @@ def steps(server: Pynori, count: int) -> dict[str, Callable[[], None]]:
         "patch all, simple script": partial(patch, server, "this.Visits = (this.Visits || 0) + 1"),
         "patch all, other script": partial(patch, server, "this.Host = this.Mail.split('@')[1]"),
     } | {name: partial(ask, server, clauses) for name, clauses in QUERIES.items()}
-
-
-def private_megabytes(pid: int) -> int:
-    """Of a process and its children, without the pages of mapped files, which the kernel takes back when it must."""
-    size_bytes = private_bytes(pid)
-    for listing in Path(f"/proc/{pid}/task").iterdir():
-        with contextlib.suppress(OSError):  # the thread has ended
-            size_bytes += sum(map(private_bytes, (listing / "children").read_text().split()))
-    return size_bytes >> 20
 
 
 def watch(url: str, pid: int, parent: Connection) -> None:

@@ -22,7 +22,7 @@ import time
 
 import httptools
 import uvloop
-from http_load import document, free_port, processor_seconds
+from harness import document, free_port, processor_seconds
 
 from pynori.runtime.resources import private_bytes
 from pynori.security.contexts import new_context, trust

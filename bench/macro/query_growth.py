@@ -1,6 +1,6 @@
 """How the cost of queries and indexes grows with the number of documents.
 
-    python bench/bench_query_growth.py [10000 100000 1000000] [--results growth.json] [--picture growth.svg]
+    python bench/macro/query_growth.py [10000 100000 1000000] [--results growth.json] [--picture growth.svg]
 
 For each number, in a server of this process on disk: documents per second into the index that a first query makes and
 into a map-reduce index in C#; medians of queries in milliseconds, in process, with ten documents and without HTTP; how
@@ -17,16 +17,12 @@ import json
 import random
 import resource
 import statistics
-import sys
 import tempfile
 import time
 from pathlib import Path
 from typing import Any
 
 import uvloop
-
-sys.path.insert(0, str(Path(__file__).resolve().parent / "macro"))
-
 from queries import COUNTRIES, Pynori, orders, parameters
 
 from pynori.config import Settings

@@ -10,8 +10,6 @@ import argparse
 import base64
 import http.client
 import statistics
-import subprocess
-import sys
 import tempfile
 import time
 from collections.abc import Callable, Iterable
@@ -22,6 +20,7 @@ import faiss
 import numpy as np
 import orjson
 import usearch.index
+from harness import Served
 
 BEST = 10
 QUESTIONS = 50
@@ -105,14 +104,8 @@ def main() -> None:
     given = parser.parse_args()
     faiss.omp_set_num_threads(1)
     vectors, questions = np.split(make_vectors(given.count + QUESTIONS, given.dimensions), [given.count])
-    with tempfile.TemporaryDirectory() as folder:
-        command = [sys.executable, "-m", "pynori", "serve", "--url", "127.0.0.1:0", "--log-level", "error"]
-        with subprocess.Popen([*command, "--data-dir", folder], stdout=subprocess.PIPE, text=True) as server:
-            try:
-                line = next(each for each in server.stdout if each.startswith("Server available on:"))
-                run_pynori(line.partition("//")[2].strip(), Path(folder), vectors, questions, given.base64)
-            finally:
-                server.kill()
+    with tempfile.TemporaryDirectory() as folder, Served("--data-dir", folder, "--log-level=error") as server:
+        run_pynori(server.url.removeprefix("http://"), Path(folder), vectors, questions, given.base64)
     run_peers(vectors, questions, given.graphs)
 
 

@@ -1,6 +1,6 @@
 """How speed and size change while a database grows: puts, updates, point reads, scans, bytes on disk against JSON.
 
-    python bench/bench_growth.py [--large] [--directory DIR] [--picture growth.svg]
+    python bench/macro/growth.py [--large] [--directory DIR] [--picture growth.svg]
 
 At 10,000, 100,000 and 1,000,000 documents of 1 KB (5,000,000 with --large; --most N stops earlier): documents loaded
 per second since the size before, updates of random documents in batches of 64 and 1 document, point reads, documents
@@ -16,18 +16,17 @@ import random
 import shutil
 import sys
 import tempfile
-import time
-from collections.abc import Callable
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
-sys.path[:0] = [str(ROOT / "ext"), str(ROOT), str(ROOT / "bench")]
+from harness import ROOT, seconds
 
-from pynori_core.documents import Batch, DocumentReader, DocumentStore, DocumentStream  # noqa: E402
-from pynori_core.writer import DocumentWriter  # noqa: E402
-from rivals.documents import SAMPLES, sample_documents  # noqa: E402
+sys.path.append(str(ROOT / "bench"))
 
-from pynori.runtime import codecs  # noqa: E402, F401
+from pynori_core.documents import Batch, DocumentReader, DocumentStore, DocumentStream
+from pynori_core.writer import DocumentWriter
+from rivals.documents import SAMPLES, sample_documents
+
+from pynori.runtime import codecs  # noqa: F401
 
 SIZES = (10_000, 100_000, 1_000_000)
 SIZE_LARGE = 5_000_000
@@ -37,12 +36,6 @@ SINGLES = 500
 READS = 50_000
 SCANNED_MAX = 200_000
 VARIED = 4_096  # different documents: what LZ4 finds in one batch is what it would find in real ones
-
-
-def seconds(work: Callable[[], object]) -> float:
-    start = time.perf_counter()
-    work()
-    return time.perf_counter() - start
 
 
 def varied_documents(dice: random.Random) -> list[bytes]:

@@ -1,6 +1,6 @@
 """A Python team's first ten minutes in Pynori and in its embedded peers: seconds and lines of each step, side by side.
 
-    python bench/ten_minutes.py [--wheel FILE] [--keep FOLDER] [PRODUCT ...]
+    python bench/macro/ten_minutes.py [--wheel FILE] [--keep FOLDER] [PRODUCT ...]
 
 Each product gets an empty environment. Without a wheel of Pynori, pip compiles this checkout. Steps:
 
@@ -29,7 +29,8 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-ROOT = Path(__file__).resolve().parent.parent
+from harness import ROOT
+
 LEND = f"sys.path.append({sysconfig.get_path('purelib')!r})"  # pandas, pyarrow and pytest of this environment
 RUNS = 3  # the best one counts
 Figures = dict[str, tuple[float, int]]  # by step: seconds, lines

@@ -1,6 +1,6 @@
 """`pynori import` into a real server: processor time and peak memory of the command, for a file and ten times that.
 
-    python bench/bench_import.py [--rows 50000] [--against CHECKOUT]
+    python bench/macro/imports.py [--rows 50000] [--against CHECKOUT]
 
 With --against, the command of another built checkout imports the same files in the same run.
 """
@@ -15,8 +15,8 @@ import tempfile
 from pathlib import Path
 from typing import Any
 
-ROOT = Path(__file__).resolve().parent.parent
-PROGRAM = [sys.executable, "-m", "pynori"]
+from harness import PYNORI, ROOT, Served
+
 CASES = (("csv", []), ("csv", ["--id-field", "id"]), ("jsonl", []), ("jsonl", ["--id-field", "id"]), ("json", []))
 
 
@@ -44,12 +44,12 @@ def write(path: Path, count: int) -> None:
 def measure(checkout: Path, url: str, words: list[str]) -> tuple[float, float]:
     """Processor seconds and peak megabytes of one import into a new database."""
     environment = {**os.environ, "PYTHONPATH": f"{checkout}:{checkout / 'ext'}", "PYNORI_URL": url}
-    command = [*PROGRAM, "import", *words, "--database", "bench", "--create", "--collection", "Rows"]
+    command = [*PYNORI, "import", *words, "--database", "bench", "--create", "--collection", "Rows"]
     with subprocess.Popen(command, cwd=checkout, env=environment, stderr=subprocess.DEVNULL) as process:
         _, status, usage = os.wait4(process.pid, 0)
     if status:
         sys.exit(f"failed: {' '.join(command)}")
-    subprocess.run([*PROGRAM, "database", "delete", "bench", "--url", url], check=True, capture_output=True)
+    subprocess.run([*PYNORI, "database", "delete", "bench", "--url", url], check=True, capture_output=True)
     return usage.ru_utime + usage.ru_stime, usage.ru_maxrss / 1_024
 
 
@@ -73,14 +73,8 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=50_000)
     parser.add_argument("--against", type=lambda text: Path(text).resolve())
     arguments = parser.parse_args()
-    with tempfile.TemporaryDirectory() as folder:
-        serve = [*PROGRAM, "serve", "--url", "http://127.0.0.1:0", "--data-dir", f"{folder}/data"]
-        with subprocess.Popen(serve, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True) as server:
-            try:
-                url = next(line for line in server.stdout or () if line.startswith("Server available")).split()[-1]
-                compare(Path(folder), url, arguments.rows, arguments.against)
-            finally:
-                server.terminate()
+    with tempfile.TemporaryDirectory() as folder, Served("--data-dir", f"{folder}/data", "--log-level=error") as server:
+        compare(Path(folder), server.url, arguments.rows, arguments.against)
 
 
 if __name__ == "__main__":
