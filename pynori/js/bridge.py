@@ -63,7 +63,9 @@ class ScriptOutcome(msgspec.Struct, frozen=True):
     references: list[tuple[str, str | None]] = []  # (id, collection) that load was called with
     writes: list[Write] = []
     made: list[str] = []  # ids that the call has completed for what it writes; no document may have them yet
-    includes: list[tuple[str, str]] = []  # ("document", id) and ("cmpxchg", key) that a result brings along
+    # What a result brings along: ("document", id), ("cmpxchg", key), ("revisions", change vector or timestamp), and
+    # ("revisions of", id of the document that a timestamp is meant for).
+    includes: list[tuple[str, str]] = []
     output: list[str] = []
     asked: list[str] = []  # ids that must come with the call when it is repeated
     asked_values: list[str] = []  # keys of compare-exchange values that must come too

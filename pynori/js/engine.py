@@ -211,7 +211,7 @@ class ScriptContext:
             self._context.add_callable("__fetch", lambda part, name: fetch(part, decode_text(name)).decode())
         self._host = self._context.eval(PRELUDE)
         if any(NAMES_LIBRARY.search(one.text) for one in texts):
-            self._context.eval(GIVE % f"{LIBRARY}()")
+            self._host("extend", LIBRARY)
         if any(NAMES_CRYPTO.search(one.text) for one in texts):
             self._context.eval(GIVE % f"{{ crypto: {CRYPTO}('{SystemRand().random_bytes(32).hex()}') }}")
         for file, (kinds, names) in EXTENSIONS.items():

@@ -2,7 +2,7 @@
 // the contexts of programs that name one of them.
 //
 // The value of this file gives the functions by name. Names of formats and errors are those that RavenDB's clients know.
-(function () {
+(function (prelude) {
 'use strict';
 const TICKS_PER_MS = 10000;
 const DEGREE_MILES = 69.09, MILE_KM = 1.609344;   // of latitude, as RavenDB counts: the same script gives the same length
@@ -57,10 +57,20 @@ function scalarToRawString(document, field) {
   if (arguments.length !== 2) refuse('scalarToRawString(document, lambdaToField) may be called on with two parameters only');
   if (document === null || typeof document !== 'object')
     refuse('scalarToRawString(document, lambdaToField) may be called with a document first parameter only');
+  if (typeof field !== 'function')
+    refuse('scalarToRawString(document, lambdaToField) must be called with a second lambda argument');
   const value = field(document);
   if (value !== null && typeof value === 'object')
     refuse('scalarToRawString(document, lambdaToField) lambda to field must return either raw numeric or raw string types');
-  return value;
+  const digits = prelude.digitsOf(value);
+  if (digits === null || digits === String(value)) return value;
+  // It computes and is stored as the number, and has all its digits as a string.
+  return Object.create(Number.prototype, {
+    toJSON: { value: () => value },
+    toString: { value: () => digits },
+    valueOf: { value: () => value },
+    [Symbol.toPrimitive]: { value: hint => hint === 'number' ? value : digits },
+  });
 }
 
 // The number that a text stands for; undefined for anything else.

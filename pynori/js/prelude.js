@@ -8,8 +8,7 @@
 // the call is asked for; the answer of a call that asked is thrown away, and it is repeated with what it asked for.
 // Only a call that `fetches`, in a child process, gets each document at once.
 //
-// `run_exact` keeps the text of numbers that JavaScript cannot hold (integers beyond 2^53) or would spell otherwise (1.0):
-// a number that the script leaves where it was, and a great integer wherever it went, is written as it came.
+// `run_exact` keeps the digits of numbers that JavaScript would round or spell otherwise: see "numbers" below.
 (function () {
 'use strict';
 let WRITES_MAX, INCLUDES_MAX, OUTPUT_CHARACTERS_MAX;   // `define` brings them
@@ -27,26 +26,114 @@ let exact = null;     // of the running call when it is exact
 
 // ---- numbers
 
-function remember(key, value, context) {
-  if (typeof value === 'number' && String(value) !== context.source) {
-    let texts = exact.texts.get(this);
-    if (texts === undefined) exact.texts.set(this, texts = Object.create(null));
-    texts[key] = context.source;
-    if (Math.abs(value) >= 2 ** 53) exact.integers.set(value, context.source);
+// A script holds numbers as doubles, so a double has to tell which number it stands for. In an exact call different numbers
+// get different doubles: the nearest one, or if that is taken the next free one, in the order of the numbers. Whatever the
+// script does with such a double, it is written with the digits of its number. Doubles of small integers, of numbers that
+// JavaScript holds as they are written, and of the program's literals stand for nothing else. A number that stays in its
+// place also keeps its spelling (1.0).
+const GREAT = 2 ** 53, SMALL_INTEGER_END = 1e15, SHORT_NUMBER_MAX = 15;
+const NUMBER = /^(-?)(\d*)\.?(\d*)(?:e(.*))?$/i, LITERAL = /(?:\d+\.?\d*|\.\d+)(?:e[-+]?\d+)?/gi;
+let literals = null;   // double -> names of the program's literals that round to it
+
+// A number as sign * 0.digits * 10 ** exponent. Equal numbers have equal names.
+function decimal(text) {
+  const [, minus, whole, fraction, exponent = 0] = NUMBER.exec(text);
+  const all = whole + fraction, first = all.search(/[1-9]/);
+  if (first < 0) return { name: '0', sign: 0, digits: '', exponent: 0 };
+  let end = all.length;
+  while (all[end - 1] === '0') end--;
+  const made = { sign: minus ? -1 : 1, digits: all.slice(first, end), exponent: whole.length - first + Number(exponent) };
+  made.name = minus + made.digits + 'e' + made.exponent;
+  return made;
+}
+
+function order(a, b) {
+  return a.sign - b.sign || a.sign * (a.exponent - b.exponent || (a.digits < b.digits ? -1 : +(a.digits > b.digits)));
+}
+
+function neighbour(value, direction) {
+  if (value === 0) return direction * Number.MIN_VALUE;
+  const doubles = Float64Array.of(value);
+  new BigInt64Array(doubles.buffer)[0] += value * direction > 0 ? 1n : -1n;
+  return doubles[0];
+}
+
+function literals_of(sources) {
+  const found = new Map();
+  for (const text of sources.flatMap(source => source.match(LITERAL) ?? []))
+    for (const signed of [text, '-' + text]) found.set(+signed, [...found.get(+signed) ?? [], decimal(signed).name].slice(-8));
+  return found;
+}
+
+function is_free(value, number) {
+  if (!isFinite(value) || exact.digits.has(value)) return false;
+  if (Number.isInteger(value) && Math.abs(value) < SMALL_INTEGER_END) return false;
+  return (literals ??= literals_of(texts)).get(value)?.includes(number.name) ?? true;
+}
+
+// Gives new numbers their doubles. Those that lie below the number which has their nearest double go down from there.
+function give_doubles(numbers) {
+  const rising = [], falling = [];
+  for (const number of numbers.sort(order)) {
+    const { nearest } = number;
+    if (is_free(nearest, number) && literals.has(nearest)) take(number, nearest);
+    else if (Math.abs(nearest) > 1e308) (nearest > 0 ? falling : rising).push(number);
+    else (is_free(nearest, number) || order(number, decimal(String(nearest))) > 0 ? rising : falling).push(number);
   }
-  return value;
+  for (const [direction, waiting] of [[-1, falling.reverse()], [1, rising]]) {
+    let value = -direction * Infinity;
+    for (const number of waiting) {
+      value = direction * Math.max(direction * value, direction * number.nearest);
+      while (!is_free(value, number)) value = neighbour(value, direction);
+      take(number, value);
+    }
+  }
+}
+
+function take(number, value) {
+  number.value = value;
+  exact.digits.set(value, number.text);
+}
+
+// The number that a text spells, unless its double is enough. One that this call has not met yet is added to `fresh`.
+function long_number(text, nearest, fresh) {
+  const is_small = Math.abs(nearest) < GREAT;
+  const is_plain = is_small && ((text.length <= SHORT_NUMBER_MAX && Math.abs(nearest) > 1e-300) || text === String(nearest));
+  const number = is_plain ? null : decimal(text);
+  if (is_plain || (is_small && number.name === decimal(String(nearest)).name)) {
+    if (!exact.digits.has(nearest)) exact.digits.set(nearest, null);
+    return null;
+  }
+  if (!exact.numbers.has(number.name)) {
+    exact.numbers.set(number.name, Object.assign(number, { text, nearest }));
+    fresh.push(number);
+  }
+  return exact.numbers.get(number.name);
+}
+
+function read(text) {
+  if (exact === null) return parse(text);
+  const fresh = [], places = [];
+  const root = parse('[' + text + ']', function (key, value, { source }) {
+    if (typeof value !== 'number') return value;
+    const number = long_number(source, value, fresh);
+    if (number !== null || source !== String(value)) places.push([this, key, source, number]);
+    return value;
+  });
+  if (fresh.length > 0) give_doubles(fresh);
+  for (const [holder, key, text, number] of places) {
+    if (number !== null) holder[key] = number.value;
+    if (!exact.spellings.has(holder)) exact.spellings.set(holder, new Map());
+    exact.spellings.get(holder).set(key, { text, value: holder[key] });
+  }
+  return root[0];
 }
 
 function restore(key, value) {
   if (typeof value !== 'number') return value;
-  const texts = exact.texts.get(this);
-  let text = texts === undefined ? undefined : texts[key];
-  if (text === undefined || !Object.is(Number(text), value)) text = exact.integers.get(value);
-  return text === undefined ? value : exact.mark + text;
-}
-
-function read(text) {
-  return exact === null ? parse(text) : parse(text, remember);
+  const was = exact.spellings.get(this)?.get(key);
+  const text = was !== undefined && Object.is(was.value, value) ? was.text : exact.digits.get(value);
+  return text ? exact.mark + text : value;
 }
 
 function write(value) {
@@ -55,12 +142,14 @@ function write(value) {
   return exact === null ? text : text.replace(exact.pattern, '$1');
 }
 
-function exactness() {
+function marking() {
   const nonce = Math.random().toString(36).slice(2);
-  return {
-    texts: new Map(), integers: new Map(), mark: '\u0000' + nonce + ':',
-    pattern: new RegExp('"\\\\u0000' + nonce + ':([-+.0-9eE]+)"', 'g'),
-  };
+  return { mark: '\u0000' + nonce + ':', pattern: new RegExp('"\\\\u0000' + nonce + ':([-+.0-9eE]+)"', 'g') };
+}
+
+// spellings: by object and key. digits: by double; null: as JavaScript writes it. numbers: by name.
+function exactness(marks = marking()) {
+  return { ...marks, spellings: new Map(), digits: new Map(), numbers: new Map() };
 }
 
 // ---- on the event loop
@@ -231,7 +320,14 @@ function include(...ids) {
   noteIncluded('document', ids);
 }
 
-const includes = Object.freeze({ document: include, cmpxchg: (...keys) => noteIncluded('cmpxchg', keys) });
+const includes = Object.freeze({
+  document: include,
+  cmpxchg: (...keys) => noteIncluded('cmpxchg', keys),
+  revisions(...given) {
+    noteIncluded('revisions', given.map(each => each instanceof Date ? each.toJSON() : each));
+    noteIncluded('revisions of', [call.id]);
+  },
+});
 
 function output(...values) {
   const line = values.map(value => typeof value === 'string' ? value : write(value)).join(' ');
@@ -261,9 +357,12 @@ const listed = name => document => {
 
 // ---- what documents carry
 
-// What the files of EXTENSIONS in engine.py make their functions of.
+// What library.js and the files of EXTENSIONS in engine.py make their functions of.
 const forExtensions = Object.freeze({
   keyOf,
+
+  // The digits of the number that a double stands for, if JavaScript would write others.
+  digitsOf: value => exact?.digits.get(value) ?? null,
 
   // The id of a document that is given as itself or by its id.
   owner(document, usage) {
@@ -568,7 +667,7 @@ function define(text) {
 function run(text, fetches) {
   const input = read(text);
   call = {
-    ids: new WeakMap(), loaded: input.loaded ?? {}, asked: new Set(), values: input.values ?? {},
+    id: input.id, ids: new WeakMap(), loaded: input.loaded ?? {}, asked: new Set(), values: input.values ?? {},
     asked_values: new Set(), references: new Map(), writes: [], uses_del: false, written: new Map(), includes: [],
     output: [], output_characters: 0, new_ids: input.new_ids ?? null, made: [], fetches,
   };
@@ -596,13 +695,13 @@ const MANY_GROWTH = 8;   // no further call is made once the results are so many
 // results, up to the first call that is not plain (many.py). Such a call throws, or looks for something in `call`.
 function run_many(text) {
   const [marks, args, ...documents] = text.split('\n'), results = [''];
-  const exactly = marks && exactness();
+  const exactly = marks && marking();
   let is_plain = true, room = MANY_GROWTH * text.length;
   const refuse = () => { is_plain = false; throw new Error('the call is not plain'); };
   call = { __proto__: new Proxy({}, { get: refuse, set: refuse }), ids: new Map(), uses_del: false };
   try {
     for (let place = 0; place < documents.length && room > 0; place++) {
-      exact = marks[place] === 'x' ? { ...exactly, texts: new Map(), integers: new Map() } : null;
+      exact = marks[place] === 'x' ? exactness(exactly) : null;
       const self = read(documents[place]);
       const answer = program({ self, id: self['@metadata']['@id'], args: args === '{}' ? {} : read(args), beside: [] });
       if (!is_plain) break;

@@ -28,7 +28,7 @@ _CALLS = """
     id getMetadata load loadPath put del output log include createField createSpatialField boost lastModified archived
     attachmentsFor counterNamesFor timeSeriesNamesFor map groupBy aggregate startsWith endsWith
     cmpxchg compareDates convertJsTimeToTimeSpanString convertToTimeSpanString toStringWithFormat distance
-    createVector scalarToRawString Raven_Min Raven_Max
+    revisions createVector scalarToRawString Raven_Min Raven_Max
     counter counterRaw incrementCounter deleteCounter attachments copyFrom archiveAt unarchive
     push pop shift unshift slice splice concat join includes indexOf at
     filter forEach some every find findIndex reduce sort

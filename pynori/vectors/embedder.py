@@ -1,6 +1,7 @@
 """Turns texts into vectors by the user's function. Its calls block, and belong in a thread.
 
-A ValueError refuses a text for good, if the function accepts a plain one. After any other failure an index tries again.
+A ValueError refuses a text for good, if the function accepts a plain one. So does a CallFailed that comes again and
+again for one text. After any other failure an index tries again.
 """
 
 from __future__ import annotations
@@ -14,23 +15,47 @@ from typing import Any
 from pynori_core.base import xxh3_64_of
 
 from pynori.errors import OperationFailed
-from pynori.limits import EMBEDDING_CALL_TEXTS_MAX, EMBEDDING_QUESTIONS_KEPT, EMBEDDING_UNWRITTEN_KEPT
+from pynori.limits import (
+    EMBEDDING_CALL_TEXTS_MAX,
+    EMBEDDING_PAUSE_MS_MAX,
+    EMBEDDING_QUESTIONS_KEPT,
+    EMBEDDING_TEXT_TRIES_MAX,
+    EMBEDDING_UNWRITTEN_KEPT,
+)
+from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.scheduling import jobs
 from pynori.vectors.values import SINGLE, Vector, read_vector
 
 Embed = Callable[[list[str]], Iterable[Iterable[float]]]
 
 NO_EMBEDDER = (
-    "Texts need a model that turns them into vectors: start the server with --embedding-url, or give "
-    "pynori.open() the argument embed"
+    "a search by text requires an embedding model. Start the server with --embedding-url, or pass the argument embed "
+    "to pynori.open()."
 )
 _PLAIN_TEXT = "This is a test."
+
+
+class CallFailed(OperationFailed):
+    """The service has failed, and one of the texts may be the cause."""
+
+
+class CallTimedOut(CallFailed):
+    """The service may be too slow for so many texts."""
+
+
+class RetryLater(OperationFailed):
+    """The service asks for a pause."""
+
+    wait_ms = 0.0
 
 
 class Embedder:
     """model: its name, if it has one. parallel: several threads may be in the function at once."""
 
-    def __init__(self, embed: Embed, model: str = "", *, parallel: bool = False) -> None:
+    def __init__(self, embed: Embed, model: str = "", *, parallel: bool = False, clock: Clock | None = None) -> None:
+        self._clock = clock or SystemClock()
+        self._pause = (-1.0, "")  # until when the function is not called, and why
+        self._call_size: float = EMBEDDING_CALL_TEXTS_MAX  # texts; a time-out halves it, and it grows back slowly
         self.model = model
         self._embed = embed
         self._turn: AbstractContextManager[Any] = nullcontext() if parallel else threading.Lock()
@@ -50,8 +75,9 @@ class Embedder:
             }
         missing = [text for text in texts if text not in found]
         try:
-            for start in range(0, len(missing), EMBEDDING_CALL_TEXTS_MAX):
-                self._add(missing[start : start + EMBEDDING_CALL_TEXTS_MAX], found)
+            while part := missing[: int(self._call_size)]:
+                self._add(part, found)
+                del missing[: len(part)]
         except OperationFailed:
             with self._lock:
                 self._unwritten.update((_hash(text), each) for text, each in found.items() if isinstance(each, Vector))
@@ -70,17 +96,28 @@ class Embedder:
                     self._questions.popitem(last=False)
         return vector
 
-    def _add(self, texts: Sequence[str], found: dict[str, Vector | ValueError]) -> None:
-        """Embed texts, and halve them until those that are refused stand alone."""
+    def _add(self, texts: Sequence[str], found: dict[str, Vector | ValueError], tries: int = 1) -> None:
+        """Embed texts, and halve them until those that are refused stand alone. tries: of a single text, with this."""
         try:
             found.update(zip(texts, self._call(texts), strict=True))
-        except ValueError as error:
-            if half := len(texts) // 2:
-                self._add(texts[:half], found)
-                self._add(texts[half:], found)
-            else:
-                self._check_model()
-                found[texts[0]] = error
+            self._call_size = min(self._call_size + 1 / EMBEDDING_CALL_TEXTS_MAX, EMBEDDING_CALL_TEXTS_MAX)
+            return
+        except (ValueError, CallFailed) as error:
+            failure = error
+        half = len(texts) // 2
+        if isinstance(failure, CallFailed) or not half:
+            self._check_model()
+        if half:
+            if isinstance(failure, CallTimedOut):
+                self._call_size = min(self._call_size, half)
+            self._add(texts[:half], found)
+            self._add(texts[half:], found)
+        elif isinstance(failure, ValueError):
+            found[texts[0]] = failure
+        elif tries < EMBEDDING_TEXT_TRIES_MAX:
+            self._add(texts, found, tries + 1)
+        else:
+            found[texts[0]] = ValueError(f"the embedding model failed {tries} times for this text: {failure}")
 
     def _check_model(self) -> None:
         """Services refuse a wrong key or a missing model name as they refuse a text. Raises: OperationFailed."""
@@ -88,23 +125,29 @@ class Embedder:
             self._call([_PLAIN_TEXT])
         except ValueError as error:
             why = error.__cause__ or error
-            raise OperationFailed(f"The embedding model refuses even the text '{_PLAIN_TEXT}': {why}") from error
+            raise OperationFailed(f"the embedding model refuses even the text '{_PLAIN_TEXT}': {why}") from error
 
     def _call(self, texts: Sequence[str]) -> list[Vector]:
         jobs.check()
+        until_ms, why = self._pause
+        if self._clock.monotonic_ms() < until_ms:
+            raise OperationFailed(why)
         try:
             with self._turn:
                 made = [list(each) for each in self._embed(list(texts))]
         except ValueError as error:
             raise ValueError(f"the embedding model refused the text: {error}") from error
+        except RetryLater as error:
+            self._pause = self._clock.monotonic_ms() + min(error.wait_ms, EMBEDDING_PAUSE_MS_MAX), str(error)
+            raise
         except OperationFailed:
             raise
         except Exception as error:
             raise OperationFailed(
-                f"The embedding function, which takes a list of texts and returns a vector for each, failed: {error!r}"
+                f"the embedding function, which takes a list of texts and returns a vector for each, failed: {error!r}"
             ) from error
         if len(made) != len(texts):
-            raise OperationFailed(f"The embedding model returned {len(made)} vectors for {len(texts)} texts")
+            raise OperationFailed(f"the embedding model returned {len(made)} vectors for {len(texts)} texts")
         return [read_vector(each, SINGLE) for each in made]
 
 
@@ -118,6 +161,6 @@ def embedder_for(embedder: Embedder | None, model: str) -> Embedder:
         raise OperationFailed(NO_EMBEDDER)
     if model and embedder.model and model != embedder.model:
         raise OperationFailed(
-            f"The index holds vectors of the model '{model}', but the model is now '{embedder.model}'; reset the index"
+            f"the index holds vectors of the model '{model}', but the model is now '{embedder.model}'. Reset the index."
         )
     return embedder

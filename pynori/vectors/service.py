@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
+from datetime import UTC
 from pathlib import Path
 from typing import Final
 
@@ -10,7 +11,9 @@ import msgspec
 
 from pynori.errors import OperationFailed
 from pynori.limits import EMBEDDING_ANSWER_SIZE_BYTES_MAX, EMBEDDING_TIMEOUT_MS
+from pynori.runtime.clock import SystemClock
 from pynori.runtime.net.sockets import post_to_service
+from pynori.vectors.embedder import CallFailed, CallTimedOut, RetryLater
 
 _ABOUT_THE_TEXT: Final = (400, 413, 422)  # statuses
 _ABOUT_THE_KEY: Final = (401, 403)  # their bodies may quote it
@@ -38,24 +41,51 @@ class EmbeddingService:
         asked = msgspec.json.encode({"input": texts, **({"model": self.model} if self.model else {})})
         try:
             key = None if self.key_file is None else _key_in(self.key_file)
-            status, body = post_to_service(self.url, asked, key, EMBEDDING_TIMEOUT_MS, EMBEDDING_ANSWER_SIZE_BYTES_MAX)
+            status, body, retry_after = post_to_service(
+                self.url, asked, key, EMBEDDING_TIMEOUT_MS, EMBEDDING_ANSWER_SIZE_BYTES_MAX
+            )
+        except TimeoutError:  # while it waits for the response; a connection that times out is another OSError
+            waited = f"{EMBEDDING_TIMEOUT_MS / 1_000:g} s"
+            raise CallTimedOut(f"the service at Embedding.Url did not respond within {waited}") from None
         except OSError as error:
-            raise OperationFailed(f"The service at Embedding.Url could not be asked: {error}") from None
+            raise OperationFailed(f"the request to the service at Embedding.Url failed: {error}") from None
         said = body[:_QUOTED_SIZE_MAX].decode(errors="replace")
         if status in _ABOUT_THE_TEXT:
             raise ValueError(said)
         if status != 200:
             why = "check Embedding.KeyFile" if status in _ABOUT_THE_KEY else said
-            raise OperationFailed(f"The service at Embedding.Url answered {status}: {why}")
+            raise _failure(status, f"the service at Embedding.Url responded with {status}: {why}", retry_after)
         try:
             answer = msgspec.json.decode(body, type=_Answer)
         except (msgspec.DecodeError, ValueError) as error:
-            raise OperationFailed(f"Embedding.Url does not answer as /v1/embeddings does: {error}") from None
+            raise OperationFailed(f"the response of Embedding.Url is not that of /v1/embeddings: {error}") from None
         return [each.embedding for each in sorted(answer.data, key=lambda each: each.index)]
+
+
+def _failure(status: int, message: str, retry_after: str) -> OperationFailed:
+    wait_s = _seconds(retry_after.strip())
+    if wait_s <= 0:
+        return CallFailed(message) if status >= 500 else OperationFailed(message)
+    error = RetryLater(f"{message} (it asks to retry after {wait_s:.0f} s)")
+    error.wait_ms = wait_s * 1_000
+    return error
+
+
+def _seconds(retry_after: str) -> float:
+    """Of a Retry-After header, which has seconds or a date; 0 for anything else."""
+    from email.utils import parsedate_to_datetime
+
+    if retry_after.isdecimal():
+        return float(retry_after)
+    try:
+        at = parsedate_to_datetime(retry_after)
+    except (ValueError, OverflowError):
+        return 0
+    return (at.replace(tzinfo=at.tzinfo or UTC) - SystemClock().now()).total_seconds()
 
 
 def _key_in(path: Path) -> str:
     key = path.read_text(encoding="utf-8-sig", errors="replace").strip()
     if not (key and key.isascii() and key.isprintable()):
-        raise OperationFailed(f"Embedding.KeyFile ({path}) must hold the key alone, on one line")
+        raise OperationFailed(f"Embedding.KeyFile ({path}) must contain only the key, on one line")
     return key

@@ -100,7 +100,7 @@ def test_a_text_is_embedded_once(serve, service: Service, tmp_path: Path) -> Non
     with serve(*words, "second") as server:
         with pytest.raises(HTTPError) as refusal:
             ask(server, NEAREST, "k")
-        assert b"reset the index" in refusal.value.read()
+        assert b"Reset the index" in refusal.value.read()
 
 
 def test_a_model_finds_by_meaning(serve, service: Service, model: Embed) -> None:  # noqa: F811

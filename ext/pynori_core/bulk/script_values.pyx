@@ -155,7 +155,7 @@ cdef Value value_of(Run* run, Span text) noexcept nogil:
     cdef uint8_t first = text.data[0] if text.size else 0
     cdef Value value = scalar(OBJECT if first == c'{' else ARRAY, 0)
     if first == c'-' or c'0' <= first <= c'9':
-        return scalar(NUMBER, number_of(text))
+        return number_value(run, text)
     if text.size < 2:
         return give_up(run)
     if first == c'"':
@@ -166,6 +166,16 @@ cdef Value value_of(Run* run, Span text) noexcept nogil:
     if value.container == NULL:
         return give_up(run)
     value.container[0] = Container(text, NULL, 0, 0)
+    return value
+
+
+cdef Value number_value(Run* run, Span text) noexcept nogil:
+    """Only the script engine keeps digits that a double lacks when the number is copied."""
+    cdef Value value = scalar(NUMBER, number_of(text))
+    cdef Span written
+    if text.size > SHORT_NUMBER_MAX:
+        written = spelling(run, value)
+        run.given_up |= not spells(written, <const char*>text.data, text.size)
     return value
 
 

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import replace
 from typing import Any
+
+import msgspec
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, OperationCanceled
 from pynori.http.core.request import Request
@@ -180,8 +182,17 @@ def patch_by_query(request: Request) -> Answer:
         raise InvalidArgument("the request body must have 'Query', a query object or a string")
     asked = replace(from_body(body), patches=True)
     database, threads = request.open_database().database, request.server.query_threads
-    work = by_query.patching(database, parsed(asked), asked.parameters, threads, request.flag("details"))
+    work = by_query.patching(database, parsed(asked), with_digits(request, asked), threads, request.flag("details"))
     return start_by_query(request, asked, work, "UpdateByQuery")
+
+
+def with_digits(request: Request, asked: QueryRequest) -> Mapping[str, object]:
+    """The parameters of a patch by query. Their decimals keep all digits, since the script may store them."""
+    decoder = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode()))
+    try:
+        return from_body(decoder.decode(request.body)["Query"]).parameters if asked.parameters else {}
+    except msgspec.DecodeError:  # such as a bare NaN
+        return asked.parameters
 
 
 def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, kind: str) -> Response:

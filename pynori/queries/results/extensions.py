@@ -6,7 +6,7 @@ Counters and time series take the document first, unless it is the result's own:
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from typing import TYPE_CHECKING, Any
 
 from pynori_core.documents import DocumentSnapshot
@@ -108,6 +108,16 @@ class RevisionIncludes:
         self._ids[row.id] = None
         found = (each for path in self._paths for each in row.values_at(path))
         self._change_vectors.update(dict.fromkeys(each for each in found if isinstance(each, str)))
+
+    def add_from_scripts(self, includes: Iterable[tuple[str, str]]) -> None:
+        """includes: as in ScriptOutcome. The last timestamp counts."""
+        for kind, text in includes:
+            if kind == "revisions of":
+                self._ids[text] = None
+            elif kind == "revisions" and DATE.match(text):
+                self._before = moment_ticks(text, "the timestamp of includes.revisions()")
+            elif kind == "revisions":
+                self._change_vectors[text] = None
 
     def members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         return included_revisions(snapshot, self._change_vectors, self._ids, self._before)

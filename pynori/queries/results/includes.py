@@ -69,6 +69,8 @@ class Includes:
             for (given,) in (each.arguments for each in included(query, "cmpxchg"))
         )
         self._extensions = [make(query, values) for name, make in EXTENSION_INCLUDES.items() if included(query, name)]
+        own = (each for each in self._extensions if isinstance(each, RevisionIncludes))
+        self._revisions = next(own, None) or RevisionIncludes(query, values)
         self._value_keys: dict[str, None] = {}
         self._ids: dict[str, str] = {}  # as written, by lower case, in the order in which they were met
         self._results: set[str] = set()
@@ -115,7 +117,11 @@ class Includes:
 
     def extension_members(self, snapshot: DocumentSnapshot) -> dict[str, Any]:
         """The members of the answer for what the results' documents carry."""
-        return {name: value for each in self._extensions for name, value in each.members(snapshot).items()}
+        extensions = self._extensions
+        if any(kind == "revisions" for kind, _ in self._by_scripts):
+            self._revisions.add_from_scripts(self._by_scripts)
+            extensions = [*(each for each in extensions if each is not self._revisions), self._revisions]
+        return {name: value for each in extensions for name, value in each.members(snapshot).items()}
 
     def _take_from_scripts(self) -> None:
         for kind, id in self._by_scripts:

@@ -209,8 +209,10 @@ def _wrapped(connected: socket.socket, host: str, tls: ClientTls) -> ssl.SSLSock
     return secured
 
 
-def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int) -> tuple[int, bytes]:
-    """Send JSON to a service of others, also over TLS, and block until it answers: the status, and the body cut off.
+def post_to_service(
+    url: str, json: bytes, key: str | None, timeout_ms: int, size_bytes_max: int
+) -> tuple[int, bytes, str]:
+    """Send JSON to a service of others, also over TLS, and wait for the status, the body cut off, and Retry-After.
 
     key: a bearer token, which follows no redirection. Raises: OSError.
     """
@@ -223,10 +225,10 @@ def post_to_service(url: str, json: bytes, key: str | None, timeout_ms: int, siz
         request.add_unredirected_header("Authorization", f"Bearer {key}")
     try:
         with urlopen(request, timeout=timeout_ms / 1_000) as response:
-            return response.status, response.read(size_bytes_max)
+            return response.status, response.read(size_bytes_max), ""
     except HTTPError as refusal:
         with refusal:
-            return refusal.code, refusal.read(size_bytes_max)
+            return refusal.code, refusal.read(size_bytes_max), refusal.headers.get("Retry-After", "")
     except (HTTPException, ValueError) as error:
         raise ConnectionError(repr(error)) from error
 
