@@ -60,7 +60,7 @@ def core_sources() -> Iterator[tuple[str, Path]]:
 
 def test_engine_rooms_use_lower_floors_only() -> None:
     """Each import and cimport of the engine, in declarations and in bodies, goes to a room that may be used."""
-    may_use = floors("rooms of the engine").may_use
+    may_use = floors("modules of the engine").may_use
     wrong = []
     for room, path in core_sources():
         assert room in may_use, f"{path.relative_to(ROOT)} stands on no floor: give it a place in ARCHITECTURE.md"
