@@ -17,7 +17,7 @@ from pynori_core.tools import backup_bitmap, backup_records
 
 from pynori import limits
 from pynori.backup.files import Piece
-from pynori.backup.source import Moment
+from pynori.backup.source import Moment, Origin
 from pynori.documents import receipts
 from pynori.security.keys import Key
 
@@ -33,6 +33,7 @@ class Definition(msgspec.Struct):
 
     record: dict[str, Any] = {}
     cluster_commands: int = 0
+    origin: Origin | None = None
 
 
 def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
@@ -44,7 +45,7 @@ def blocks_of(moment: Moment) -> Iterator[tuple[Piece, bytes]]:
     for piece in (Piece.COLLECTIONS, Piece.DATABASE):
         yield from _cut(piece, _records(moment.snapshot, piece == Piece.COLLECTIONS))
     moment.snapshot.close()
-    yield Piece.RECORD, msgspec.json.encode(Definition(moment.record, moment.cluster_commands))
+    yield Piece.RECORD, msgspec.json.encode(Definition(moment.record, moment.cluster_commands, moment.origin))
     yield from _cut(Piece.IDENTITIES, sorted((name.encode(), b"%d" % last) for name, last in moment.identities.items()))
     yield from _cut(Piece.VALUES, moment.values)
 

@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator
-from datetime import datetime
+from datetime import datetime, timedelta
+from typing import Final
 
 import msgspec
 
 from pynori import limits
 from pynori.backup import names
 from pynori.backup.destinations import Destination
+from pynori.backup.destinations_base import Archived
 from pynori.backup.files import FileReader, Summary
 from pynori.backup.names import BackupFile, Chain
 from pynori.errors import BackupDoesNotExist, Corrupt, InvalidArgument, StorageFailed
+from pynori.runtime.clock import SystemClock
+
+WITHOUT_MAJORITY: Final = "its node was cut off from the majority of the cluster, and may have missed changes"
 
 
 class RestorePoint(msgspec.Struct, frozen=True, rename="pascal"):
@@ -30,6 +35,7 @@ class RestorePoint(msgspec.Struct, frozen=True, rename="pascal"):
     node_tag: str
     documents: int | None = None
     error: str | None = None  # why it cannot be restored, as far as the summaries tell
+    doubt: str | None = None  # why it is restored only when it is named
 
 
 def read_summary(destination: Destination, path: str) -> Summary:
@@ -41,10 +47,10 @@ def read_summary(destination: Destination, path: str) -> Summary:
 
 
 def newest_summary(destination: Destination, database_id: str) -> Summary | None:
-    """Of the newest backup of an instance; None: there is none, or a file of its chain is missing or cut off."""
+    """Of the newest backup of an instance; None: there is none, or a file of its chain is missing or unreadable."""
     for chain in reversed(names.chains(destination.files())):
         links = _Links(destination, chain)
-        with contextlib.suppress(Corrupt):
+        with contextlib.suppress(Corrupt, Archived):
             if links.summary(chain.files[-1]).database_id == database_id:
                 return links.summary(chain.files[-1]) if links.point(chain.files[-1]).error is None else None
     return None
@@ -59,8 +65,9 @@ def restore_points(destination: Destination) -> list[RestorePoint]:
 
 
 def files_to_restore(destination: Destination, last: str = "") -> list[BackupFile]:
-    """A full backup and those that follow it, up to the file `last`; "": the newest of the one chain there.
+    """A full backup and those that follow it, up to the file `last`.
 
+    "" stands for the newest file that is not in doubt, if there is only one chain.
     Raises: BackupDoesNotExist, InvalidArgument, Corrupt.
     """
     found = _chains_at(destination)
@@ -70,9 +77,25 @@ def files_to_restore(destination: Destination, last: str = "") -> list[BackupFil
     if not ends:
         raise BackupDoesNotExist(f"{destination} contains no backup file '{name}'")
     if len(ends) > 1:
-        newest = destination.address_of(ends[-1][0].folder)
+        sound = (chain for chain, file in reversed(ends) if not _Links(destination, chain).point(file).doubt)
+        newest = destination.address_of(next(sound, ends[-1][0]).folder)
         raise InvalidArgument(f"{destination} contains {len(ends)} backup chains. Name one, such as {newest}")
-    return list(_Links(destination, ends[0][0]).back_from(ends[0][1]))[::-1]
+    chain, end = ends[0]
+    links = _Links(destination, chain)
+    if not name and links.point(end).doubt:
+        by_point = {links.point(file): file for file in reversed(chain.files)}
+        end = by_point[first_undoubted(list(by_point))]
+    return list(links.back_from(end))[::-1]
+
+
+def first_undoubted(points: list[RestorePoint]) -> RestorePoint:
+    """The default among some backups, newest first. Raises: InvalidArgument when all are in doubt."""
+    if found := next((each for each in points if not each.doubt), None):
+        return found
+    raise InvalidArgument(
+        f"every backup is in doubt, the newest because {points[0].doubt}. "
+        f"To restore it anyway, name its file: {points[0].file_name}"
+    )
 
 
 def _chains_at(destination: Destination) -> list[Chain]:
@@ -132,6 +155,16 @@ class _Links:
                 self._points[each] = self._point(each)
         return self._points[file]
 
+    def _doubt(self, summary: Summary) -> str | None:
+        """RavenDB's files are never in doubt: their names are in the local time of an unknown zone."""
+        if names.COPY_MARK in self._chain.marks:
+            return "a restored copy made it while the original database was still making backups"
+        if summary.made_at > SystemClock().now() + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX):
+            return "it is dated in the future"
+        if summary.doubt is None and any(mark.endswith(names.BEHIND) for mark in self._chain.marks):
+            return WITHOUT_MAJORITY
+        return summary.doubt or None
+
     def _point(self, file: BackupFile) -> RestorePoint:
         address = self._destination.address_of(file.path)
         location = address.rpartition("/")[0]
@@ -144,7 +177,7 @@ class _Links:
                 summary = self.summary(file)
                 point = msgspec.structs.replace(
                     point, date_time=summary.made_at, database_name=summary.database, node_tag=summary.node_tag,
-                    documents=summary.documents,
+                    documents=summary.documents, doubt=self._doubt(summary),
                 )  # fmt: skip
             before = self._before(file)
         except StorageFailed as error:

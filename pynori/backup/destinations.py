@@ -7,16 +7,14 @@ import errno
 import os
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, Final, cast
+from typing import BinaryIO, cast
 
-from pynori.backup.destinations_base import Destination, Entry, Sink, checked_name
+from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Destination, Entry, Sink, checked_name
 from pynori.backup.destinations_s3 import BUCKET_PREFIX, Bucket, settings_at
 from pynori.errors import DiskFull, InvalidArgument, StorageFailed
 from pynori.runtime.folders import sync_directory
 
 __all__ = ["BUCKET_PREFIX", "Bucket", "Destination", "Entry", "Folder", "destination_at"]
-
-UNFINISHED_SUFFIX: Final = ".in-progress"
 
 
 def destination_at(address: str | Path) -> Destination:

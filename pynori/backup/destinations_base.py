@@ -10,9 +10,15 @@ import contextlib
 import io
 from abc import ABC, abstractmethod
 from collections.abc import Callable
-from typing import Any, BinaryIO, NamedTuple
+from typing import Any, BinaryIO, Final, NamedTuple
 
-from pynori.errors import InvalidArgument
+from pynori.errors import InvalidArgument, StorageFailed
+
+UNFINISHED_SUFFIX: Final = ".in-progress"
+
+
+class Archived(StorageFailed):
+    """A bucket has moved the file to an archive tier, from which it cannot be read directly."""
 
 
 class Entry(NamedTuple):

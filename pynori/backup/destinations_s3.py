@@ -7,31 +7,42 @@ Whoever defines a task must not act with the server's rights, so a `Bucket` alwa
 from __future__ import annotations
 
 import contextlib
+import html
 import io
+import os
 import queue
 import re
 import threading
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, wait
 from dataclasses import replace
 from datetime import timedelta
-from functools import cached_property, partial
+from functools import partial
+from pathlib import Path
 from typing import TYPE_CHECKING, Any, BinaryIO, TypeVar, cast
 
 import msgspec
 
 from pynori import limits
-from pynori.backup.destinations_base import Destination, Entry, Sink, checked_name
+from pynori.backup.destinations_base import UNFINISHED_SUFFIX, Archived, Destination, Entry, Sink, checked_name
 from pynori.errors import InvalidArgument, StorageFailed
 from pynori.runtime.extras import require_extra
 from pynori.runtime.net.address import PORTS, Address
 from pynori.runtime.scheduling import jobs, threads
 
 if TYPE_CHECKING:
-    from obstore.store import S3Credential, S3Store
+    from obstore.store import ClientConfig, RetryConfig, S3Credential, S3Store
 
 T = TypeVar("T")
 BUCKET_PREFIX = "s3://"
+_STATUS = re.compile(r"status code: (\d{3}[A-Za-z ]*)")
+_WANTS_CHECKSUM = re.compile(r"status code: 400.*(Content-MD5|x-amz-checksum)", re.DOTALL | re.IGNORECASE)
+_FAILED_ABORT = re.compile(r"performing DELETE \S*uploadId=")
+_ODD_KEY = re.compile(r"InvalidPath|Encountered object with invalid path")
+# The variables that a store overrides, or that mean nothing to it.
+_HARMLESS = re.compile(r"AWS_(ACCESS_KEY_ID|SECRET_ACCESS_KEY|SESSION_TOKEN|(DEFAULT_)?REGION|ENDPOINT.*|CA_BUNDLE)")
+_CONTROL = re.compile("[\0-\x1f\x7f]")
+_environment_lock = threading.Lock()
 
 
 class _Settings(msgspec.Struct, rename="pascal"):
@@ -44,6 +55,8 @@ class _Settings(msgspec.Struct, rename="pascal"):
     custom_server_url: str = ""
     force_path_style: bool = False
     storage_class: str = "Standard"
+    server_side_encryption: str = ""
+    sse_kms_key_id: str = ""
 
 
 def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
@@ -53,6 +66,7 @@ def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
     if not key or not secret or ":" in bucket:
         raise InvalidArgument("credentials for a bucket must be set in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")
     endpoint = next(filter(None, map(environment.get, ("AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL", "AWS_ENDPOINT"))), "")
+    encryption = {"ServerSideEncryption": "AWS_SERVER_SIDE_ENCRYPTION", "SseKmsKeyId": "AWS_SSE_KMS_KEY_ID"}
     return {
         "BucketName": bucket,
         "RemoteFolderName": folder,
@@ -62,6 +76,7 @@ def settings_at(address: str, environment: Mapping[str, str]) -> dict[str, Any]:
         "AwsRegionName": environment.get("AWS_REGION") or environment.get("AWS_DEFAULT_REGION"),
         "CustomServerUrl": endpoint or None,
         "ForcePathStyle": bool(endpoint),
+        **{field: environment[name] for field, name in encryption.items() if environment.get(name)},
     }
 
 
@@ -72,31 +87,28 @@ class Bucket(Destination):
         self._settings = _checked(settings)
         self._folder = checked_name(self._settings.remote_folder_name.strip("/"))
         self.endpoint, self._is_in_host = _endpoint(self._settings)
+        self._stores: dict[tuple[bool, bool], S3Store] = {}
+        self._has_responded = False
+        self._wants_checksums = False  # as Object Lock does; other servers may refuse them
 
     def __str__(self) -> str:
         return f"{BUCKET_PREFIX}{self._settings.bucket_name}/{self._folder}".rstrip("/")
 
     def list(self, folder: str = "") -> list[Entry]:
-        found = _result(self._begin("list", folder, lambda key: self._store.list_with_delimiter(key or None)))
-        entries = [Entry(each.rpartition("/")[2], True) for each in found["common_prefixes"]]
-        # Consoles make a folder as an empty object of its name.
-        files = [each for each in found["objects"] if each["path"] != self._key(folder)]
-        return sorted(entries + [Entry(each["path"].rpartition("/")[2], False, each["size"]) for each in files])
+        entries = _result(self._begin("list", folder, self._entries))
+        return sorted(each for each in entries if each.name not in ("", ".", "..") and not _CONTROL.search(each.name))
 
     def read(self, name: str) -> BinaryIO:
         def fetch(start: int, end: int) -> memoryview:
-            request = self._begin("read", name, lambda key: self._store.get_range(key, start=start, end=end))
+            request = self._begin("read", name, lambda key: self._store().get_range(key, start=start, end=end))
             return memoryview(_result(request))
 
-        size_bytes = _result(self._begin("read", name, lambda key: self._store.head(key)))["size"]
+        size_bytes = _result(self._begin("read", name, lambda key: self._store().head(key)))["size"]
         return io.BufferedReader(_Ranges(fetch, size_bytes), limits.BUCKET_READ_SIZE_BYTES)
 
     @contextlib.contextmanager
     def write(self, name: str) -> Iterator[BinaryIO]:
-        def put(chunks: Iterator[bytes], key: str) -> None:
-            self._store.put(key, chunks, chunk_size=limits.BUCKET_PART_SIZE_BYTES, max_concurrency=1)
-
-        upload = _Upload(lambda chunks: self._begin("write", name, partial(put, chunks)))
+        upload = _Upload(lambda chunks: self._begin("write", name, partial(self._put, chunks)))
         with contextlib.closing(upload):
             yield cast(BinaryIO, Sink(upload.add))
             upload.finish()
@@ -104,37 +116,72 @@ class Bucket(Destination):
     def delete(self, name: str) -> None:
         def delete(key: str) -> None:
             with contextlib.suppress(FileNotFoundError):
-                self._store.delete(key)
+                self._store().delete(key)
 
         _result(self._begin("delete", name, delete))
 
     def _key(self, name: str) -> str:
         return f"{self._folder}/{checked_name(name)}".strip("/")
 
-    @cached_property
-    def _store(self) -> S3Store:
-        from obstore.store import S3Store
+    def _entries(self, key: str) -> Sequence[Entry]:
+        try:
+            found = self._store().list_with_delimiter(key or None)
+        except Exception as error:
+            if not _ODD_KEY.search(f"{type(error).__name__} {error}"):
+                raise
+            from pynori.backup.s3_listing import Listing  # its libraries take long to import
 
-        given, timeout = self._settings, timedelta(milliseconds=limits.BUCKET_TIMEOUT_MS)
-        credential: S3Credential = {
-            "access_key_id": given.aws_access_key,
-            "secret_access_key": given.aws_secret_key,
-            "token": given.aws_session_token or None,
-            "expires_at": None,
-        }
-        return S3Store(
-            given.bucket_name,
-            endpoint=str(self.endpoint),
-            aws_endpoint_url_s3=str(self.endpoint),
-            region=given.aws_region_name,
-            virtual_hosted_style_request=self._is_in_host,
-            skip_signature=False,
-            s3_express=False,
-            disable_bulk_delete=True,  # not every server has it
-            credential_provider=lambda: credential,
-            client_options={"allow_http": self.endpoint.scheme == "http", "timeout": timeout},
-            retry_config={"max_retries": limits.BUCKET_RETRIES_MAX, "retry_timeout": timeout},
-        )
+            given = self._settings
+            url = str(self.endpoint) if self._is_in_host else f"{self.endpoint}/{given.bucket_name}"
+            credentials = given.aws_access_key, given.aws_secret_key, given.aws_session_token
+            return tuple(Listing(url, given.aws_region_name, *credentials, _authorities()).entries(key and f"{key}/"))
+        entries = [Entry(each.rpartition("/")[2], True) for each in found["common_prefixes"]]
+        files = [each for each in found["objects"] if each["path"] != key]  # consoles make a folder as an empty object
+        return entries + [Entry(each["path"].rpartition("/")[2], False, each["size"]) for each in files]
+
+    def _put(self, chunks: Iterator[bytes], key: str) -> None:
+        """A server that wants checksums refuses the first part, so that part is kept for a second attempt."""
+        source = _Rewindable(chunks)
+        try:
+            self._put_once(source, key)
+        except Exception as error:
+            if self._wants_checksums or not _WANTS_CHECKSUM.search(str(error)):
+                raise
+            self._wants_checksums = True
+            if source.has_moved_on:
+                raise
+            self._put_once(source, key)
+
+    def _put_once(self, source: _Rewindable, key: str) -> None:
+        store = self._store()
+        if source.is_one_part:
+            store.put(key, source.first_part, use_multipart=False)
+            return
+        try:
+            store.put(key, source.chunks(), chunk_size=limits.BUCKET_PART_SIZE_BYTES, max_concurrency=1)
+        except Exception as error:
+            if _FAILED_ABORT.search(str(error)) and not source.is_abandoned:
+                # obstore reports the failed abort in place of its cause. A write that needs no abort shows the cause.
+                store.put(key + UNFINISHED_SUFFIX, source.first_part, use_multipart=False)
+                with contextlib.suppress(Exception):
+                    store.delete(key + UNFINISHED_SUFFIX)
+            raise
+
+    def _store(self) -> S3Store:
+        """Retries go on for minutes only once the server is known to exist, so a wrong URL fails quickly."""
+        kind = self._has_responded, self._wants_checksums
+        if kind not in self._stores:
+            self._stores[kind] = _new_store(self._settings, self.endpoint, self._is_in_host, *kind)
+        return self._stores[kind]
+
+    def _await_response(self, key: str) -> None:
+        """Any HTTP response will do."""
+        try:
+            self._store().head(key or "-")
+        except Exception as error:
+            if not _STATUS.search(str(error)):
+                raise
+        self._has_responded = True
 
     def _begin(self, verb: str, name: str, request: Callable[[str], T]) -> Future[T]:
         """Nothing interrupts a request, so it gets a thread of its own, which a job that has to end leaves behind."""
@@ -143,14 +190,81 @@ class Bucket(Destination):
 
         def run() -> None:
             try:
+                if not self._has_responded:
+                    self._await_response(key)
                 future.set_result(request(key))
             except BaseException as error:  # a panic of the library is no Exception
-                # No cause is chained: a server's answer may repeat the keys.
-                message = f"cannot {verb} {self.address_of(name)} at {self.endpoint}: {_why(error)}"
-                future.set_exception(StorageFailed(message))
+                # No cause is chained: a server's response may repeat the keys.
+                why = error.message if isinstance(error, StorageFailed) else _why(str(error), self._settings)
+                kind = Archived if "(InvalidObjectState)" in why else StorageFailed
+                future.set_exception(kind(f"cannot {verb} {self.address_of(name)} at {self.endpoint}: {why}"))
 
         threads.start("bucket", run)
         return future
+
+
+def _new_store(given: _Settings, endpoint: Address, is_in_host: bool, is_patient: bool, checksums: bool) -> S3Store:
+    from obstore.store import S3Store
+
+    credential: S3Credential = {
+        "access_key_id": given.aws_access_key,
+        "secret_access_key": given.aws_secret_key,
+        "token": given.aws_session_token or None,
+        "expires_at": None,
+    }
+    optional: dict[str, Any] = {
+        "checksum_algorithm": "SHA256" if checksums else "",
+        "server_side_encryption": given.server_side_encryption,
+        "sse_kms_key_id": given.sse_kms_key_id,
+    }
+    client: ClientConfig = {
+        "allow_http": endpoint.scheme == "http",
+        "timeout": timedelta(milliseconds=limits.BUCKET_TIMEOUT_MS),
+    }
+    if endpoint.is_secure and (authorities := _authorities()):
+        client["root_certificate"] = authorities
+    retries: RetryConfig = {
+        "max_retries": 1_000 if is_patient else limits.BUCKET_RETRIES_MAX,  # the time ends the patient ones
+        "retry_timeout": timedelta(milliseconds=limits.BUCKET_RETRY_MS_MAX if is_patient else limits.BUCKET_TIMEOUT_MS),
+    }
+    with _without_aws_variables():
+        return S3Store(
+            given.bucket_name,
+            endpoint=str(endpoint),
+            aws_endpoint_url_s3=str(endpoint),
+            region=given.aws_region_name,
+            virtual_hosted_style_request=is_in_host,
+            skip_signature=False,
+            s3_express=False,
+            disable_bulk_delete=True,  # not every server has it
+            credential_provider=lambda: credential,
+            client_options=client,
+            retry_config=retries,
+            **{name: value for name, value in optional.items() if value},
+        )
+
+
+@contextlib.contextmanager
+def _without_aws_variables() -> Iterator[None]:
+    """obstore starts from the process's environment, and has no way to unset an option. `os.environ` stays as it is."""
+    with _environment_lock:
+        names = [name for name in os.environ if name.startswith("AWS_") and not _HARMLESS.fullmatch(name)]
+        for name in names:
+            os.unsetenv(name)
+        try:
+            yield
+        finally:
+            for name in names:
+                os.putenv(name, os.environ[name])
+
+
+def _authorities() -> bytes | None:
+    """The certificates that AWS's tools would trust."""
+    path = os.environ.get("AWS_CA_BUNDLE")
+    try:
+        return Path(path).read_bytes() if path else None
+    except OSError as error:
+        raise StorageFailed(f"AWS_CA_BUNDLE names {path}, which cannot be read: {error.strerror}") from None
 
 
 def _result(request: Future[T]) -> T:
@@ -176,6 +290,8 @@ def _checked(given: Mapping[str, Any]) -> _Settings:
             raise InvalidArgument(f"S3Settings: {field} must be a name of letters, digits, '.', '-' and '_'")
     if not settings.remote_folder_name.isprintable():
         raise InvalidArgument("S3Settings: RemoteFolderName must not contain a control character")
+    if settings.server_side_encryption not in ("", "AES256", "aws:kms", "aws:kms:dsse"):
+        raise InvalidArgument("S3Settings: ServerSideEncryption must be AES256, aws:kms or aws:kms:dsse")
     if settings.storage_class != "Standard":
         raise InvalidArgument("S3Settings: StorageClass must be Standard. Use a lifecycle rule to move files later.")
     return settings
@@ -183,7 +299,8 @@ def _checked(given: Mapping[str, Any]) -> _Settings:
 
 def _endpoint(settings: _Settings) -> tuple[Address, bool]:
     """Where requests go, and whether the host names the bucket. If not, the path does."""
-    address = Address("https", f"s3.{settings.aws_region_name}.amazonaws.com", PORTS["https"])
+    domain = "amazonaws.com.cn" if settings.aws_region_name.startswith("cn-") else "amazonaws.com"
+    address = Address("https", f"s3.{settings.aws_region_name}.{domain}", PORTS["https"])
     if settings.custom_server_url:
         wrong = InvalidArgument("S3Settings: CustomServerUrl must be a scheme, a host and a port, without user or path")
         try:
@@ -198,12 +315,17 @@ def _endpoint(settings: _Settings) -> tuple[Address, bool]:
     return replace(address, host=f"{settings.bucket_name}.{address.host}"), True
 
 
-def _why(error: BaseException) -> str:
-    """The cause of a failure, without the body of the answer: the address may be that of any other service."""
-    text = str(error)
-    if status := re.search(r"status code: (\d{3}[A-Za-z ]*)", text):
-        code = re.search(r"<Code>(\w{1,60})</Code>", text)
-        return f"the server responded with {status[1].strip()}" + (f" ({code[1]})" if code else "")
+def _why(text: str, settings: _Settings) -> str:
+    """The cause of a failure. Of a response only an S3 error is quoted: the URL may be that of any other service."""
+    if status := _STATUS.search(text):
+        code, reason = re.search(r"<Code>(\w{1,60})</Code>", text), re.search(r"<Message>([^<]+)</Message>", text)
+        why = f"the server responded with {status[1].strip()}" + (f" ({code[1]})" if code else "")
+        if _FAILED_ABORT.search(text):
+            return f"the upload failed, and aborting it failed too: {why}. Allow s3:AbortMultipartUpload."
+        sentence = " ".join(html.unescape(reason[1]).split()) if code and reason else ""
+        for secret in filter(None, (settings.aws_session_token, settings.aws_secret_key, settings.aws_access_key)):
+            sentence = re.sub(rf"(?<!\w){re.escape(secret)}(?!\w)", "***", sentence)
+        return f"{why}: {sentence[:300]}" if sentence else why
     causes = {
         "ConnectionRefused": "the connection was refused",
         "dns error": "the host name cannot be resolved",
@@ -242,6 +364,31 @@ class _Ranges(io.RawIOBase):
 
     def readall(self) -> bytes:
         return b"".join(iter(lambda: self.read(limits.BUCKET_READ_SIZE_BYTES), b""))
+
+
+class _Rewindable:
+    """The chunks of an upload. They can be read again as long as no more than the first part was sent."""
+
+    def __init__(self, chunks: Iterator[bytes]) -> None:
+        self._rest = chunks
+        first = io.BytesIO()
+        while first.tell() < limits.BUCKET_PART_SIZE_BYTES and (chunk := next(chunks, None)) is not None:
+            first.write(chunk)
+        self.first_part = first.getvalue()
+        self._next = next(chunks, None)  # obstore takes one more chunk before it learns how the first part went
+        self.is_one_part = self._next is None
+        self.has_moved_on = False
+        self.is_abandoned = False  # by its writer
+
+    def chunks(self) -> Iterator[bytes]:
+        yield self.first_part
+        yield self._next or b""
+        self.has_moved_on = True
+        try:
+            yield from self._rest
+        except InterruptedError:
+            self.is_abandoned = True
+            raise
 
 
 class _Upload:

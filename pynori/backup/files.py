@@ -70,6 +70,7 @@ class Summary(msgspec.Struct, frozen=True, kw_only=True):
     database_key_mark: str  # of the key of the database
     blocks: bytes  # the digests of all blocks that count, in this file or in earlier ones
     samples: tuple[Sample, ...] = ()
+    doubt: str | None = None  # why it may not be the database's latest state; "": no reason; None: version 0.1.0
 
     @property
     def path(self) -> str:

@@ -16,6 +16,10 @@ _DATABASE_SIZE_BYTES_MAX: Final = 200  # leaves room for the rest of a folder's 
 _TIME: Final = r"([0-9]{4}(?:-[0-9]{2}){4,5})(?:-([0-9]{1,7}))?"
 _FILE: Final = re.compile(rf"(.*)\.(pynori|ravendb)-(encrypted-)?({'|'.join(_KINDS)})")
 _FOLDER: Final = re.compile(r"[-0-9]+\.(?:pynori|ravendb)-(.+)-([A-Z0-9?]{1,4})-(?:backup|snapshot)")
+# Empty files in the folder of a chain. A task's mark is followed by the task's id and a hash of its database's group.
+TASK_MARK: Final = ".task-"
+BEHIND: Final = "-behind"  # ends the mark of a node that may lack changes
+COPY_MARK: Final = ".restored-copy"  # a restored copy made the chain while its original was backing up there too
 UNKNOWN_TIME: Final = datetime.min.replace(tzinfo=UTC)
 
 
@@ -42,11 +46,15 @@ class Chain:
     database: str
     node_tag: str
     files: list[BackupFile] = field(default_factory=list)
+    marks: list[str] = field(default_factory=list)
 
 
 def folder_name(time: datetime, database: str, node_tag: str, kind: Kind) -> str:
-    shown = re.sub(r"[^\w.-]", "_", database).encode()[:_DATABASE_SIZE_BYTES_MAX].decode(errors="ignore")
-    return f"{_stamp(time)}.pynori-{shown}-{node_tag}-{'snapshot' if kind == 'snapshot' else 'backup'}"
+    return f"{_stamp(time)}.pynori-{_shown(database)}-{node_tag}-{'snapshot' if kind == 'snapshot' else 'backup'}"
+
+
+def is_chain_of(folder: str, database: str) -> bool:
+    return owner_of(folder)[0].lower() == _shown(database).lower()
 
 
 def file_name(time: datetime, kind: Kind, is_encrypted: bool) -> str:
@@ -64,10 +72,14 @@ def backup_file(path: str) -> BackupFile | None:
 def chains(paths: Iterable[str], *, foreign: bool = False) -> list[Chain]:
     """The backups among some files, by folder, oldest first. foreign: with RavenDB's, and with renamed ones."""
     by_folder: dict[str, Chain] = {}
+    paths = list(paths)
     for file in sorted(filter(None, map(backup_file, paths))):
         if foreign or not (file.is_ravendb or file.time == UNKNOWN_TIME):
             folder = file.path.rpartition("/")[0]
             by_folder.setdefault(folder, Chain(folder, *owner_of(folder))).files.append(file)
+    for folder, _, name in (path.rpartition("/") for path in paths):
+        if name.startswith((TASK_MARK, COPY_MARK)) and folder in by_folder:
+            by_folder[folder].marks.append(name)
     return list(by_folder.values())
 
 
@@ -86,6 +98,10 @@ def time_of(name: str) -> datetime:
         return datetime(year, month, day, hour, minute, second, int((found[2] or "").ljust(6, "0")[:6]), UTC)
     except ValueError:
         return UNKNOWN_TIME
+
+
+def _shown(database: str) -> str:
+    return re.sub(r"[^\w.-]", "_", database).encode()[:_DATABASE_SIZE_BYTES_MAX].decode(errors="ignore")
 
 
 def _stamp(time: datetime) -> str:

@@ -33,7 +33,10 @@ class RestoreOrder:
     in_the_clear: bool = False  # the new database is not encrypted, although its source was
     disable_tasks: bool = False
     skip_indexes: bool = False
+    start_tasks: bool = False  # also those whose destination the original may still feed
 
     def __post_init__(self) -> None:
+        if self.start_tasks and self.disable_tasks:
+            raise InvalidArgument("a restore cannot both start and disable the ongoing tasks")
         if self.in_the_clear and self.key is not None:
             raise InvalidArgument("a database that is restored unencrypted takes no key. Give only the backup key.")

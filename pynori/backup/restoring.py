@@ -52,6 +52,7 @@ class Restoration:
         self.counts = {piece: sum(map(len, self.entries(piece))) for piece in (Piece.IDENTITIES, Piece.VALUES)}
         definition = msgspec.json.decode(next(self._plain(Piece.RECORD), b"{}"), type=Definition)
         self.cluster_commands = definition.cluster_commands
+        self.origin = definition.origin
         skipped = ("Indexes", "AutoIndexes", "IndexesHistory") if order.skip_indexes else ()
         self.record = {field: value for field, value in definition.record.items() if field not in skipped}
 

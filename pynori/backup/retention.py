@@ -15,15 +15,15 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
-from typing import Final
 
 from pynori import limits
 from pynori.backup import names
 from pynori.backup.chains import read_summary
 from pynori.backup.destinations import Destination
-from pynori.errors import Corrupt, StorageFailed
+from pynori.backup.names import BEHIND, COPY_MARK, TASK_MARK
+from pynori.errors import Corrupt, OperationFailed, StorageFailed
 
-BEHIND: Final = "-behind"  # ends the mark of a node that may lack changes
+_CHAINS_WATCHED = 16  # the newest ones, among which a restored copy looks for backups of its original
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,28 @@ class Retention:
 
 def mark_name(group_id: str, task_id: int) -> str:
     """The name of the file with which a task of a database marks its chains."""
-    return f".task-{task_id}-{hashlib.sha256(group_id.encode()).hexdigest()[:16]}"
+    return f"{TASK_MARK}{task_id}-{hashlib.sha256(group_id.encode()).hexdigest()[:16]}"
+
+
+def yield_to_original(destination: Destination, database: str, mark: str, restored_at: datetime, now: datetime) -> None:
+    """For a task that a restore has brought: has another database of this name backed up there since the restore?
+
+    Then the original is alive, and the copy marks its own chains. Raises: OperationFailed in that case.
+    """
+    group, latest = mark.rpartition("-")[2], now + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX)
+    folders = [each.name for each in destination.list() if each.is_folder and names.is_chain_of(each.name, database)]
+    paths = (path for name in folders[-_CHAINS_WATCHED:] for path in destination.files(name, 0))
+    chains = [each for each in names.chains(paths) if each.marks]
+    own = [chain for chain in chains if any(group in each for each in chain.marks)]
+    if any(restored_at < file.time <= latest for chain in chains if chain not in own for file in chain.files):
+        for chain in own:
+            if COPY_MARK not in chain.marks:
+                with destination.write(f"{chain.folder}/{COPY_MARK}"):
+                    pass
+        raise OperationFailed(
+            f"this database is a restored copy, and another database named {database} has backed up to {destination} "
+            "since the restore. Give this task its own destination, or define it again if the original is gone."
+        )
 
 
 def delete_expired(destination: Destination, mark: str, current: str, retention: Retention, now: datetime) -> None:
@@ -92,5 +113,5 @@ def _is_cut_off(destination: Destination, file: names.BackupFile) -> bool:
 
 def _delete_rest(destination: Destination, folder: str, mark: str) -> None:
     destination.delete_unfinished(folder)
-    for name in (mark, mark + BEHIND):
+    for name in (COPY_MARK, mark, mark + BEHIND):
         destination.delete(f"{folder}/{name}")

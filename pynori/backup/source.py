@@ -16,6 +16,14 @@ from pynori.security.keys import Key
 
 
 @dataclass(frozen=True, slots=True)
+class Origin:
+    """Where a database is served. A restore asks there whether it still exists."""
+
+    host: str = ""  # the name of the machine, which tells what a loopback URL means
+    urls: tuple[str, ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
 class Moment:
     """A database at one moment, with what the cluster keeps of it."""
 
@@ -26,6 +34,8 @@ class Moment:
     values: Iterable[tuple[bytes, bytes]] = ()  # compare-exchange values as they are stored, in the order of their keys
     raft_index: int = 0
     cluster_commands: int = 0  # the document commands that cluster-wide transactions have brought
+    origin: Origin | None = None
+    doubt: str = ""  # see Summary
 
 
 @dataclass

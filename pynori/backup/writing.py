@@ -78,6 +78,10 @@ class Backup:
         if self._previous is None or self._last_etag() != self._etag:
             return True
         with self._source.moment() as moment:
+            if self._previous.doubt and not moment.doubt:
+                return True  # a restore takes only the new file by default
+            if self._previous.made_at > moment.time + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX):
+                return True
             return b"".join(digest_of(*block, self._key) for block in blocks_of(moment)) != self._previous.blocks
 
     @with_our_errors
@@ -151,6 +155,7 @@ class Backup:
             last_etag=last_etag, latest_ticks=self._latest_ticks, change_vector=change_vector,
             raft_index=moment.raft_index, documents=documents, items=self.items, key_mark=mark_of(self._key),
             database_key_mark=mark_of(source.key), blocks=b"".join(digests), samples=samples,
+            doubt=moment.doubt,
         )  # fmt: skip
 
 

@@ -10,7 +10,7 @@ from typing import Any
 import click
 import msgspec
 
-from pynori.backup.chains import RestorePoint, restore_points
+from pynori.backup.chains import RestorePoint, first_undoubted, restore_points
 from pynori.backup.destinations import destination_at
 from pynori.backup.names import UNKNOWN_TIME, backup_file
 from pynori.backup.order import RestoreOrder
@@ -33,6 +33,7 @@ TIME = re.compile(r"(\d{4}-\d\d-\d\d)?[T ]?(?:(\d\d?)(:\d\d(?::\d\d(?:\.\d+)?)?)
 @click.option("--before", help="Use the last backup before this local time: 10:42, '2026-03-09 10:42', or 09:42Z.")
 @click.option("--database", help="Use only backups of this database.")
 @click.option("--disable-tasks", is_flag=True, help="Disable all ongoing tasks of the new database.")
+@click.option("--start-tasks", is_flag=True, help="Start the tasks even if the original may still run them.")
 @click.option("--skip-indexes", is_flag=True, help="Leave out the indexes.")
 @click.option("--key-file", type=KEY_FILE, help="The key of the new database, and by default of the backup.")
 @click.option("--backup-key-file", type=KEY_FILE, help="The key of the backup.")
@@ -47,6 +48,7 @@ def command(
     """Restore the newest backup in BACKUPS as the new database TARGET, a URL or a folder.
 
     BACKUPS is a folder, a bucket, or one file in either. Without TARGET the backups are listed.
+    A backup that is in doubt is restored only if BACKUPS names its file.
 
     \b
     pynori restore /var/backups/shop
@@ -64,15 +66,27 @@ def command(
             return
         if len(names := sorted({each.database_name for each in points})) > 1:
             raise InvalidArgument(f"{backups} contains backups of {', '.join(names)}. Choose one with --database.")
-        point, key, backup_key = points[0], key_in(key_file), key_in(backup_key_file)
+        point = points[0] if backup_file(backups) else first_undoubted(points)
+        if skipped := points[: points.index(point)]:
+            say(f"Skipping {len(skipped)} newer backups that are in doubt, the newest because {skipped[0].doubt}")
+        key, backup_key = key_in(key_file), key_in(backup_key_file)
         order = RestoreOrder(destination_at(point.location), point.file_name, key, backup_key, **switches)
         say(f"Restoring {point.file_name}, made at {_shown(point.date_time)}")
         result = _to_server(*served, order) if served else _to_folder(Path(target), order)
     if as_json:
         print_json(backup=point, result=result)
     say(f"Restored to {target}.")
+    _report_tasks(result.get("Tasks") or [])
     if result.get("LeftOut"):
         end(exit_codes.PARTLY_DONE, "\n  ".join(["not restored:", *result["LeftOut"]]))
+
+
+def _report_tasks(tasks: list[dict[str, Any]]) -> None:
+    for task in tasks:
+        outcome = f"stays paused: {task['Paused']}" if task["Paused"] else "starts"
+        say(f"{task['Type']} task '{task['Name']}' to {task['Destination']} {outcome}")
+    if any(task["Paused"] for task in tasks):
+        say("If this database replaces the original, enable its tasks, or restore it with --start-tasks.")
 
 
 def moment_of(text: str, now: datetime) -> datetime:
@@ -138,6 +152,8 @@ def _list(points: list[RestorePoint], as_json: bool) -> None:
         show(f"{_shown(each.date_time)}  {each.database_name}  {documents:>21}  {each.file_name}")
         if each.error:
             show(f"  cannot be restored: {each.error}")
+        if each.doubt:
+            show(f"  in doubt: {each.doubt}")
 
 
 def _to_folder(directory: Path, order: RestoreOrder) -> dict[str, Any]:
@@ -151,7 +167,7 @@ def _to_server(url: str, name: str, order: RestoreOrder) -> dict[str, Any]:
     place = place_of(str(order.backups))
     body: dict[str, Any] = {
         "DatabaseName": name, "LastFileNameToRestore": order.last_file, "DisableOngoingTasks": order.disable_tasks,
-        "SkipIndexes": order.skip_indexes, "InTheClear": order.in_the_clear,
+        "SkipIndexes": order.skip_indexes, "InTheClear": order.in_the_clear, "StartOngoingTasks": order.start_tasks,
         "EncryptionKey": order.key and order.key.text(),
         "BackupEncryptionSettings": {"Key": order.backup_key and order.backup_key.text()},
     }  # fmt: skip

@@ -167,7 +167,9 @@ def test_tasks_and_indexes_stay_out_on_request(tmp_path: Path, dead_url: str) ->
             await api.call("POST", "/databases/db/admin/tasks/external-replication", task)
             await back_up(api, tmp_path)
             for name, is_off in (("on", False), ("off", True)):
-                await restore(api, tmp_path, name, DisableOngoingTasks=is_off, SkipIndexes=is_off)
+                await restore(
+                    api, tmp_path, name, DisableOngoingTasks=is_off, StartOngoingTasks=not is_off, SkipIndexes=is_off
+                )
                 record = api.server.state.records.get(name)
                 assert [each["Disabled"] for each in record["ExternalReplications"]] == [is_off]
                 assert bool(record["Indexes"]) != is_off

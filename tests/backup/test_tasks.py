@@ -342,7 +342,7 @@ def test_what_cannot_work_is_refused(tmp_path: Path, folder: Path, dead_url: str
     cases = {
         "bad hour": {"FullBackupFrequency": "0 25 * * *"},
         "not a valid cron expression": {"FullBackupFrequency": "0 0 31 2 *"},
-        "no time zone": {"TimeZone": "Europe"},
+        "an IANA name": {"TimeZone": "Europe"},
         "must have a destination": {"LocalSettings": None},
         "absolute path": task_to("backups"),
         "data directory": task_to(tmp_path / "0" / "Databases"),

@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import copy
 import itertools
+from collections.abc import Container
 
 from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
 from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
 
+TASK_RESTORED_AT = "RestoredAt"  # the field of a backup task that a restore has brought
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
 )  # fmt: skip
@@ -27,14 +29,21 @@ def reservation(name: str, tag: str, is_encrypted: bool) -> Record:
     }  # fmt: skip
 
 
-def fill_reservation(record: Record, restored: Record, raft_index: int, disable_tasks: bool) -> None:
-    """Turn a reservation into the record of the restored database. It keeps this cluster's server-wide tasks."""
+def fill_reservation(
+    record: Record, restored: Record, raft_index: int, now: str, paused: Container[int] | None
+) -> None:
+    """Turn a reservation into the record of the restored database. It keeps this cluster's server-wide tasks.
+
+    paused: the ids of the tasks to disable; None: all.
+    """
     server_wide = backup_tasks(record)
     record.update(backed_up(copy.deepcopy(restored)), Disabled=False, DatabaseState="Normal")
     record[RESTORED_AT] = raft_index
     del record[RESTORING_ON]
     for task in all_tasks(record):
-        if disable_tasks and isinstance(task, dict):
+        if (paused is None or task["TaskId"] in paused) and isinstance(task, dict):
             task["Disabled"] = True
+    for task in backup_tasks(record):
+        task[TASK_RESTORED_AT] = now
     ids = itertools.count(max((task["TaskId"] for task in all_tasks(record)), default=0) + 1)
     record[LIST_NAME] += [task | {"TaskId": next(ids)} for task in server_wide]

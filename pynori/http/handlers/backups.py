@@ -21,7 +21,7 @@ from pynori.server.base.bodies import SWITCH, TEXTS, duration_ms, typed
 from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import BACKUP, known_task, named
 from pynori.server.tasks.backups import shapes
-from pynori.server.tasks.backups.definition import configuration_of, plan_of
+from pynori.server.tasks.backups.definition import configuration_of, plan_of, with_day_matching
 from pynori.server.tasks.backups.status import FEATURE
 from pynori.server.tasks.responsible import responsible_node
 
@@ -104,6 +104,11 @@ def _started(request: Request, operation: Operation) -> Response:
 async def put_server_wide(request: Request) -> Response:
     """Create a server-wide backup task, or replace the one with the given name or `TaskId`."""
     given = typed(request.json_object(), ExcludedDatabases=TEXTS)
+    known, name = _server_wide(request, ""), str(given.get("Name")).lower()
+    earlier = next(
+        (each for each in known if each["TaskId"] == given.get("TaskId") or each["Name"].lower() == name), None
+    )
+    given = with_day_matching(given, earlier)
     return await _put(request, {"ExcludedDatabases": None, **given, "CreatedAt": wire_time(request.server.clock.now())})
 
 

@@ -36,7 +36,7 @@ def start(request: Request) -> Response:
     body = typed(
         request.json_object(), DatabaseName=TEXT, Type=TEXT, BackupLocation=TEXT, Settings=OBJECT, EncryptionKey=TEXT,
         LastFileNameToRestore=TEXT, BackupEncryptionSettings=OBJECT, DisableOngoingTasks=SWITCH, SkipIndexes=SWITCH,
-        InTheClear=SWITCH,
+        InTheClear=SWITCH, StartOngoingTasks=SWITCH,
     )  # fmt: skip
     for field, what in MISSING.items():
         if body.get(field):
@@ -45,7 +45,7 @@ def start(request: Request) -> Response:
         _backups(request, body.get("Type"), body, "BackupLocation", body.get("Settings") or {}),
         body.get("LastFileNameToRestore") or "", _key(body, "EncryptionKey"),
         _key(body.get("BackupEncryptionSettings") or {}, "Key"), bool(body.get("InTheClear")),
-        bool(body.get("DisableOngoingTasks")), bool(body.get("SkipIndexes")),
+        bool(body.get("DisableOngoingTasks")), bool(body.get("SkipIndexes")), bool(body.get("StartOngoingTasks")),
     )  # fmt: skip
     server, name = request.server, body.get("DatabaseName") or ""
     request.note(database=name, source=str(order.backups), last_file=order.last_file)

@@ -151,6 +151,8 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
     A new task gets an id that no other task of the record has: `first_id`, or the next one that is free.
     """
     id = task["TaskId"]
+    if kind is BACKUP:
+        task = definition.with_day_matching(task, find_task(record, kind, id))
     if id:
         # A program that defines its task anew at each start must not put off the first run each time.
         if created_at := own_task(record, kind, id).get("CreatedAt"):
@@ -183,7 +185,7 @@ def checked_tasks(given: Mapping[str, Any]) -> dict[str, Any]:
 
 def _brought(kind: TaskType, given: Mapping[str, Any]) -> dict[str, Any]:
     try:
-        return named(kind, given)
+        return named(kind, definition.with_day_matching(given, None) if kind is BACKUP else given)
     except InvalidArgument:
         if kind.checked_when_disabled or not typed(given, Disabled=SWITCH).get("Disabled"):
             raise

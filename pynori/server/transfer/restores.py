@@ -10,25 +10,29 @@ import asyncio
 from functools import partial
 from typing import Any
 
+import msgspec
 from pynori_core.base import EngineError
 from pynori_core.documents import DocumentStore
 
 from pynori import limits
 from pynori.backup.chains import files_to_restore
 from pynori.backup.files import Piece
-from pynori.backup.names import BackupFile
+from pynori.backup.names import BackupFile, owner_of
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
+from pynori.backup.source import Origin
 from pynori.backup.working import in_own_thread
 from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import Record, check_name, group_id
 from pynori.cluster.state.backed_up_records import fill_reservation, reservation
 from pynori.errors import AlreadyExists, DiskFull, OperationCanceled, PynoriError, from_engine
 from pynori.runtime import log
+from pynori.runtime.clock import wire_time
 from pynori.security.keys import Key
 from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import check_versions
 from pynori.server.server import Server
+from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
 
 
 class Restore:
@@ -44,6 +48,7 @@ class Restore:
         self._group = ""  # of the record that reserves the name
         self._loop = asyncio.get_running_loop()
         self._told_ms = 0.0
+        self._tasks: list[RestoredTask] = []
 
     async def run(self) -> None:
         """The operation tells how it goes."""
@@ -57,7 +62,10 @@ class Restore:
             self._operation.fail(from_engine(error) if isinstance(error, EngineError) else error)
         else:
             log.info("restore", f"restored {self._name} from {self._order.backups}", db=self._name)
-            self._operation.complete(result)
+            for task in self._tasks:
+                (log.warn if task.paused else log.info)("restore", str(task), db=self._name)
+            messages = [*result.get("Messages", ()), *map(str, self._tasks)]
+            self._operation.complete(result | {"Messages": messages, "Tasks": msgspec.to_builtins(self._tasks)})
 
     def _check_name(self) -> None:
         name = check_name(self._name)
@@ -89,7 +97,7 @@ class Restore:
             await self._put_agreed(restoration)
             database = await self._databases.files.make(self._name, partial(self._fill, restoration))
             try:
-                await self._finish(restoration.record)
+                await self._finish(restoration.record, restoration.summary.database, restoration.origin)
             except BaseException:
                 await database.close()
                 raise
@@ -111,7 +119,9 @@ class Restore:
                     self._check()
                     with await asyncio.to_thread(self._order.backups.read, path) as file:
                         await import_dump(self._server, opened, self._operation, file, options, result)
-                await self._finish({})
+                await self._finish(
+                    {}, owner_of(self._order.backups.address_of(files[0].path).rpartition("/")[0])[0], None
+                )
             except BaseException:
                 await opened.close()
                 raise
@@ -159,10 +169,20 @@ class Restore:
 
         await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)
 
-    async def _finish(self, restored: Record) -> None:
+    async def _finish(self, restored: Record, original: str, origin: Origin | None) -> None:
+        """restored: empty for RavenDB's backups, whose import has filled the record."""
+        order, with_tasks = self._order, self._state.records.shared(self._name) | restored
+        if order.disable_tasks or order.start_tasks:
+            self._tasks = [each for each, _ in tasks_in(with_tasks)]
+        else:
+            self._tasks = await Original(self._server, original, origin or Origin(), self._name).decide(with_tasks)
+        for task in self._tasks if order.disable_tasks else ():
+            task.paused = "the restore was asked to disable tasks"
+        paused = None if order.disable_tasks else {each.task_id for each in self._tasks if each.paused}
+
         def change(record: Record) -> None:
             self._check()
-            fill_reservation(record, restored, self._state.raft_index, self._order.disable_tasks)
+            fill_reservation(record, restored, self._state.raft_index, wire_time(self._server.clock.now()), paused)
             check_versions(self._state, record)
 
         await self._state.records.update(self._name, change)

@@ -8,8 +8,9 @@ from collections.abc import Iterator
 from pynori.backup import names
 from pynori.backup.chains import newest_summary, read_summary
 from pynori.backup.destinations import Destination
+from pynori.backup.destinations_base import Archived
 from pynori.backup.files import Summary
-from pynori.backup.retention import BEHIND
+from pynori.backup.retention import yield_to_original
 from pynori.backup.source import Source
 from pynori.backup.writing import Backup
 from pynori.errors import Corrupt, InvalidArgument, PynoriError
@@ -34,6 +35,8 @@ class Delivery:
         source, configuration, clock = self._source, self._configuration, self._clock
         check_key(configuration, source.key is not None)
         began_at, began_ms = clock.now(), clock.monotonic_ms()
+        if self._mark and configuration.restored_at:
+            yield_to_original(destination, source.name, self._mark, configuration.restored_at, began_at)
         previous, size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
         is_snapshot = configuration.backup_type == "Snapshot"
         self.backup = backup = Backup(
@@ -64,7 +67,7 @@ class Delivery:
             sizes, last_path = _sizes(destination, last.folder), f"{last.folder}/{last.name}"
             is_whole = sum(size for path, size in sizes.items() if path <= last_path) == last.chain_size_bytes
             if is_whole:
-                with contextlib.suppress(Corrupt):
+                with contextlib.suppress(Corrupt, Archived):
                     return read_summary(destination, max(sizes)), sum(sizes.values())
         return None, 0
 
@@ -74,7 +77,7 @@ class Delivery:
         if not (self._mark and backup.is_full):
             yield
             return
-        path = f"{backup.folder}/{self._mark}{BEHIND if may_be_behind else ''}"
+        path = f"{backup.folder}/{self._mark}{names.BEHIND if may_be_behind else ''}"
         with destination.write(path):
             pass
         try:

@@ -20,7 +20,7 @@ from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling.jobs import Job
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.services.backups.delivery import Delivery
-from pynori.server.services.backups.source import source_of
+from pynori.server.services.backups.source import doubt_about, source_of
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan
 from pynori.server.tasks.backups.status import DestinationStatus, Made, Progress, Statuses
@@ -124,8 +124,7 @@ class Run:
     @property
     def _may_be_behind(self) -> bool:
         """Such a node's backups may lack changes, and must not push better ones out."""
-        state = self._node.state
-        return state.driver.is_cut_off or state.node_tag not in self._opened.record["Topology"]["Members"]
+        return bool(doubt_about(self._opened, self._node.state))
 
     async def _delete_expired(self, kind: str, destination: Destination, full: Made) -> None:
         # Somebody who needs an old chain may have changed the task since the run began.

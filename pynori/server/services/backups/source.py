@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import socket
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
-from pynori.backup.source import Moment, Source
+from pynori.backup.chains import WITHOUT_MAJORITY
+from pynori.backup.source import Moment, Origin, Source
 from pynori.cluster.model.compare_exchange import VALUES
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.backed_up_records import backed_up
@@ -18,6 +20,15 @@ from pynori.server.databases.open_database import OpenDatabase
 def source_of(opened: OpenDatabase, state: ClusterState, clock: Clock | None = None) -> Source:
     """Called on the event loop."""
     return _ServedSource(opened, state, clock or SystemClock())
+
+
+def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
+    """Why a backup made here and now may not be the database's latest state; "": there is no reason."""
+    if state.driver.is_cut_off:
+        return WITHOUT_MAJORITY
+    if state.node_tag not in opened.record["Topology"]["Members"]:
+        return "its node was still catching up with the other members"
+    return ""
 
 
 class _ServedSource(Source):
@@ -42,10 +53,13 @@ class _ServedSource(Source):
             # A cluster-wide transaction is in the backup with its values and its documents, or with neither.
             agreed = stack.enter_context(closing(state.store.dump()))
             await apply_until(agreed.index)
+            urls = state.node_urls(state.url)
+            tags = dict.fromkeys((state.node_tag, *opened.record["Topology"]["Members"]))
+            origin = Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))))
             return Moment(
                 stack.enter_context(closing(self.snapshot())), self._clock.now(), backed_up(opened.record),
                 state.identities.last(self.name), agreed.scan(VALUES, f"{opened.group_id}/"), agreed.index,
-                state.transactions.command_count(self.name),
+                state.transactions.command_count(self.name), origin, doubt_about(opened, state),
             )  # fmt: skip
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:

@@ -5,7 +5,6 @@ The settings that say where backups may be stored are checked when a task is def
 
 from __future__ import annotations
 
-import contextlib
 import os
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
@@ -15,8 +14,9 @@ from typing import Any, Final
 
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.backup.retention import Retention
-from pynori.backup.schedule import LONG_AGO, Schedule
+from pynori.backup.schedule import LONG_AGO, Schedule, names_both_days
 from pynori.cluster.model.records import is_encrypted
+from pynori.cluster.state.backed_up_records import TASK_RESTORED_AT
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
 from pynori.runtime.durations import timespan_text
@@ -26,6 +26,8 @@ from pynori.server.base.bodies import NUMBER, SWITCH, TEXT, duration_ms, not_sup
 
 LOCAL, S3 = "Local", "S3"
 SCRIPT: Final = "GetBackupConfigurationScript"
+DAYS: Final = "CronDayMatching"  # "Both" or "Either"; a stored task without it is of version 0.1.0, and means "Either"
+_FREQUENCIES: Final = ("FullBackupFrequency", "IncrementalBackupFrequency")
 AGE, COUNT = "MinimumBackupAgeToKeep", "MinimumBackupCountToKeep"
 # By kind of destination, the fields that the Python client insists on when it reads the settings.
 _DESTINATIONS: Final = {
@@ -50,6 +52,7 @@ class Configuration:
     key: Key | None
     has_indexes: bool  # a full backup holds their files
     notes: tuple[str, ...]  # a sentence for each setting that has no effect
+    restored_at: datetime | None = None  # when a restore brought the task from another database
 
     def place(self, kind: str) -> str:
         """A text that changes when a destination moves."""
@@ -89,13 +92,14 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
     snapshot = given["SnapshotSettings"] or {}
     has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
     mode = encryption.get("EncryptionMode", "")
-    return Configuration(given["BackupType"], destinations, mode, key, has_indexes, tuple(_notes(given, snapshot)))
+    notes = tuple(_notes(given, snapshot))
+    return Configuration(
+        given["BackupType"], destinations, mode, key, has_indexes, notes, _time(given, TASK_RESTORED_AT)
+    )
 
 
 def plan_of(task: Mapping[str, Any]) -> Plan:
-    created_at = LONG_AGO
-    with contextlib.suppress(ValueError):
-        created_at = max(LONG_AGO, datetime.fromisoformat(str(task.get("CreatedAt"))).replace(tzinfo=UTC))
+    created_at = max(LONG_AGO, _time(task, "CreatedAt") or LONG_AGO)
     return Plan(
         task["TaskId"], str(task["Name"]), bool(task.get("PinToMentorNode")), configuration_of(task), _schedule(task),
         _retention(_object(task, "RetentionPolicy")), created_at,
@@ -118,6 +122,19 @@ def checked(given: dict[str, Any]) -> dict[str, Any]:
     return task | {"Name": name, "RetentionPolicy": policy or None, "PinToMentorNode": is_pinned}
 
 
+def with_day_matching(task: Mapping[str, Any], earlier: Mapping[str, Any] | None) -> dict[str, Any]:
+    """A task that is being defined reads cron as RavenDB does, unless it keeps the schedule of the one it replaces."""
+    if task.get(DAYS) or not any(names_both_days(str(task.get(name) or "")) for name in _FREQUENCIES):
+        return dict(task)
+    is_repeated = earlier is not None and all(
+        (earlier.get(name) or "") == (task.get(name) or "") for name in _FREQUENCIES
+    )
+    task = {**task, DAYS: (earlier.get(DAYS) or "Either") if earlier and is_repeated else "Both"}
+    if not task.get("Disabled"):
+        _schedule(task)  # the two days may never meet
+    return task
+
+
 def destination_kinds(given: Mapping[str, Any]) -> list[str]:
     """Of the destinations that are switched on."""
     found = ((kind, given.get(f"{kind}Settings")) for kind in _DESTINATIONS)
@@ -128,7 +145,7 @@ def shape(record: Mapping[str, Any], task: Mapping[str, Any]) -> dict[str, Any]:
     """What clients read of a definition beside the fields that all types of tasks have."""
     encryption, kinds = task.get("BackupEncryptionSettings"), destination_kinds(task)
     mode = encryption.get("EncryptionMode") if isinstance(encryption, Mapping) else None
-    told = ("RetentionPolicy", "FullBackupFrequency", "IncrementalBackupFrequency", "TimeZone")
+    told = ("RetentionPolicy", *_FREQUENCIES, "TimeZone")
     return {
         **{name: task.get(name) for name in told},
         "BackupType": task.get("BackupType") or "Backup",
@@ -169,9 +186,10 @@ def _encryption(given: Mapping[str, Any]) -> dict[str, Any] | None:
 
 
 def _schedule(task: Mapping[str, Any]) -> Schedule:
-    fields = ("FullBackupFrequency", "IncrementalBackupFrequency", "TimeZone")
+    fields = (*_FREQUENCIES, "TimeZone")
     task = typed(task, **dict.fromkeys(fields, TEXT))
-    return Schedule(*((task.get(name) or "").strip() for name in fields))
+    full, incremental, zone = ((task.get(name) or "").strip() for name in fields)
+    return Schedule(full, incremental, zone, _word(task, DAYS, ("Both", "Either")) != "Both")
 
 
 def _retention(policy: Mapping[str, Any]) -> Retention:
@@ -180,6 +198,13 @@ def _retention(policy: Mapping[str, Any]) -> Retention:
         raise InvalidArgument(f"'{COUNT}' must not be negative, got {count}")
     age = timedelta(milliseconds=duration_ms(AGE, policy.get(AGE)))
     return Retention() if policy.get("Disabled") else Retention(age, count)
+
+
+def _time(given: Mapping[str, Any], name: str) -> datetime | None:
+    try:
+        return datetime.fromisoformat(str(given.get(name))).replace(tzinfo=UTC)
+    except ValueError:
+        return None
 
 
 def _object(given: Mapping[str, Any], name: str) -> dict[str, Any]:

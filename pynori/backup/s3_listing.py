@@ -1,0 +1,91 @@
+"""Lists a folder of a bucket that obstore cannot list.
+
+S3 allows any key, but obstore fails a whole page on one with an empty, `.` or `..` segment or a control character.
+Such a key is never a backup, so this listing skips it. It has to sign its own requests (AWS Signature Version 4).
+"""
+
+from __future__ import annotations
+
+import hashlib
+import hmac
+import ssl
+from collections.abc import Iterator
+from dataclasses import dataclass, field
+from urllib.error import HTTPError
+from urllib.parse import quote, unquote_plus, urlencode, urlsplit
+from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
+from xml.etree import ElementTree
+
+from pynori import limits
+from pynori.backup.destinations_base import Entry
+from pynori.runtime.clock import SystemClock
+from pynori.runtime.scheduling import threads
+
+
+@dataclass(frozen=True, slots=True)
+class Listing:
+    """url: of the bucket. authorities: PEM of those that are trusted beside the system's."""
+
+    url: str
+    region: str
+    access_key: str = field(repr=False)
+    secret_key: str = field(repr=False)
+    token: str = field(repr=False)
+    authorities: bytes | None
+
+    def entries(self, prefix: str) -> Iterator[Entry]:
+        """prefix: "" or a folder with its `/`. Raises: OSError, with a text like obstore's."""
+        query = {"list-type": "2", "delimiter": "/", "encoding-type": "url", "prefix": prefix}
+        while True:
+            page = ElementTree.fromstring(self._get_patiently(query))
+            decode = unquote_plus if page.findtext("{*}EncodingType") == "url" else str
+            for each in page.iterfind("{*}CommonPrefixes/{*}Prefix"):
+                yield Entry(decode(each.text or "").removeprefix(prefix)[:-1], True)
+            for each in page.iterfind("{*}Contents"):
+                name = decode(each.findtext("{*}Key", "")).removeprefix(prefix)
+                yield Entry(name, False, int(each.findtext("{*}Size", "0")))
+            if not (token := page.findtext("{*}NextContinuationToken")):
+                return
+            query["continuation-token"] = token
+
+    def _get_patiently(self, query: dict[str, str]) -> bytes:
+        tls = ssl.create_default_context()
+        if self.authorities:
+            tls.load_verify_locations(cadata=self.authorities.decode("ascii", "ignore"))
+        opener, waited_ms = build_opener(HTTPSHandler(context=tls), _NoRedirects), 0
+        while True:
+            try:
+                with opener.open(self._signed(query), timeout=limits.BUCKET_TIMEOUT_MS / 1_000) as response:
+                    return bytes(response.read(limits.BUCKET_READ_SIZE_BYTES))
+            except HTTPError as error:
+                if error.code < 500 or waited_ms >= limits.BUCKET_RETRY_MS_MAX:
+                    body = error.read(limits.BUCKET_READ_SIZE_BYTES).decode(errors="replace")
+                    raise OSError(f"status code: {error.code} {error.reason}: {body}") from None
+            pause_ms = min(100 + waited_ms, 15_000)  # as obstore's
+            threads.sleep(pause_ms)
+            waited_ms += pause_ms
+
+    def _signed(self, query: dict[str, str]) -> Request:
+        url, time = urlsplit(self.url), f"{SystemClock().now():%Y%m%dT%H%M%SZ}"
+        query_text, no_body = urlencode(sorted(query.items()), quote_via=quote), hashlib.sha256().hexdigest()
+        headers = {"host": url.netloc, "x-amz-content-sha256": no_body, "x-amz-date": time}
+        if self.token:
+            headers["x-amz-security-token"] = self.token
+        lines, signed = "".join(f"{name}:{value}\n" for name, value in headers.items()), ";".join(headers)
+        canonical = "\n".join(("GET", url.path or "/", query_text, lines, signed, no_body))
+        scope = f"{time[:8]}/{self.region}/s3/aws4_request"
+        text = "\n".join(("AWS4-HMAC-SHA256", time, scope, hashlib.sha256(canonical.encode()).hexdigest()))
+        signature = f"AWS4{self.secret_key}".encode()
+        for part in (*scope.split("/"), text):
+            signature = hmac.digest(signature, part.encode(), "sha256")
+        credential = f"Credential={self.access_key}/{scope}, SignedHeaders={signed}, Signature={signature.hex()}"
+        return Request(
+            f"{self.url}?{query_text}", headers=headers | {"authorization": f"AWS4-HMAC-SHA256 {credential}"}
+        )
+
+
+class _NoRedirects(HTTPRedirectHandler):
+    """The credentials go to the endpoint and nowhere else."""
+
+    def redirect_request(self, *_: object, **__: object) -> None:
+        return None

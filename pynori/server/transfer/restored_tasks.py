@@ -1,0 +1,158 @@
+"""Decides which ongoing tasks of a restored database start, and which stay paused.
+
+A backup contains the tasks of its database, the original. If a trial copy ran them, it would write into the original's
+replicas and backup folders. So a task starts only on evidence that nobody else feeds its destination: the original is
+gone, or the destination does not hear from it. When neither can be established, the task stays paused.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+from collections.abc import Mapping, Sequence
+from typing import Any, Final
+
+import msgspec
+
+from pynori.backup import names
+from pynori.backup.source import Origin
+from pynori.cluster.commands.backups import ORIGIN, backup_tasks
+from pynori.cluster.model.records import Record, all_tasks
+from pynori.errors import DatabaseDoesNotExist, PynoriError
+from pynori.replication.inquiry import inquire
+from pynori.runtime.net.address import Address, without_users
+from pynori.server.server import Server
+from pynori.server.tasks import external_replication
+from pynori.server.tasks.backups.definition import LOCAL, configuration_of, destination_kinds
+
+BACKUP, REPLICATION = "Backup", "Replication"
+_LOCAL_HOSTS: Final = ("localhost", "127.", "::", "0.0.0.0")
+_NO_RESPONSE: Final = (PynoriError, OSError, ValueError, TypeError, KeyError)  # or none that makes sense
+
+
+class RestoredTask(msgspec.Struct, rename="pascal"):
+    """A task of the restored database, as the result of a restore lists it."""
+
+    task_id: int
+    name: str
+    type: str
+    destination: str
+    paused: str | None  # why it does not start
+
+    def __str__(self) -> str:
+        outcome = f"stays paused: {self.paused}" if self.paused else "starts"
+        return f"{self.type} task '{self.name}' to {self.destination} {outcome}"
+
+
+def tasks_in(record: Record) -> list[tuple[RestoredTask, Mapping[str, Any]]]:
+    """The database's own tasks, each with its definition."""
+    found = [(BACKUP, _backup_addresses(task), task) for task in backup_tasks(record) if not task.get(ORIGIN)]
+    for task in record.get(external_replication.LIST_NAME) or ():
+        target = external_replication.destination_of(record, task)
+        found.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", task))
+    return [
+        (RestoredTask(task["TaskId"], task["Name"], kind, to, "it is disabled" if task.get("Disabled") else None), task)
+        for kind, to, task in found
+    ]
+
+
+def _backup_addresses(task: Mapping[str, Any]) -> str:
+    addresses = []
+    for kind in destination_kinds(task):
+        given = task[f"{kind}Settings"]
+        bucket = f"s3://{given.get('BucketName')}/{given.get('RemoteFolderName') or ''}"
+        addresses.append({LOCAL: str(given.get("FolderPath")), "S3": bucket}.get(kind, kind))
+    return " and ".join(addresses) or "no destination"
+
+
+class Original:
+    """The database that a backup was made of. copy: the name of the database that is being restored."""
+
+    def __init__(self, server: Server, name: str, origin: Origin, copy: str) -> None:
+        self._server = server
+        self._name = name
+        self._origin = origin
+        self._copy = copy
+        self._tls = server.state.tls
+
+    async def decide(self, record: Record) -> list[RestoredTask]:
+        """The tasks of the restored record, with a reason for each one that must not start."""
+        tasks = tasks_in(record)
+        waiting = [(each, definition) for each, definition in tasks if not each.paused]
+        own_urls = list(self._server.state.node_urls(self._server.url).values())
+        running = await asyncio.to_thread(self._task_types, own_urls) if waiting else None
+        for each, definition in waiting:
+            if twin := self._database_here_with(definition):
+                each.paused = f"database '{twin}' of this cluster has the same task"
+            elif running is not None and each.type in running:
+                each.paused = f"the original database '{self._name}' is still running at {running[each.type]}"
+            elif each.type == REPLICATION:
+                each.paused = await asyncio.to_thread(self._why_not_replicate, record, definition, running is None)
+            elif running is None:
+                each.paused = await asyncio.to_thread(self._why_not_back_up, definition)
+        return [each for each, _ in tasks]
+
+    def _database_here_with(self, task: Mapping[str, Any]) -> str | None:
+        """The original in this cluster, or another copy of it that runs the task."""
+        state = self._server.state
+        for key in state.tables["records"].keys() - {self._copy.lower()}:
+            record, is_original = state.records.shared(key), key == self._name.lower()
+            for other in all_tasks(record):
+                is_twin = (other["TaskId"], other.get("Name")) == (task["TaskId"], task["Name"])
+                if (
+                    (is_twin or _same_destination(other, task))
+                    if is_original
+                    else is_twin and not other.get("Disabled")
+                ):
+                    return str(record["DatabaseName"])
+        return None
+
+    def _task_types(self, own_urls: Sequence[str]) -> dict[str, str] | None:
+        """The types of tasks that the original has in another cluster, with its URL. None: that is unknown."""
+        is_known = bool(self._origin.urls)
+        for url in self._origin.urls:
+            try:
+                if Address.parse(url).host.startswith(_LOCAL_HOSTS) and self._origin.host != socket.gethostname():
+                    return None  # this URL means something else on this machine
+                if url in own_urls:
+                    return {}
+                tasks = inquire(url, self._name, "/tasks", self._tls)["OngoingTasks"]
+                return {str(each["TaskType"]): url for each in tasks}
+            except DatabaseDoesNotExist:
+                return {}
+            except _NO_RESPONSE as error:
+                is_known &= isinstance(error, ConnectionRefusedError)  # silence may come from a firewall
+        return {} if is_known else None
+
+    def _why_not_replicate(self, record: Record, task: Mapping[str, Any], may_be_running: bool) -> str | None:
+        target = external_replication.destination_of(record, task)
+        for url in target.urls:
+            try:
+                nodes = [each["Url"] for each in inquire(url, target.database, "", self._tls)["Nodes"]]
+                links = (inquire(node, target.database, "/replication/active-connections", self._tls) for node in nodes)
+                for link in (link for each in links for link in each["IncomingConnections"]):
+                    is_internal = link["SourceUrl"] in nodes and link["SourceDatabaseName"] == target.database
+                    if link["SourceDatabaseName"] == self._name and not is_internal:
+                        return f"the destination still receives changes from '{self._name}' at {link['SourceUrl']}"
+                return None
+            except _NO_RESPONSE:
+                continue
+        return "neither the original database nor the destination can be reached" if may_be_running else None
+
+    def _why_not_back_up(self, task: Mapping[str, Any]) -> str | None:
+        """For an original that may be running. It shares any bucket, but only the folders that it has written to."""
+        try:
+            configuration = configuration_of(task)
+            if list(configuration.destinations) == [LOCAL]:
+                folder = self._server.backups.places.destination(configuration, LOCAL)
+                if not any(names.is_chain_of(each.name, self._name) for each in folder.list()):
+                    return None
+        except PynoriError:
+            return None  # it cannot write either, and /health says why
+        return "the original database cannot be reached, and may still back up to this destination"
+
+
+def _same_destination(one: Mapping[str, Any], other: Mapping[str, Any]) -> bool:
+    if string := other.get("ConnectionStringName"):
+        return bool(one.get("ConnectionStringName") == string)
+    return _backup_addresses(one) == _backup_addresses(other)
