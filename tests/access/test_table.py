@@ -23,7 +23,10 @@ OPERATOR = ADMIN | {"operator"}
 EVERYTHING = OPERATOR | {"cluster admin"}
 # The routes whose permission does not follow from their path and method. ~ is the path of a database.
 UNUSUAL = {
-    "none": "GET /, GET /build/version, GET /health/quick, GET /livez, GET /readyz, GET /studio, GET /studio/{file}",
+    "none": (
+        "GET /, GET /build/version, GET /health/quick, GET /livez, GET /readyz, GET /setup/alive, GET /studio, "
+        "GET /studio/{file}"
+    ),
     "read": (
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "

@@ -315,7 +315,11 @@ def test_an_update_of_the_record_changes_only_settings(run, open_api) -> None:
             target = "/admin/databases?name=db"
             record = await api.json("GET", target)
             changed, etag = {**record, "Settings": {"a": "b"}}, f'"{record["Etag"]}"'
-            for name, value in (("Indexes", {"New": {}}), ("Topology", {"Members": ["B"]}), ("Disabled", True)):
+            for name, value in (
+                ("Indexes", {"New": {}}),
+                ("Topology", {"Members": ["B"]}),
+                ("LockMode", "PreventDeletesError"),
+            ):
                 assert name in (await api.json("PUT", target, {**changed, name: value}, 400, etag=etag))["Message"]
             await api.json("PUT", target, changed, 201, etag=etag)
             assert (await api.json("GET", target))["Settings"] == {"a": "b"}

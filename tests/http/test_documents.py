@@ -233,7 +233,6 @@ def test_a_document_that_must_be_new(run, open_api) -> None:
             await api.json("PUT", target, user("ada"), 201, if_none_match="*")
             refused = await api.json("PUT", target, user("eve"), 412, if_none_match="*")
             assert refused["Type"].endswith(".ConcurrencyException")
-            assert (await api.call("PUT", target, user("eve"), if_none_match='"A:1-x"')).status == 400
             assert (await api.json("GET", target))["Results"][0]["Name"] == "ada"
 
     run(main())

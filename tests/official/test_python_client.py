@@ -179,7 +179,7 @@ def test_numbers_and_text_come_back_as_sent(store: DocumentStore) -> None:
     ("body", "reason"),
     [
         (b'{"a":', "end"),
-        (b'{"a":NaN}', "letter"),
+        (b'{"a":Nothing}', "letter"),
         (b'{"a":"\xff"}', "UTF-8"),
         (b"[1]", "object"),
         (b'{"a":' + b"[" * 200 + b"]" * 200 + b"}", "nested deeper"),

@@ -31,6 +31,10 @@ class JsonCodec:
 def has_fragile_number(text: Buffer) -> bool: ...
 def count_values(text: bytes, opaque: tuple[bytes, ...] = ()) -> int: ...
 
+# ---- lenient
+
+def strict_json(text: bytes) -> bytes | None: ...
+
 # ---- framing
 
 @final

@@ -29,6 +29,11 @@ class SentOperation(msgspec.Struct, rename="pascal"):
     counter_name: str | None = None
     delta: int | None = None  # None: 1
 
+    @property
+    def reads_nothing(self) -> bool:
+        """Whether it asks for a counter without a name, which is missing like any other."""
+        return self.type == "Get" and not self.counter_name
+
 
 class DocumentOperations(msgspec.Struct, rename="pascal"):
     """The operations on the counters of one document."""
@@ -41,6 +46,7 @@ class DocumentOperations(msgspec.Struct, rename="pascal"):
         operations = [
             (ACTIONS[each.type], each.counter_name or "", 1 if each.delta is None else each.delta)
             for each in self.operations
+            if not each.reads_nothing
         ]
         return counter_command(self.document_id, operations)
 
@@ -56,7 +62,7 @@ class DocumentOperations(msgspec.Struct, rename="pascal"):
                 while counter := next(counters):
                     yield counter.detail(self.document_id, "", with_shares)
             elif each.type in ("Increment", "Get"):
-                found = next(counters)
+                found = None if each.reads_nothing else next(counters)
                 yield None if found is None else found.detail(self.document_id, each.counter_name or "", with_shares)
 
 

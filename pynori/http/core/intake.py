@@ -13,7 +13,7 @@ from dataclasses import replace
 from functools import partial
 from itertools import chain
 
-from pynori.errors import PynoriError
+from pynori.errors import InvalidArgument, PynoriError
 from pynori.http.core.body import BufferedBody
 from pynori.http.core.body_values import counted, values_of
 from pynori.http.core.request import Body, Request, Route, answering
@@ -88,4 +88,10 @@ async def read_values(request: Request, claim: Claim | None = None) -> None:
         count = await asyncio.to_thread(counted, body)
         if claim is not None:
             await claim.hold(2 * len(body) + count * BODY_VALUE_SIZE_BYTES, is_held=False)
-        request.values = await asyncio.to_thread(values_of, body)
+        try:
+            request.values = await asyncio.to_thread(values_of, body)
+        except InvalidArgument:
+            if not await request.make_strict():
+                raise
+            await asyncio.to_thread(counted, request.body)  # a double quote in a string has hidden values
+            request.values = await asyncio.to_thread(values_of, request.body)

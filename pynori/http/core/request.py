@@ -3,7 +3,8 @@
 `Route.call` is the only way to a handler: it asks whether the caller holds the route's permission. A connection calls
 it for each request, a multi-get for each request inside it. A refusal may come from a state that is behind the
 cluster's: then the handler is called again once this node has caught up, so that a client may go from node to node.
-A request for a database that is unloaded waits until it is loaded.
+A request for a database that is unloaded waits until it is loaded. A body that is refused, and holds the NaN
+or the single quotes that RavenDB takes, is made strict JSON and given to the handler again.
 
 Query strings arrive in strange forms from the official clients (a leading `&`, a second `?`, keys without a value, keys
 repeated, keys in any case, keys with a stray blank): `parse_query` takes them all and never fails on form, only on
@@ -16,6 +17,7 @@ which no page can forge. Other clients send neither, or name the server itself.
 from __future__ import annotations
 
 import asyncio
+import re
 from collections.abc import Callable, Collection, Coroutine
 from dataclasses import dataclass, replace
 from enum import Enum
@@ -28,6 +30,7 @@ from urllib.parse import unquote_to_bytes
 
 import msgspec
 from pynori_core.base import let_go
+from pynori_core.encoding import strict_json
 from pynori_core.http import now_us
 
 from pynori.errors import (
@@ -47,8 +50,9 @@ from pynori.http.core.body import BodyStream
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.core.response import Answer, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
-from pynori.limits import REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
+from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, REQUEST_BODY_SIZE_BYTES_MAX, UNREAD_BODY_SIZE_BYTES_MAX
 from pynori.runtime.net.address import at_host
+from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.memory_budget import Budget, Claim
 from pynori.server.base.operations import Operation, Operations
 from pynori.server.databases.open_database import OpenDatabase
@@ -76,6 +80,9 @@ Query = dict[str, list[str]]
 Handler = Callable[["Request"], Reply]
 
 REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
+ANY_ETAG = "*"
+ETAG_LIST = re.compile(r'(?:W/)?"[^"]*"(?:[ \t]*,[ \t,]*(?:W/)?"[^"]*")+')
+JSON_START = re.compile(rb"[ \t\r\n]*[{\[]")
 TRUE_WORDS = frozenset(("true", "1", "yes"))
 FALSE_WORDS = frozenset(("false", "0", "no", ""))
 # Raised before a request changes anything, by what this node knows of the cluster's state.
@@ -169,9 +176,9 @@ class Route:
         except DatabaseNotLoaded as error:  # one that the request names elsewhere than in its path
             return self._call_loaded(request, error.name)
         except PynoriError as error:
-            if not self._may_be_behind(error):
+            if not (self._may_be_behind(error) or self._may_be_lenient(request, error)):
                 raise
-            return self._call_again(request, error)
+            return self._after_refusal(request, error)
         if isinstance(reply, Response):
             is_missing = reply.status == 404 and self._is_about_state
             return self._call_again(request, reply) if is_missing else reply
@@ -192,9 +199,21 @@ class Route:
         try:
             return await reply
         except PynoriError as error:
-            if not self._may_be_behind(error):
-                raise
             refusal = error
+        return await self._after_refusal(request, refusal)
+
+    def _may_be_lenient(self, request: Request, error: PynoriError) -> bool:
+        """Whether this may be the refusal of JSON that is not strict. No handler writes before it has parsed."""
+        return self.body is Body.WHOLE and isinstance(error, BadRequest) and JSON_START.match(request.body) is not None
+
+    async def _after_refusal(self, request: Request, refusal: PynoriError) -> Answer:
+        if self._may_be_lenient(request, refusal) and await request.make_strict():
+            try:
+                return await settle(self.handler(request))
+            except PynoriError as error:
+                refusal = error
+        if not self._may_be_behind(refusal):
+            raise refusal
         return await self._call_again(request, refusal)
 
     async def _call_loaded(self, request: Request, database_name: str) -> Answer:
@@ -459,6 +478,23 @@ class Request:
         if value is None:
             return None
         return value.decode("latin-1").strip().removeprefix("W/").strip('"')
+
+    def etags(self, name: bytes) -> list[str]:
+        """The etags in a field that may hold a list. A change vector has commas, so only quotes make a list."""
+        text = self.fields.get(name, b"").decode("latin-1").strip(" \t,")
+        if ETAG_LIST.fullmatch(text):
+            return text.split('"')[1::2]
+        return [] if (etag := self.etag(name)) is None else [etag]
+
+    def has_cached(self, etag: str) -> bool:
+        """Whether `If-None-Match` asks for a 304 in place of a response with this etag."""
+        return b"if-none-match" in self.fields and not {etag, ANY_ETAG}.isdisjoint(self.etags(b"if-none-match"))
+
+    async def make_strict(self) -> bool:
+        """Rewrite NaN, infinity and single quotes in the body as strict JSON. False: it has none."""
+        strict = await gil.run(len(self.body) > LOOP_BODY_SIZE_BYTES_MAX, partial(strict_json, self.body))
+        self.body = strict or self.body
+        return strict is not None
 
     def json(self) -> Any:
         """The body as JSON values. Raises InvalidArgument, LimitExceeded."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pynori.errors import RouteNotFound
+from pynori.http.core.missing_features import no_route
 from pynori.http.core.request import Route, decode_percent, one_spelling
 from pynori.limits import ROUTER_PATHS_MAX
 
@@ -62,7 +62,7 @@ class Router:
         routes, database_name = found
         route = routes.get(method) or (routes.get("GET") if method == "HEAD" else None)
         if route is None:
-            raise RouteNotFound(f"There is no handler for path: {method} {path}")
+            raise no_route(method, path)
         return route, database_name
 
     def _walk(self, method: str, path: str) -> tuple[dict[str, Route], str]:
@@ -79,7 +79,7 @@ class Router:
             if here is None:
                 break
         if here is None or not here.routes:
-            raise RouteNotFound(f"There is no handler for path: {method} {path}")
+            raise no_route(method, path)
         return here.routes, database_name
 
 

@@ -21,6 +21,7 @@ from pynori.documents.attachments import (
 from pynori.documents.contents import Content, Contents
 from pynori.documents.uploads import Uploads, check_size
 from pynori.errors import Corrupt, InvalidArgument, LimitExceeded
+from pynori.http.core.conditions import expected_version, needs_version
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
     Answer,
@@ -76,7 +77,7 @@ async def put(request: Request) -> Response:
     with closing(Uploads(database.contents)) as uploads:
         while piece := await request.stream.read():
             await uploads.write(piece)
-        command = put_attachment(id, name, content_type, await uploads.finish(), request.etag(b"if-match"))
+        command = put_attachment(id, name, content_type, await uploads.finish(), expected(request))
         await uploads.store()
         (result,) = await database.extend(command)
     return json_response(described(id, Attachment.written(result)), 201)
@@ -84,8 +85,17 @@ async def put(request: Request) -> Response:
 
 def delete(request: Request) -> Reply:
     """Delete an attachment."""
-    command = delete_attachment(request.required("id"), request.required("name"), request.etag(b"if-match"))
+    command = delete_attachment(request.required("id"), request.required("name"), expected(request))
     return Deferred(request.open_database().database.extend(command), lambda results: Response(204))
+
+
+def expected(request: Request) -> str | None:
+    """The change vector that a write expects of its attachment. Raises: PreconditionFailed."""
+    if not needs_version(request):
+        return request.etag(b"if-match")
+    with closing(request.open_database().database.snapshot()) as snapshot:
+        found = find_attachment(snapshot, request.required("id"), request.required("name"))
+    return expected_version(request, "" if found is None else found.change_vector)
 
 
 async def get(request: Request) -> Answer:
@@ -142,7 +152,7 @@ async def download(request: Request, attachment: Attachment | None) -> Answer:
     if attachment is None:
         return Response(404)
     fields = etag_field(attachment.change_vector)
-    if request.etag(b"if-none-match") == attachment.change_vector:
+    if request.has_cached(attachment.change_vector):
         return Response(304, fields=fields)
     content = attachment.content
     wanted = wanted_range(request, attachment)

@@ -107,6 +107,7 @@ async def post_parts(request: Request) -> Answer:
             body.push(piece)
             await claim_of(request).hold(body.size)
     request.body = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, body.take)
+    await request.make_strict()  # the parts cannot be read a second time
     batch = await gil.run(body.size > LOOP_BODY_SIZE_BYTES_MAX, lambda: parse(request.body))
     with closing(Uploads(database.contents)) as uploads:
         for put in (command for command in batch.commands if isinstance(command, PutAttachment)):

@@ -19,7 +19,7 @@ from typing import Any
 import msgspec
 from pynori_core.base import EngineError
 from pynori_core.bulk import add_commands
-from pynori_core.encoding import ArrayFramer, Document, blittable_bytes
+from pynori_core.encoding import ArrayFramer, Document, blittable_bytes, strict_json
 
 from pynori.documents.database import CommandResult, Database
 from pynori.documents.uploads import Uploads, check_size
@@ -350,6 +350,10 @@ def read_commands(text: bytes) -> list[BulkCommand]:
         except msgspec.ValidationError:
             check_kinds(decode_names(text))
             raise
+        except msgspec.DecodeError:
+            if (strict := strict_json(text)) is None:
+                raise
+            return read_commands(strict)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise BulkInsertProtocolViolation(f"the body is not an array of commands: {error}") from None
 

@@ -40,7 +40,7 @@ def documents(request: Request) -> Reply:
     """Return the documents of a collection, the newest first."""
     database = request.open_database().database
     etag = database.change_vector
-    if etag and request.etag(b"if-none-match") == etag:
+    if etag and request.has_cached(etag):
         return Response(304, fields=etag_field(etag))
     name, start, count = request.required("name"), request.number("start", 0), request.number("pagesize", 2**31 - 1)
     return listing(

@@ -28,13 +28,14 @@ from pynori.server.sample.shop import load_shop
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
-FIXED = [name for name in (*DEFAULTS, *NULLABLE, "Topology") if name not in ("Settings", *BOOKKEEPING)]
+FIXED = [name for name in (*DEFAULTS, *NULLABLE, "Topology") if name not in ("Settings", "Disabled", *BOOKKEEPING)]
 
 
 def update_record(stored: Record, given: Record, etag: int) -> None:
     """Apply the settings of a record that a client has read, changed and sent back to `stored`.
 
     Indexes, tasks and the topology have requests of their own, which check them, so they must come back unchanged.
+    The caller applies `Disabled`, which closes or opens the database.
     etag: of the record that was read. Raises: ConcurrencyError, InvalidArgument.
     """
     if stored["Etag"] != etag:
@@ -43,7 +44,9 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
         old, new = stored[name], given.get(name)
         is_table = DEFAULTS.get(name) == {} and isinstance(new, dict)
         if _differs(old, new) or (is_table and old.keys() != given[name].keys()):
-            raise InvalidArgument(f"an update of the record changes only 'Settings', but '{name}' differs")
+            raise InvalidArgument(
+                f"an update of the record may change only 'Settings' and 'Disabled', got another '{name}'"
+            )
     if typed(given, Settings=OBJECT).get("Settings") is not None:
         stored["Settings"] = checked_settings(given["Settings"])
 
@@ -65,7 +68,7 @@ DEFINITIONS = (
 
 
 async def create(request: Request) -> Response:
-    """Create a database from its record; with the `ETag` of an existing record, change its settings."""
+    """Create a database from its record; with the `ETag` of an existing record, change `Settings` and `Disabled`."""
     record = request.json_object()
     name = request.text("name") or record.get("DatabaseName")
     if not isinstance(name, str) or not name:
@@ -74,7 +77,11 @@ async def create(request: Request) -> Response:
     request.note(database=name)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
     if etag.isdecimal() and int(etag) and (found := records.get(name)):
+        disabled = typed(record, Disabled=SWITCH).get("Disabled")
         index = await records.update(name, lambda stored: update_record(stored, record, int(etag)))
+        if disabled is not None and disabled != bool(found["Disabled"]):
+            request.note(disabled=disabled)
+            index = await request.server.databases.set_disabled(name, disabled)
         updated = {"RaftCommandIndex": index, "Name": name, "Topology": found["Topology"], "NodesAddedTo": []}
         return json_response(updated, status=201)
     node_count = len(topology.nodes(request.server.state.topology))

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from contextlib import aclosing, closing, nullcontext
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -24,7 +25,8 @@ from pynori.errors import (
     with_our_errors,
 )
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
-from pynori.http.core.request import Request
+from pynori.http.core.conditions import IF_NONE_MATCH, expected_version, needs_version, with_version
+from pynori.http.core.request import ANY_ETAG, Request
 from pynori.http.core.response import (
     Answer,
     Deferred,
@@ -86,9 +88,8 @@ def load(request: Request, database: Database, ids: Sequence[str]) -> Reply:
         return load_large(request, database, list(ids))
     except EngineError as error:
         raise from_engine(error) from error
-    known = request.etag(b"if-none-match") if b"if-none-match" in request.fields else None
     if not loaded.found and len(ids) == 1:
-        return Response(304 if known == NOT_FOUND_ETAG else 404)
+        return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
     if includes_extensions(request):
         return load_large(request, database, list(ids))  # documents and what they carry come from one snapshot
     if "cmpxchg" in query:
@@ -97,7 +98,7 @@ def load(request: Request, database: Database, ids: Sequence[str]) -> Reply:
         # No ETag: what is included moves without the documents.
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
-    if known == loaded.etag:
+    if request.has_cached(loaded.etag):
         return Response(304, fields=etag_field(loaded.etag))
     return Response(200, loaded.body, etag_field(loaded.etag))
 
@@ -111,7 +112,7 @@ async def load_large(request: Request, database: Database, ids: list[str]) -> An
         snapshot.close()
         raise
     fields = b"" if "cmpxchg" in request.query else etag_field(etag)
-    if fields and request.etag(b"if-none-match") == etag:
+    if fields and request.has_cached(etag):
         snapshot.close()
         return Response(304, fields=fields)
     pieces = load_pieces(request, snapshot, ids, included, members)
@@ -182,7 +183,7 @@ def texts_of(value: Any, parts: Sequence[str]) -> Iterator[str]:
 def list_documents(request: Request, database: Database) -> Reply:
     """Documents by prefix or the newest ones. A large page is streamed."""
     etag = database.change_vector
-    if etag and request.etag(b"if-none-match") == etag:
+    if etag and request.has_cached(etag):
         return Response(304, fields=etag_field(etag))
     start = request.number("start", 0)
     page_size = request.number("pagesize", PAGE_SIZE_MAX)
@@ -209,10 +210,9 @@ def head(request: Request) -> Response:
     """Tell whether a document exists, and return its etag."""
     database = request.open_database().database
     found = database.head(request.required("id"))
-    known = request.etag(b"if-none-match")
     if found is None:
-        return Response(304 if known == NOT_FOUND_ETAG else 404)
-    return Response(304 if known == found.change_vector else 200, fields=etag_field(found.change_vector))
+        return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
+    return Response(304 if request.has_cached(found.change_vector) else 200, fields=etag_field(found.change_vector))
 
 
 def put(request: Request) -> Reply:
@@ -224,11 +224,19 @@ def put(request: Request) -> Reply:
     expected = request.etag(b"if-match")
     if ids[0].endswith(IDENTITY_SUFFIX):
         return put_identity(request, database, ids[0], expected)
-    if b"if-none-match" in request.fields:
-        return put_new(request, database, ids[0])
+    if needs_version(request):
+        if request.etags(IF_NONE_MATCH) == [ANY_ETAG] and expected is None:
+            return put_new(request, database, ids[0])
+        return with_version(request, put, partial(stored_version, database, ids[0]))
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return put_large(request, database, ids[0], expected)
     return Deferred(database.put(ids[0], request.body, expected), put_answer)
+
+
+def stored_version(database: Database, id: str) -> str:
+    """The change vector of a document; "": there is none."""
+    found = database.head(id)
+    return "" if found is None else found.change_vector
 
 
 async def put_large(request: Request, database: Database, id: str, expected: str | None) -> Response:
@@ -255,8 +263,6 @@ async def store(database: Database, id: str, body: bytes, expected: str | None) 
 
 async def put_new(request: Request, database: Database, id: str) -> Response:
     """Write a document where there is none: `If-None-Match: *`."""
-    if request.etag(b"if-none-match") != "*":
-        raise InvalidArgument("the header field 'If-None-Match' of a PUT may only be '*'")
     try:
         return put_answer(await store_body(request, database, id, ""))
     except ConcurrencyError as error:
@@ -282,8 +288,16 @@ def delete(request: Request) -> Reply:
     """Delete a document."""
     database = request.open_database().database
     id, expected = request.required("id"), request.etag(b"if-match")
+    if needs_version(request):
+        return delete_if(request, database, id)
     check_deletion(id, expected)
     return Deferred(database.delete(id, expected), delete_answer)
+
+
+async def delete_if(request: Request, database: Database, id: str) -> Answer:
+    if not expected_version(request, stored_version(database, id)):
+        return Response(204)  # the writer takes no deletion that expects nothing
+    return await with_version(request, delete, partial(stored_version, database, id))
 
 
 def delete_answer(result: CommandResult) -> Response:

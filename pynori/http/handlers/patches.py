@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -20,8 +21,10 @@ from pynori.documents.requests import Results
 from pynori.documents.view import is_large_document
 from pynori.errors import InvalidArgument, InvalidJson
 from pynori.http.batch.batch_command import ScriptBody
+from pynori.http.core.conditions import needs_version, with_version
 from pynori.http.core.request import Request
 from pynori.http.core.response import Deferred, Reply, Response, encode_json
+from pynori.http.handlers.documents import stored_version
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import gil
 
@@ -71,6 +74,9 @@ def json_command(request: Request) -> PatchCommand:
 
 def run_patch(request: Request, command_of: Callable[[Request], PatchCommand], is_debug: bool) -> Reply:
     database = request.open_database().database
+    if needs_version(request):
+        again = partial(run_patch, command_of=command_of, is_debug=is_debug)
+        return with_version(request, again, partial(stored_version, database, request.required("id")))
 
     async def large() -> Response:
         command = await asyncio.to_thread(command_of, request)

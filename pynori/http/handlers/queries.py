@@ -53,7 +53,7 @@ def has_no_options(request: Request) -> bool:
 
 def ready_response(request: Request, body: bytes, etag: int) -> Response:
     fields = etag_field(str(etag))
-    return Response(304, fields=fields) if request.etag(b"if-none-match") == str(etag) else Response(200, body, fields)
+    return Response(304, fields=fields) if request.has_cached(str(etag)) else Response(200, body, fields)
 
 
 async def get(request: Request) -> Answer:
@@ -108,7 +108,7 @@ async def answer(request: Request, asked: QueryRequest) -> Answer:
     if asked.debug == "explain":
         return json_response({"Results": explanation(prepared.plan)})
     fields = etag_field(str(prepared.result_etag))
-    if request.etag(b"if-none-match") == str(prepared.result_etag):
+    if request.has_cached(str(prepared.result_etag)):
         return Response(304, fields=fields)
 
     def begin() -> tuple[Execution, Iterator[bytes], bytes, bool]:

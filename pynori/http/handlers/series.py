@@ -123,5 +123,5 @@ async def answer(request: Request, pieces: Callable[[DocumentSnapshot], Iterator
     if not made.body:
         return Response(404)
     etag = f"{xxh3_64_of(made.body):016x}"
-    is_known = request.etag(b"if-none-match") == etag
+    is_known = request.has_cached(etag)
     return Response(304 if is_known else 200, b"" if is_known else made.body, etag_field(etag))

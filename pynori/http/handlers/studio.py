@@ -21,6 +21,6 @@ def get(request: Request) -> Response:
         return Response(404)
     etag, content_type, body = found
     fields = etag_field(etag) + RULES
-    if request.etag(b"if-none-match") == etag:
+    if request.has_cached(etag):
         return Response(304, fields=fields)
     return Response(200, body, fields, content_type)

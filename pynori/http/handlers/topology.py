@@ -6,8 +6,9 @@ from typing import Any
 
 import pynori
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
-from pynori.errors import BadRequest, DatabaseDoesNotExist
+from pynori.errors import BadRequest, DatabaseDoesNotExist, Forbidden, SubscriptionDoesNotExist
 from pynori.http.core.access import Permission
+from pynori.http.core.missing_features import SUBSCRIPTIONS, not_supported
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.runtime.net.address import Address
@@ -20,7 +21,16 @@ BUILD = {
     "PynoriVersion": pynori.__version__,
 }
 BUILD_BODY = encode_json(BUILD)
-LICENSE_BODY = encode_json({"Type": "None", "Version": "7.2", "Expired": False, "Attributes": {}, "LicensedTo": None})
+# Some programs do not start until `Id` and `LicensedTo` are set.
+LICENSE = {
+    "Id": "00000000-0000-0000-0000-000000000000",
+    "LicensedTo": "everyone",
+    "Status": "Apache-2.0",
+    "Type": "None",
+    "Version": "7.2",
+    "Expired": False,
+    "Attributes": {},
+}
 
 
 def build_version(request: Request) -> Response:
@@ -29,8 +39,8 @@ def build_version(request: Request) -> Response:
 
 
 def license_status(request: Request) -> Response:
-    """Answer that the server needs no licence, in the form that clients expect."""
-    return Response(200, LICENSE_BODY)
+    """Report that the server needs no licence key, in the form that clients expect."""
+    return json_response(LICENSE)
 
 
 def database(request: Request) -> Response:
@@ -46,6 +56,12 @@ def database(request: Request) -> Response:
 def cluster(request: Request) -> Response:
     """Return the nodes of the cluster and their leader."""
     return json_response(request.server.state.shapes.cluster_topology(request.base_url()))
+
+
+async def bootstrap(request: Request) -> Response:
+    """Make a new node a cluster of one, as its first database would."""
+    await request.server.state.found()
+    return Response(204)
 
 
 async def add_node(request: Request) -> Response:
@@ -102,11 +118,15 @@ def tcp_of_database(request: Request) -> Response:
 
 
 def tcp_of_task(request: Request) -> Response:
-    """Return the address of the node that is responsible for a subscription."""
+    """Return the TCP address for a task. A subscription worker is refused."""
     if request.flag("verify-database"):
         name = request.named_database("database")
         request.require(Permission.READ, database_name=name)
         request.server.databases.find(name)
+    if request.text("tag").startswith("Subscription"):
+        # A worker retries for minutes after most errors. Of those that end it, the Python client knows only a 403.
+        is_python = request.fields.get(b"user-agent", b"").startswith(b"python")
+        raise (Forbidden if is_python else SubscriptionDoesNotExist)(not_supported(SUBSCRIPTIONS))
     return json_response(tcp_address(request))
 
 

@@ -1,0 +1,51 @@
+"""Conditional writes with `If-Match: *` or with lists of etags (RFC 9110, 13.1).
+
+The writer knows one expected change vector. So the condition is checked against the stored version, and the write then
+expects that version. If another write comes between, the condition is checked again.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pynori.errors import ConcurrencyError, PreconditionFailed
+from pynori.http.core.request import ANY_ETAG, Handler, Request
+from pynori.http.core.response import Answer, settle
+from pynori.limits import UPDATE_TRIES_MAX
+
+IF_MATCH, IF_NONE_MATCH = b"if-match", b"if-none-match"
+
+
+def needs_version(request: Request) -> bool:
+    """Whether the conditions of a write say more than one expected change vector."""
+    if IF_MATCH not in request.fields:
+        return IF_NONE_MATCH in request.fields
+    expected = request.etags(IF_MATCH)
+    return len(expected) > 1 or ANY_ETAG in expected or IF_NONE_MATCH in request.fields
+
+
+def expected_version(request: Request, stored: str) -> str:
+    """`stored`, a change vector or "" for none, if it meets the conditions. Raises: PreconditionFailed."""
+    for name, must_match in ((IF_MATCH, True), (IF_NONE_MATCH, False)):
+        etags = request.etags(name)
+        if etags and (stored in etags or bool(stored and ANY_ETAG in etags)) != must_match:
+            found = f"the stored version is {stored}" if stored else "no version is stored"
+            raise PreconditionFailed(f"the condition '{name.decode().title()}' does not hold: {found}")
+    return stored
+
+
+async def with_version(request: Request, handler: Handler, stored: Callable[[], str]) -> Answer:
+    """Call a handler with the one change vector in `If-Match` that is stored and meets the conditions."""
+    fields, tries = request.fields, 0
+    plain = {name: value for name, value in fields.items() if name != IF_NONE_MATCH}
+    while True:
+        version = expected_version(request, stored())
+        request.fields = plain | {IF_MATCH: version.encode("ascii")}
+        try:
+            return await settle(handler(request))
+        except ConcurrencyError:
+            tries += 1
+            if tries >= UPDATE_TRIES_MAX or stored() == version:
+                raise
+        finally:
+            request.fields = fields
