@@ -180,7 +180,7 @@ cdef const char* code_name_of_failure(int code) noexcept nogil:
 
 cdef int check_text(pynori_error* error, const char* text, size_t size) noexcept nogil:
     if text == NULL and size:
-        return fail_with(error, E_INVALID, b"a text of more than 0 bytes is NULL")
+        return fail_with(error, E_INVALID, b"a string with a non-zero size must not be NULL")
     if utf8_valid(<const uint8_t*>text, size) != size:
         return fail_with(error, E_INVALID, b"an id, a name or a change vector is not valid UTF-8")
     return OK
@@ -223,7 +223,7 @@ cdef int open_env(const char* path, const pynori_options* given, uint32_t tag, D
     options.scratch_bytes_max = given.memory_bytes_max
     options.checkpoint_bytes = given.checkpoint_bytes
     if strlen(path) + 16 > PATH_BYTES_MAX:
-        error_set(error, E_INVALID, b"a path has at most %d bytes", PATH_BYTES_MAX - 16)
+        error_set(error, E_INVALID, b"a path must have at most %d bytes", PATH_BYTES_MAX - 16)
         return E_INVALID
     snprintf(data_file, sizeof(data_file), b"%s/data.pynori", path)
     if not options.in_memory and (given.flags & PYNORI_MUST_EXIST or access(data_file, F_OK) == 0):
@@ -231,7 +231,7 @@ cdef int open_env(const char* path, const pynori_options* given, uint32_t tag, D
         return code if code != OK else store_read_tables(database.env, tag, &database.tables, error)
     code = env_create(path, &options, &database.env, error)
     if code == OK and not identifier_random(database_id):
-        error_set(error, E_IO, b"the system gives no randomness")
+        error_set(error, E_IO, b"cannot get random bytes from the system")
         return E_IO
     return code if code != OK else store_make_tables(database.env, database_id, tag, &database.tables, error)
 
@@ -245,7 +245,7 @@ cdef int database_open(const char* path, const pynori_options* given, pynori_dat
     cdef uint32_t tag = 0
     cdef int code
     if opened == NULL or path == NULL:
-        return fail_with(error, E_INVALID, b"the path, or where the handle goes, is NULL")
+        return fail_with(error, E_INVALID, b"the path and the pointer to the handle must not be NULL")
     opened[0] = NULL
     memset(&options, 0, sizeof(options))
     if given != NULL:
@@ -254,7 +254,7 @@ cdef int database_open(const char* path, const pynori_options* given, pynori_dat
         options.node_tag = b"A"
     tag = tag_parse(options.node_tag, strlen(options.node_tag))
     if tag == 0:
-        return fail_with(error, E_INVALID, b"a node tag has 1 to 4 letters or digits")
+        return fail_with(error, E_INVALID, b"a node tag must have 1 to 4 letters or digits")
     database = <Database*>calloc(1, sizeof(Database))
     if database == NULL:
         return fail_with(error, E_NO_MEMORY, b"no memory for a database")
@@ -298,7 +298,7 @@ cdef int database_close(pynori_database* handle, pynori_error* error) noexcept n
     hints_release(&database.hints)
     free(database)
     if code != OK:
-        error_set(&detail, code, b"the environment does not close")
+        error_set(&detail, code, b"cannot close the environment")
         return fail(error, &detail)
     return OK
 
@@ -336,7 +336,7 @@ cdef int database_counters(pynori_database* handle, pynori_counters* counters, p
     cdef Snapshot snapshot
     cdef int code
     if counters == NULL or counters.size < sizeof(size_t):
-        return fail_with(error, E_INVALID, b"counters is NULL, or does not state its size")
+        return fail_with(error, E_INVALID, b"counters must not be NULL and must state its size")
     code = enter(database, error)
     if code != OK:
         return code
@@ -429,7 +429,7 @@ cdef int find(Snapshot* snapshot, const char* id, size_t id_size, pynori_documen
     if 0 < id_size <= ID_SIZE_MAX:
         code = snapshot_find(snapshot, key, identifier_key(<const uint8_t*>id, id_size, key), &item)
     if code == E_NOT_FOUND:
-        return fail_with(error, code, b"there is no document of this id")
+        return fail_with(error, code, b"there is no document with this id")
     if code != OK:
         return fail_read(error, snapshot, code)
     return document_fill(document, snapshot, &item, error)
@@ -481,7 +481,7 @@ cdef int batch_add(OpenBatch* batch, CommandParts* parts, const char* id, size_t
     if code == OK:
         code = check_text(error, expected, expected_size)
     if code == OK and (batch.user != NULL or batch.committed):
-        code = fail_with(error, E_INVALID, b"this batch was committed already")
+        code = fail_with(error, E_INVALID, b"this batch was already committed")
     if code != OK:
         return code
     error_clear(&detail)
@@ -508,7 +508,7 @@ cdef int batch_add_put(OpenBatch* batch, const char* id, size_t id_size, const c
     cdef Builder* builder
     cdef int code
     if json == NULL:
-        return fail_with(error, E_INVALID, b"the document's text is NULL")
+        return fail_with(error, E_INVALID, b"the document's JSON is NULL")
     builder = builder_borrow()
     if builder == NULL:
         return fail_with(error, E_NO_MEMORY, b"no memory for a document")
@@ -541,7 +541,7 @@ cdef int batch_run(OpenBatch* batch, pynori_error* error) noexcept nogil:
     """Hand over and wait. The batch is used up, whatever comes of it."""
     cdef int code
     if batch.committed:
-        return fail_with(error, E_INVALID, b"this batch was committed already")
+        return fail_with(error, E_INVALID, b"this batch was already committed")
     batch.committed = True
     if batch.count == 0:
         return OK
@@ -552,7 +552,7 @@ cdef int batch_run(OpenBatch* batch, pynori_error* error) noexcept nogil:
     code = merger_execute(batch.database.merger, batch.user)
     if code != OK:
         if code == E_BUSY:
-            return fail_with(error, code, b"too much waits to be written here")
+            return fail_with(error, code, b"too many writes are waiting")
         return fail_with(error, code, code_name(code))
     if batch.user.failure.code != OK:
         return fail_command(error, &batch.user.failure, batch.user.commands)
@@ -580,7 +580,7 @@ cdef int batch_read(OpenBatch* batch, size_t position, pynori_document* result, 
     result.etag = header.etag
     result.deleted = header.deleted
     if document_finish(result, &output, 0, id, header.id_size, vector, size) != OK:
-        return fail_with(error, E_NO_MEMORY, b"no memory for a result; what was written stays")
+        return fail_with(error, E_NO_MEMORY, b"no memory for a result; the batch was committed")
     return OK
 
 
@@ -732,7 +732,7 @@ cdef int scan_start(OpenScan* scan, const pynori_scan_options* options, pynori_e
     else:
         return fail_with(error, E_INVALID, b"there is no such kind of scan")
     if code == E_TOO_LARGE:
-        return fail_with(error, code, b"a prefix and a start have at most 512 bytes (ID_SIZE_BYTES_MAX)")
+        return fail_with(error, code, b"a prefix and a start must have at most 512 bytes (ID_SIZE_BYTES_MAX)")
     return OK if code == OK else fail_read(error, &scan.view, code)
 
 

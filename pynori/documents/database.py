@@ -23,6 +23,7 @@ from weakref import WeakSet
 from pynori_core.base import EngineError, WriteStart
 from pynori_core.documents import (
     EMPTY_FRAME,
+    LATEST_FRAME_VERSION,
     Applied,
     Batch,
     CommandResult,
@@ -570,15 +571,16 @@ class Database:
     @with_our_errors
     def outgoing(
         self, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", *, plain: bool = False,
-        until: tuple[int, int] = (0, 0),
+        until: tuple[int, int] = (0, 0), frame_version: int = LATEST_FRAME_VERSION,
     ) -> Outgoing:  # fmt: skip
         """Items behind the etag `since` for an instance whose change vector is `skip`, from one snapshot. Blocks.
 
         Gives whole transactions, at least one, up to the bounds. It skips what the instance already has, and what the
         instance makes itself: from the cluster-wide transaction `own` on. plain: it knows no extensions.
         until: a time in ticks and an etag. A transaction that lies behind both waits, and so do all later ones.
+        frame_version: the latest version of frames that the instance reads.
         """
-        return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until)
+        return outgoing(self._store, since, skip, items_max, bytes_max, own, plain, *until, frame_version)
 
     def replicated_position(self, source: str) -> int:
         """The etag up to which the instance `source` has been replicated to here; 0: nothing yet."""

@@ -2,7 +2,8 @@
 
 Every instance that has the same versions must resolve them alike, whatever the order in which they came. So versions
 are sorted first, and no rule reads a clock. The outcome has the merged vector and the latest time, which the engine
-sets.
+sets. A version that has changed only extensions counts as the one that wrote its content: the rules read that one's
+change vector and time.
 
 The rules apply in this order: the script of the collection, the authoritative node, the latest version. The engine has
 merged equal versions, and deletions on all sides, before.
@@ -14,6 +15,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol, TypeVar
 
+import msgspec
 from pynori_core.documents import parse_vector
 
 from pynori.text.filters import lower
@@ -26,6 +28,10 @@ class Version(Protocol):
     def change_vector(self) -> str: ...
     @property
     def last_modified(self) -> str: ...
+    @property
+    def content_vector(self) -> str: ...
+    @property
+    def content_modified(self) -> str: ...
     @property
     def collection(self) -> str: ...
     @property
@@ -60,8 +66,8 @@ class ConflictRules:
 
 def ordered(versions: Sequence[V]) -> list[V]:
     """The versions in an order that is the same on every node: by the node that made each, then by vector."""
-    parsed = {version.change_vector: parse_vector(version.change_vector) for version in versions}
-    return sorted(versions, key=lambda version: (_maker(version.change_vector, parsed), version.change_vector))
+    parsed = {version.content_vector: parse_vector(version.content_vector) for version in versions}
+    return sorted(versions, key=lambda version: (_maker(version.content_vector, parsed), version.content_vector))
 
 
 def _maker(of: str, parsed: Mapping[str, Sequence[tuple[str, int, bytes]]]) -> str:
@@ -84,13 +90,24 @@ def script_of(rules: ConflictRules, versions: Sequence[Version]) -> tuple[str, s
     return None if script is None else (collection, script)
 
 
+def script_input(version: Version) -> bytes:
+    """The document of a version as a script sees it: with the change vector and the time of its content."""
+    assert version.json is not None
+    if version.content_vector == version.change_vector:
+        return version.json
+    document = msgspec.json.decode(version.json, type=dict[str, msgspec.Raw])
+    metadata = msgspec.json.decode(document["@metadata"], type=dict[str, msgspec.Raw])
+    written = {"@change-vector": version.content_vector, "@last-modified": version.content_modified}
+    return msgspec.json.encode({**document, "@metadata": {**metadata, **written}})
+
+
 def winner(rules: ConflictRules, versions: Sequence[V]) -> V | None:
     """The version that wins by the rules without scripts; None: the conflict stays."""
     if rules.authoritative_node:
-        parsed = {version.change_vector: parse_vector(version.change_vector) for version in versions}
+        parsed = {version.content_vector: parse_vector(version.content_vector) for version in versions}
         for version in versions:
-            if _maker(version.change_vector, parsed) == rules.authoritative_node:
+            if _maker(version.content_vector, parsed) == rules.authoritative_node:
                 return version
     if rules.to_latest:
-        return max(versions, key=lambda version: (version.last_modified, version.change_vector))
+        return max(versions, key=lambda version: (version.content_modified, version.content_vector))
     return None

@@ -88,7 +88,8 @@ class IncomingLink:
             return
         self._receiver = Receiver(self.position)
         if self._is_extended:
-            self.channel.send(messages.EXTENDED, b"" if self._is_external else messages.TAKES_RECEIPTS)
+            takes = messages.TAKES_FRAMES_3 | (0 if self._is_external else messages.TAKES_RECEIPTS)
+            self.channel.send(messages.EXTENDED, bytes([takes]))
         if self._own:
             self.channel.send(messages.OWN, messages.encode_own(self._own))
         self._accept()

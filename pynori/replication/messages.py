@@ -4,7 +4,7 @@
     Accepted (2) position u64 | vector size u16 | vector
     Refused (3)  why, UTF-8
     Own (4)      vector of counters, ASCII
-    Extended (5) nothing, or the byte 1: the receiver takes Receipts
+    Extended (5) nothing, or a byte of bits. 1: the receiver takes Receipts; 2: frames of version 3
     Offer (6)    for each content: digest, 32 bytes | size u64
     Bytes (7)    the next bytes of the wanted contents
     Wanted (8)   the answer to both: as Offer, those that the receiver lacks; nothing for Bytes
@@ -27,7 +27,7 @@ from pynori.errors import InvalidArgument, from_engine
 BATCH, ACCEPTED, REFUSED, OWN, EXTENDED = 1, 2, 3, 4, 5
 OFFER, BYTES, WANTED = 6, 7, 8
 RECEIPTS = 20
-TAKES_RECEIPTS = b"\1"
+TAKES_RECEIPTS, TAKES_FRAMES_3 = 1, 2  # bits of Extended
 _IS_END = 1  # flag of a batch that ends the sender's stream: a vector follows
 _BATCH = struct.Struct("<QBH")
 _ACCEPTED = struct.Struct("<QH")

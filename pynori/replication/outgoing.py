@@ -247,6 +247,7 @@ class OutgoingLink:
         return self._database.outgoing(
             sender.position, sender.vector, items_max, limits.REPLICATION_BATCH_SIZE_BYTES_MAX, self._connection.own,
             plain=not self._connection.is_extended, until=self._delay.bounds(),
+            frame_version=self._connection.frame_version,
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
@@ -293,7 +294,7 @@ class OutgoingLink:
 class _Connection:
     """The messages of one connection that the link has not read yet."""
 
-    __slots__ = ("_changed", "is_extended", "lost", "own", "replies", "takes_receipts", "wanted")
+    __slots__ = ("_changed", "frame_version", "is_extended", "lost", "own", "replies", "takes_receipts", "wanted")
 
     def __init__(self, changed: asyncio.Event) -> None:
         self.replies: list[Accepted] = []
@@ -301,6 +302,7 @@ class _Connection:
         self.lost = ""  # why the connection has ended
         self.own = ""  # the vector of the message Own
         self.is_extended = False  # the receiver knows extensions
+        self.frame_version = 2  # the latest that it reads then
         self.takes_receipts = False
         self._changed = changed
 
@@ -313,7 +315,9 @@ class _Connection:
             self.own = messages.decode_own(payload)
         elif kind == messages.EXTENDED:
             self.is_extended = True
-            self.takes_receipts = payload == messages.TAKES_RECEIPTS
+            takes = payload[0] if payload else 0
+            self.takes_receipts = bool(takes & messages.TAKES_RECEIPTS)
+            self.frame_version = 3 if takes & messages.TAKES_FRAMES_3 else 2
         elif kind == messages.REFUSED:
             self.end(messages.decode_refused(payload))
         else:

@@ -17,7 +17,7 @@ from pynori.errors import Conflict, JavaScriptError, PynoriError
 from pynori.js.bridge import Input, ScriptOutcome, load_nothing
 from pynori.js.engine import Program
 from pynori.js.scripts import Scripts
-from pynori.replication.conflicts import ConflictRules, ordered, script_of, winner
+from pynori.replication.conflicts import ConflictRules, ordered, script_input, script_of, winner
 from pynori.runtime import log
 
 _TOMBSTONE = b"true"  # what a script gives that wants the document deleted
@@ -118,7 +118,7 @@ class Resolver:
 
     async def _run_script(self, script: str, versions: Sequence[Version]) -> Merged | None:
         program = Program("resolve", (script,), realm=self._database.id)
-        documents = b",".join(version.json for version in versions if version.json is not None)
+        documents = b",".join(script_input(version) for version in versions if version.json is not None)
         has_tombstone = any(version.json is None for version in versions)
         fields = {"docs": b"[%b]" % documents, "has_tombstone": b"true" if has_tombstone else b"false"}
         outcome = self._scripts.call_short(program, Input(fields), load_nothing)

@@ -35,7 +35,7 @@ from tests.core.carrying import batch_with, one_of_each, rows_of, values_of
 from tests.damage.sample import read_files
 
 HERE = Path(__file__).resolve().parent / "tables"
-FORMAT = 5  # TABLES_FORMAT_EXTENDED of the engine
+FORMAT = 6  # TABLES_FORMAT_CONTENT of the engine
 SIZE_BYTES_MAX = 100 * 1024
 GROUP = f"{'R' * 21}A"
 
@@ -119,6 +119,9 @@ def fill_extensions(here: Side, there: Side) -> None:
         side.writer.execute(batch_with(*one_of_each("users/8")))
     here.pull(there.store, "B")
     here.delete("users/9")
+    here.writer.execute(batch_with(*one_of_each("users/10")))
+    there.delete("users/10")
+    here.pull(there.store, "B")
     batch = Batch()
     batch.from_index = True
     batch.put("totals/1", b'{"n":1,"@metadata":{"@collection":"Totals"}}')

@@ -155,7 +155,8 @@ def test_bytes_that_are_no_text_are_separators() -> None:
         size = dice.randrange(12)
         data = bytes(dice.choice(b"ab \x80\xc3\xa9\xe2\x80\x99\xf0\x90\x90\x80\xff'.s") for _ in range(size))
         for analyzer in (STANDARD, engine.WHITESPACE, engine.LETTERS | engine.LOWER):
-            assert engine.count(data, analyzer) >= 0
+            count, wanted = engine.count(data, analyzer), len(engine.tokens(data.decode(errors="replace"), analyzer))
+            assert count == wanted or (b"\xf0\x80" in data and count <= size), data  # an overlong form is decoded
     assert engine.count(b"\xffab\xc3", STANDARD) == 1
 
 

@@ -74,11 +74,11 @@ def test_headers_journals_and_free_space_are_judged(tmp_path: Path) -> None:
     directory = tmp_path / "env"
     fill(directory)
     flip(directory / "data.pynori", 65536 + 60)
-    assert check(directory) == ["I4: header copy B (page 8) does not have the hash of its bytes"]
+    assert check(directory) == ["I4: header copy B (page 8) has a wrong checksum"]
     flip(directory / "data.pynori", 65536 + 60)
     with Env.open(directory) as env, env.write() as txn:
         lost = txn.allocate(type=2)
-    assert check(directory) == [f"T9 violated: page {lost} is marked as used, and nobody has it"]
+    assert check(directory) == [f"T9 violated: page {lost} is marked as used, but is not in use"]
 
     crashed = tmp_path / "crashed"
     with Env.create(tmp_path / "other") as env:

@@ -179,7 +179,7 @@ def test_a_leaked_page_is_found(store: Store) -> None:
     build(store)
     with store.write() as txn:
         page = txn.allocate()
-    assert check_environment(store.env) == [f"T9 violated: page {page} is marked as used, and nobody has it"]
+    assert check_environment(store.env) == [f"T9 violated: page {page} is marked as used, but is not in use"]
     with store.write() as txn:
         txn.free(page)
 

@@ -1,7 +1,10 @@
 """LZ4 through function addresses: round trips, exact sizes, refusals by name."""
 
 import contextlib
+import ctypes
+import itertools
 import random
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -9,9 +12,11 @@ from pathlib import Path
 import lz4.block
 import pytest
 from pynori_core import base
-from pynori_core.base import CorruptError, codec_install, compress, decompress
+from pynori_core.base import CorruptError, EngineError, codec_install, compress, decompress
+from pynori_core.storage import Env
 
 from pynori.runtime import codecs
+from tests.core.page_model import PLAIN
 
 
 def test_round_trip_and_the_wheel_reads_what_we_write() -> None:
@@ -51,7 +56,7 @@ def test_build_without_the_functions_is_refused_by_name(tmp_path: Path) -> None:
     """A shared object that does not export LZ4 is named together with the missing function."""
     with pytest.raises(codecs.MissingCodec, match=r"base.*does not export LZ4_compress_default"):
         codecs.find_addresses(base.__file__)
-    with pytest.raises(ValueError, match="not 0"):
+    with pytest.raises(ValueError, match="non-zero"):
         codec_install(0, 1, 1)
 
 
@@ -70,3 +75,31 @@ def test_engine_without_codec_says_so() -> None:
     lines = done.stdout.splitlines()
     assert len(lines) == 2
     assert all(line.startswith("InvalidArgument no LZ4 codec is installed") for line in lines)
+
+
+def test_only_the_codec_imports_lz4() -> None:
+    """The wheels for musl do not install it."""
+    sources = (Path(__file__).parents[2] / "pynori").rglob("*.py")
+    assert [path.name for path in sources if re.search(r"(from|import) lz4", path.read_text())] == ["codecs.py"]
+
+
+def test_a_record_whose_last_piece_cannot_be_compressed_is_not_written(tmp_path: Path) -> None:
+    """The codec fails from its second call on, when the plain form of the first piece is gone."""
+    real = codecs._addresses()
+    signature = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p, ctypes.c_int, ctypes.c_int)
+    calls = itertools.count()
+    failing = signature(lambda *arguments: 0 if next(calls) else signature(real[0])(*arguments))
+    with contextlib.suppress(EngineError), Env.create(tmp_path / "env") as env:
+        with env.write() as txn:
+            txn.tree(b"t", create=True).put(b"before", b"kept")
+            pages = [txn.allocate(type=PLAIN) for _ in range(1_300)]
+        codec_install(ctypes.cast(failing, ctypes.c_void_p).value, *real[1:])
+        try:
+            with pytest.raises(EngineError, match="cannot be compressed"), env.write() as txn:
+                for page in pages:
+                    txn.patch(page, 64, b"x" * 8_000)
+        finally:
+            codec_install(*real)
+    assert next(calls) > 1
+    with Env.open(tmp_path / "env") as env, env.read() as txn:
+        assert txn.tree(b"t").get(b"before") == b"kept" and not any(any(txn.page(page)[64:]) for page in pages)

@@ -136,7 +136,7 @@ def test_wrong_frames_change_nothing(instances: list[Instance]) -> None:
         assert b.store.counts()[2] < 10_000
     assert refused > len(frame)
     with pytest.raises(VersionError):
-        add_frame(Batch(), frame[:3] + b"\x03" + frame[4:])
+        add_frame(Batch(), frame[:3] + b"\x04" + frame[4:])
 
 
 def test_bounds_of_frames_are_checked_before_anything_is_read() -> None:

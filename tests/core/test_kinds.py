@@ -95,7 +95,7 @@ def test_every_kind_is_told_of(database: Instance) -> None:
 def test_a_row_of_an_unknown_kind_is_refused(database: Instance, read: Callable[[Instance], object]) -> None:
     """Whoever reads such a row says where it is and which kind it claims, and takes it for nothing else."""
     change_kind(database, "users/1", row=True)
-    with pytest.raises(CorruptError, match=f"row 2 of 'items'.* no kind {UNKNOWN} of items"):
+    with pytest.raises(CorruptError, match=f"row 2 of 'items'.* unknown item kind {UNKNOWN}"):
         read(database)
 
 
@@ -119,7 +119,7 @@ def test_an_index_entry_of_an_unknown_kind_is_refused(database: Instance, use: C
 def test_tools_name_a_row_of_an_unknown_kind(database: Instance, tmp_path: Path) -> None:
     """Check, dump and salvage say which kind it claims; salvage brings out the others."""
     change_kind(database, "users/1", row=True)
-    named = f"no kind {UNKNOWN} of items"
+    named = f"unknown item kind {UNKNOWN}"
     database.writer.close()
     database.store.close()
     for name in database.disk.names():

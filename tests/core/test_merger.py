@@ -19,6 +19,7 @@ from pynori_core.tools import check_documents, check_transaction
 from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from tests.waiting import until
 
 BODY = b'{"text":"' + b"x" * 900 + b'"}'
 
@@ -265,10 +266,12 @@ def test_a_cancelled_future_changes_nothing_for_others(writer: DocumentWriter, s
             writer.submit(one(f"users/{number}"), future, dispatcher)
             if number % 2:
                 future.cancel()
-        await asyncio.gather(*futures[::2])
-        while store.counts()[0] < 10:
-            await asyncio.sleep(0.001)
+        results = await asyncio.gather(*futures[::2])
+        await until(lambda: store.counts()[0] == 10)
         dispatcher.drain()
+        assert [result[0].id for result in results] == [f"users/{number}" for number in range(0, 10, 2)]
+        assert all(future.cancelled() for future in futures[1::2])
+        assert [item.id for item in DocumentStream.items_since(store, 0)] == [f"users/{number}" for number in range(10)]
         dispatcher.release()
 
     asyncio.run(run())

@@ -384,7 +384,7 @@ def test_a_batch_is_handed_over_once(engine: Engine) -> None:
     batch.put("a", b"{}")
     engine.writer.execute(batch)
     for use in (lambda: batch.put("b", b"{}"), lambda: batch.delete("b"), lambda: engine.writer.execute(batch)):
-        with pytest.raises(InvalidArgument, match="handed over"):
+        with pytest.raises(InvalidArgument, match="already submitted"):
             use()
 
 

@@ -73,7 +73,7 @@ def test_a_journal_of_another_time_is_refused(sample: Sample, place: Path) -> No
     name = sample.records[0].journal
     for content in (bytes(len(sample.files[name])), sample.older[name]):
         write_files(place / "db", {**sample.files, name: content})
-        with pytest.raises(CorruptError, match=f"{name} is damaged or another one"):
+        with pytest.raises(CorruptError, match=f"{name} is damaged or was replaced"):
             DocumentStore.open(str(place / "db"), "A")
         assert read_files(place / "db")[name] == content, "nothing was changed"
     # What was lost may be accepted by name: all that the data file has is there then.

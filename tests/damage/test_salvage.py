@@ -181,7 +181,7 @@ def test_a_share_of_all_pages_destroyed(truth: Truth, place: Path, share: float)
 def test_structures_destroyed(truth: Truth, place: Path, choose: Callable[[Truth], set[int]]) -> None:
     """Headers, catalog, free space, id index, sets: no document lies in them, so none is lost with them."""
     losses = assert_salvaged(truth, place / "db", choose(truth), random.Random(1))
-    assert any("lost" in line or "not whole" in line for line in losses)
+    assert any("lost" in line or "is damaged" in line or "incomplete" in line for line in losses)
 
 
 def test_an_untouched_database_comes_out_whole(sample: Sample, place: Path) -> None:

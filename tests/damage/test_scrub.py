@@ -74,7 +74,7 @@ def test_a_cut_file_is_a_finding(sample: Sample, place: Path) -> None:
     with path.open("r+b") as file:
         file.truncate(20 * PAGE_SIZE)
     _, found = scrub_all(store)
-    assert found and "is cut off" in found[0][2]
+    assert found and "is truncated" in found[0][2]
     path.write_bytes(whole)
     store.close()
     shutil.rmtree(place / "db")

@@ -86,8 +86,8 @@ static void walk_batches(pynori_database *database) {
     EXPECT_CODE(pynori_batch_result(batch, 1, &document, &error), PYNORI_OK);
     EXPECT(!strcmp(document.id, "none"));
     EXPECT_CODE(pynori_batch_result(batch, 2, &document, &error), PYNORI_INVALID);
-    EXPECT_FAILURE(pynori_batch_commit(batch, &error), PYNORI_INVALID, "committed already");
-    EXPECT_FAILURE(pynori_batch_delete(batch, TEXT("a"), NULL, 0, &error), PYNORI_INVALID, "committed already");
+    EXPECT_FAILURE(pynori_batch_commit(batch, &error), PYNORI_INVALID, "already committed");
+    EXPECT_FAILURE(pynori_batch_delete(batch, TEXT("a"), NULL, 0, &error), PYNORI_INVALID, "already committed");
     pynori_batch_end(batch);
     EXPECT_CODE(pynori_batch_begin(database, &batch, &error), PYNORI_OK);
     EXPECT_CODE(pynori_batch_put(batch, TEXT("rolled/back"), TEXT("{}"), NULL, 0, &error), PYNORI_OK);

@@ -92,7 +92,7 @@ def test_the_example_keeps_notes(tmp_path: Path) -> None:
     ids = [bare(program, directory, "add", text).stdout.strip() for text in ("milk", "eggs")]
     assert ids == ["notes/0000000000000000001-A", "notes/0000000000000000002-A"]
     refused = bare(program, directory, "done", ids[0], "notes/none")
-    assert (refused.returncode, refused.stderr) == (1, "done: there is no document of this id (not found)\n")
+    assert (refused.returncode, refused.stderr) == (1, "done: there is no document with this id (not found)\n")
     assert bare(program, directory, "done", *ids[:1]).returncode == 0
     listed = bare(program, directory, "list").stdout.splitlines()
     assert [line.split(" ")[0] for line in listed] == [ids[1], ids[0]]

@@ -727,7 +727,7 @@ VERSIONS = (
     one(
         "dropped deletions come back as documents",
         "writer/versions",
-        "    if not same and (count == 0 or not arriving.flags & ITEM_RESOLVED) and was_dropped(writer, arriving):\n",
+        "    if not same and (count == 0 or not arriving.flags & ITEM_RESOLVED) and was_dropped(writer, arriving, count):\n",
         "    if False:\n",
     ),
     one(

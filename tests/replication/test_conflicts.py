@@ -26,6 +26,8 @@ class Side:
     last_modified: str = "2026-01-01T00:00:00.0000000Z"
     collection: str = "Users"
     json: bytes | None = b"{}"
+    content_vector = property(lambda self: self.change_vector)
+    content_modified = property(lambda self: self.last_modified)
 
 
 A = Side(f"A:7-{X}, B:3-{Y}", "2026-01-01T00:00:01.0000000Z", json=b'{"Name":"John"}')

@@ -2,7 +2,7 @@
 
 from libc.stdint cimport uintptr_t
 
-from cpython.bytearray cimport PyByteArray_AS_STRING
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 
 
 cdef Codec lz4
@@ -18,7 +18,7 @@ def codec_install(uintptr_t compress_address, uintptr_t decompress_address, uint
     Raises: ValueError when an address is 0.
     """
     if compress_address == 0 or decompress_address == 0 or bound_address == 0:
-        raise ValueError("a codec needs three addresses that are not 0")
+        raise ValueError("a codec needs three non-zero addresses")
     lz4.compress = <CodecFunction><void*>compress_address
     lz4.decompress = <CodecFunction><void*>decompress_address
     lz4.bound = <BoundFunction><void*>bound_address
@@ -63,35 +63,41 @@ cdef int lz4_decompress(const uint8_t* source, int source_size, uint8_t* target,
 def compress(const uint8_t[::1] source not None):
     """LZ4 block of a buffer, without its length. Raises: EngineError when no codec is installed."""
     cdef ErrorDetail error
-    cdef bytearray target
+    cdef const uint8_t* data = &source[0] if source.shape[0] else NULL
+    cdef uint8_t* room
     cdef int capacity
     cdef int written
     error_clear(&error)
     if codec_check(&error) != OK:
         raise_error(&error)
     if source.shape[0] > LZ4_SOURCE_BYTES_MAX:
-        raise ValueError("an LZ4 block holds at most 0x7E000000 bytes")
+        raise ValueError("an LZ4 block must have at most 0x7E000000 bytes")
     capacity = lz4_bound(<int>source.shape[0])
-    target = bytearray(capacity)
-    written = lz4_compress(&source[0] if source.shape[0] else NULL, <int>source.shape[0],
-                           <uint8_t*>PyByteArray_AS_STRING(target), capacity)
-    return bytes(target[:written])
+    target = PyBytes_FromStringAndSize(NULL, capacity)
+    room = <uint8_t*>PyBytes_AS_STRING(target)
+    with nogil:
+        written = lz4_compress(data, <int>source.shape[0], room, capacity)
+    return target[:written]
 
 
 def decompress(const uint8_t[::1] source not None, int size):
     """The `size` bytes that an LZ4 block holds. Raises: CorruptError when it does not hold exactly that many."""
     cdef ErrorDetail error
-    cdef bytearray target
+    cdef int code
+    cdef const uint8_t* data = &source[0] if source.shape[0] else NULL
+    cdef uint8_t* room
     error_clear(&error)
     if codec_check(&error) != OK:
         raise_error(&error)
     if size < 0:
-        raise ValueError("size is negative")
+        raise ValueError("size must not be negative")
     if source.shape[0] > LZ4_SOURCE_BYTES_MAX:
-        raise ValueError("an LZ4 block holds at most 0x7E000000 bytes")
-    target = bytearray(size)
-    if lz4_decompress(&source[0] if source.shape[0] else NULL, <int>source.shape[0],
-                      <uint8_t*>PyByteArray_AS_STRING(target), size) != OK:
+        raise ValueError("an LZ4 block must have at most 0x7E000000 bytes")
+    target = PyBytes_FromStringAndSize(NULL, size)
+    room = <uint8_t*>PyBytes_AS_STRING(target)
+    with nogil:
+        code = lz4_decompress(data, <int>source.shape[0], room, size)
+    if code != OK:
         error_set(&error, E_CORRUPT, "an LZ4 block of %d bytes does not hold exactly %d", <int>source.shape[0], size)
         raise_error(&error)
-    return bytes(target)
+    return target

@@ -18,7 +18,7 @@ def write_results(list results not None):
     try:
         for result in results:
             if result is None:
-                raise TypeError("a result is a CommandResult, not None")
+                raise TypeError("a result must be a CommandResult, got None")
             if output.size:
                 output_byte(&output, c',')
             result_write(&output, result.header())

@@ -90,7 +90,7 @@ def read_segment_bits(bytes data not None, uint64_t bit_count, int count, uint32
     cdef bytes tag
     cdef list deleted = []
     if width > DUMPED_WIDTH_MAX or bit_count > 8 * <uint64_t>len(data):
-        raise ValueError("its header does not fit its bits")
+        raise ValueError("its header does not match its data")
     memset(columns, 0, sizeof(columns))
     entry.time, entry.tag = baseline, NULL
     output_init(&packed, 0)
@@ -106,17 +106,17 @@ def read_segment_bits(bytes data not None, uint64_t bit_count, int count, uint32
                 if bits_take(&bits, 1):
                     number = bits_take(&bits, 7)
                     if number >= <uint64_t>len(tags):
-                        raise ValueError("an entry names a tag that it lacks")
+                        raise ValueError("an entry refers to a missing tag")
                     tag = tags[number]
                     entry.tag, entry.tag_size = tag, <uint32_t>len(tag)
             if step < 0 or entry.time > SERIES_TIME_MAX:
-                raise ValueError("its times are out of order or of range")
+                raise ValueError("its timestamps are out of order or out of range")
             if entry.width:
                 series_pack(&packed, &entry)
             else:
                 deleted.append(entry.time)
         if not bits.position == bits.count == bit_count:
-            raise ValueError("its bits do not hold its entries")
+            raise ValueError("its data is too short for its entries")
         return output_bytes(&packed), deleted
     finally:
         output_release(&packed)

@@ -20,7 +20,7 @@ def write_scan(SnapshotScan scan not None, size_t size_max, bytes before not Non
     scan.owner.enter()
     if scan.gives_items or not compare_swap64(&scan.busy, 0, 1):
         scan.owner.leave()
-        raise ValueError("this scan gives no documents, or is being stepped by another thread")
+        raise ValueError("this scan returns no documents, or another thread is using it")
     try:
         output = store_take_output(scan.owner.store)
         if scan.walk.left <= SHORT_SCAN_COUNT and not scan.walk.is_prefix:

@@ -227,6 +227,8 @@ class Version:
     id: str
     change_vector: str
     last_modified: str
+    content_vector: str
+    content_modified: str
     collection: str
     etag: int
     flags: str
@@ -238,6 +240,7 @@ def conflicted_ids(store: DocumentStore, after: str, count: int) -> list[str]: .
 # ---- item_frames
 
 EMPTY_FRAME: bytes
+LATEST_FRAME_VERSION: int
 
 @final
 class Outgoing:
@@ -252,7 +255,7 @@ class Outgoing:
 
 def outgoing(
     store: DocumentStore, since: int, skip: str, items_max: int, bytes_max: int, own: str = "", plain: bool = False,
-    until_ticks: int = 0, until_etag: int = 0,
+    until_ticks: int = 0, until_etag: int = 0, frame_version: int = 3,
 ) -> Outgoing: ...  # fmt: skip
 def add_frame(batch: Batch, frame: bytes | bytearray | memoryview, vector: str = "") -> None: ...
 

@@ -368,7 +368,7 @@ def merge_vectors(str left not None, str right not None) -> str:
     cdef int count = parse_object(left, left_entries)
     count = vector_merge(left_entries, count, VECTOR_ENTRIES_MAX, right_entries, parse_object(right, right_entries))
     if count < 0:
-        raise InvalidArgument(f"a change vector has at most {VECTOR_ENTRIES_MAX} entries (VECTOR_ENTRIES_MAX)")
+        raise InvalidArgument(f"a change vector must have at most {VECTOR_ENTRIES_MAX} entries (VECTOR_ENTRIES_MAX)")
     return format_object(left_entries, count)
 
 
@@ -376,7 +376,7 @@ def format_database_id(bytes id not None) -> str:
     """16 bytes as the 22 characters that change vectors carry."""
     cdef char text[DATABASE_ID_TEXT_SIZE]
     if len(id) != DATABASE_ID_SIZE:
-        raise InvalidArgument("a database id has 16 bytes")
+        raise InvalidArgument("a database id must have 16 bytes")
     database_id_format(<const uint8_t*><const char*>id, text)
     return text[:DATABASE_ID_TEXT_SIZE].decode("ascii")
 

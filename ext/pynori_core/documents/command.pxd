@@ -77,7 +77,7 @@ cdef packed struct VersionOrder:       # COMMAND_VERSION: before the document
     uint64_t last_modified             # ticks
     uint32_t flags                     # ItemFlag
     uint16_t kind                      # ItemKind
-    uint16_t name_size                 # of an extension, whose name precedes its body
+    uint16_t name_size                 # of an extension or a content version, which precedes the body
 
 cdef packed struct ResolveOrder:       # COMMAND_RESOLVE: before vectors and document
     uint32_t versions                  # that must be there: for each a uint32_t, its entries' count, and the entries

@@ -86,11 +86,11 @@ cdef int expected_parse(CommandHeader* header, const char* text, size_t size, Ve
 cdef int collection_check(const uint8_t* name, size_t size, ErrorDetail* error) noexcept nogil:
     cdef size_t index
     if size > COLLECTION_NAME_SIZE_MAX:
-        error_set(error, E_TOO_LARGE, b"a collection's name has at most 512 bytes (COLLECTION_NAME_SIZE_MAX)")
+        error_set(error, E_TOO_LARGE, b"a collection name must have at most 512 bytes (COLLECTION_NAME_SIZE_MAX)")
         return E_TOO_LARGE
     for index in range(size):
         if name[index] < 0x20 or name[index] == 0x7F:
-            error_set(error, E_INVALID, b"a collection's name must not contain control characters")
+            error_set(error, E_INVALID, b"a collection name must not contain control characters")
             return E_INVALID
     return OK
 
@@ -136,7 +136,7 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     memset(&header, 0, sizeof(CommandHeader))
     if id_size == 0 and parts.kind == COMMAND_PUT:
         if not identifier_guid(made):
-            error_set(error, E_IO, b"the system gives no randomness")
+            error_set(error, E_IO, b"cannot get random bytes from the system")
             return E_IO
         id = <const uint8_t*>made
         id_size = GUID_TEXT_SIZE
@@ -146,7 +146,7 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
                                                                       error) != OK:
         return error.code
     if header.make_id and id_size + ID_NUMBER_DIGITS + 5 > ID_SIZE_MAX:
-        error_set(error, E_TOO_LARGE, b"with its number the id would have more than 512 bytes (ID_SIZE_BYTES_MAX)")
+        error_set(error, E_TOO_LARGE, b"the generated id would have more than 512 bytes (ID_SIZE_BYTES_MAX)")
         return E_TOO_LARGE
     header.id_size = <uint16_t>id_size
     header.key_size = <uint16_t>identifier_key(id, id_size, key)
@@ -160,11 +160,11 @@ cdef int command_make(Output* records, const CommandParts* parts, ErrorDetail* e
     if parts.source != NULL:
         count = vector_parse(parts.source, parts.source_size, source_entries, VECTOR_ENTRIES_MAX)
         if count < 0:
-            error_set(error, E_INVALID, b"the source change vector is none")
+            error_set(error, E_INVALID, b"the source change vector is invalid")
             return E_INVALID
         header.source_count = <uint16_t>count
     if parts.exact and header.source_count == 0:
-        error_set(error, E_INVALID, b"what is exact must have a source change vector")
+        error_set(error, E_INVALID, b"an exact write must have a source change vector")
         return E_INVALID
     header.exact = <uint8_t>parts.exact
     header.timed = parts.order != NULL and parts.kind in (COMMAND_PUT, COMMAND_DELETE)
@@ -201,7 +201,7 @@ cdef int command_version(Output* records, const VersionParts* parts, ErrorDetail
     record_write(records, &header, NULL, parts.vector, parts.id, key, parts.collection, collection_key, NULL,
                  <const uint8_t*>&parts.order, sizeof(VersionOrder), parts.body)
     if records.failure != OK:
-        error_set(error, records.failure, b"no room for a version that came from elsewhere")
+        error_set(error, records.failure, b"no memory for a replicated version")
         return records.failure
     return OK
 
@@ -226,10 +226,10 @@ cdef int command_dates(const Builder* builder, ErrorDetail* error) noexcept nogi
 
 cdef int batch_room(size_t count, size_t used_bytes, size_t body_bytes, ErrorDetail* error) noexcept nogil:
     if count >= BATCH_COMMANDS_MAX:
-        error_set(error, E_TOO_LARGE, b"a batch has at most 100,000 commands (BATCH_COMMANDS_MAX)")
+        error_set(error, E_TOO_LARGE, b"a batch must have at most 100,000 commands (BATCH_COMMANDS_MAX)")
         return E_TOO_LARGE
     if count and used_bytes + body_bytes > BATCH_BYTES_MAX:
-        error_set(error, E_TOO_LARGE, b"a batch has at most 64 MB of documents (BATCH_SIZE_BYTES_MAX)")
+        error_set(error, E_TOO_LARGE, b"a batch must have at most 64 MB of documents (BATCH_SIZE_BYTES_MAX)")
         return E_TOO_LARGE
     return OK
 
@@ -350,7 +350,7 @@ cdef class Batch:
         error_clear(&error)
         self.check_room(<size_t>len(payload), &error)
         if len(payload) > BATCH_BYTES_MAX:
-            error_set(&error, E_TOO_LARGE, b"a command has at most 64 MB (BATCH_SIZE_BYTES_MAX)")
+            error_set(&error, E_TOO_LARGE, b"a command must have at most 64 MB (BATCH_SIZE_BYTES_MAX)")
             raise_error(&error)
         self.add_ordered(COMMAND_EXTEND, id, (<const char*>&order)[:sizeof(ExtensionOrder)] + payload, NULL)
         if grows:
@@ -411,7 +411,7 @@ cdef class Batch:
             text = <const char*>utf8_of(version, &size)
             found = vector_parse(text, <size_t>size, entries, VECTOR_ENTRIES_MAX)
             if found <= 0 or order.versions > CONFLICT_VERSIONS_MAX:
-                error_set(&error, E_INVALID, b"a conflict has 2 to 256 versions, each with a change vector")
+                error_set(&error, E_INVALID, b"a conflict must have 2 to 256 versions, each with a change vector")
                 raise_error(&error)
             count = <uint32_t>found
             vectors += (<const char*>&count)[:sizeof(uint32_t)]
@@ -535,7 +535,7 @@ cdef class Batch:
         if not self.handed_over:
             return 0
         error_clear(&error)
-        error_set(&error, E_INVALID, b"this batch was handed over already")
+        error_set(&error, E_INVALID, b"this batch was already submitted")
         return raise_error(&error)
 
     cdef int check_room(self, size_t body_size, ErrorDetail* error) except -1:
@@ -552,5 +552,5 @@ cdef const uint8_t* utf8_of(str text, Py_ssize_t* size) except NULL:
         return <const uint8_t*>PyUnicode_AsUTF8AndSize(text, size)
     except UnicodeEncodeError:
         error_clear(&error)
-        error_set(&error, E_INVALID, b"the text contains an unpaired surrogate")
+        error_set(&error, E_INVALID, b"the string contains an unpaired surrogate")
         raise_error(&error)

@@ -26,9 +26,14 @@ cdef int row_of(Snapshot* snapshot, uint64_t etag, Item* item) noexcept nogil:
 cdef Version version_of(DocumentStore store, Snapshot* snapshot, const Item* item):
     cdef StreamItem read = stream_item(store, snapshot, item, FORM_FULL)
     cdef Version made = Version.__new__(Version)
+    cdef char text[VECTOR_TEXT_MAX]
+    cdef int count = content_vector_count(item.name_size)
     made.id = read.id
-    made.change_vector = read.change_vector
-    made.last_modified = read.last_modified
+    made.change_vector = made.content_vector = read.change_vector
+    made.last_modified = made.content_modified = read.last_modified
+    if count:
+        made.content_vector = text[:vector_format(content_vector(item.name), count, text)].decode("ascii")
+        made.content_modified = time_object((<const ContentHeader*>item.name).last_modified)
     made.collection = read.collection
     made.etag = read.etag
     made.flags = read.flags

@@ -25,10 +25,22 @@ cdef bint extension_valid(uint8_t kind, const uint8_t* name, size_t name_size, c
     return EXTENSION_VALID[kind] == NULL or EXTENSION_VALID[kind](name, name_size, body, body_size)
 
 
+cdef bint content_version_valid(const uint8_t* name, size_t name_size, const VectorEntry* vector,
+                                int vector_count) noexcept nogil:
+    cdef const ContentHeader* header = <const ContentHeader*>name
+    cdef int count = content_vector_count(name_size)
+    return count > 0 and name_size == sizeof(ContentHeader) + count * sizeof(VectorEntry) \
+        and header.last_modified <= TICKS_MAX and header.flags <= ITEM_FROM_CLUSTER \
+        and vector_valid(content_vector(name), count) \
+        and (vector_count == 0 or vector_compare(content_vector(name), count, vector, vector_count) == VECTOR_OLDER)
+
+
 cdef bint item_body_valid(const Item* item) noexcept nogil:
     cdef uint8_t body = kind_traits(item.header.kind).body
     if kind_extends(item.header.kind):
         return extension_valid(item.header.kind, item.name, item.name_size, item.body, item.body_size)
+    if item.name_size and not content_version_valid(item.name, item.name_size, item.vector, item.header.vector_count):
+        return False
     if item.body_size == 0:
         return body != BODY_ALWAYS
     return body != BODY_NEVER and blittable_validate(item.body, item.body_size, NULL) == OK
@@ -49,10 +61,12 @@ cdef size_t extension_key(uint8_t kind, const uint8_t* key, size_t key_size, con
 
 cdef size_t item_key(const Item* item, uint8_t* target) noexcept nogil:
     cdef uint8_t key[ID_KEY_SIZE_MAX]
-    if item.header.id_size > ID_SIZE_MAX or item.name_size > EXTENSION_NAME_SIZE_MAX:
+    if item.header.id_size > ID_SIZE_MAX:
         return 0
     if not kind_extends(item.header.kind):
         return identifier_key(item.id, item.header.id_size, target)
+    if item.name_size > EXTENSION_NAME_SIZE_MAX:
+        return 0
     return extension_key(item.header.kind, key, identifier_key(item.id, item.header.id_size, key), item.name,
                          item.name_size, target)
 

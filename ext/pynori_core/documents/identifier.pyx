@@ -18,7 +18,7 @@ cdef int identifier_check(const uint8_t* id, size_t size, ErrorDetail* error) no
         error_set(error, E_INVALID, b"a document id must not be empty")
         return E_INVALID
     if size > ID_SIZE_MAX:
-        error_set(error, E_TOO_LARGE, b"a document id has at most 512 bytes (ID_SIZE_BYTES_MAX), this one %zu", size)
+        error_set(error, E_TOO_LARGE, b"a document id must have at most 512 bytes (ID_SIZE_BYTES_MAX), got %zu", size)
         return E_TOO_LARGE
     for index in range(size):
         # C0 controls, DEL, and C1 controls, which are C2 80 to C2 9F.
@@ -27,7 +27,7 @@ cdef int identifier_check(const uint8_t* id, size_t size, ErrorDetail* error) no
             error_set(error, E_INVALID, b"a document id must not contain control characters (byte %zu)", index)
             return E_INVALID
     if id[size - 1] == c'|':
-        error_set(error, E_INVALID, b"a document id that ends in | asks for an identity, which is resolved beforehand")
+        error_set(error, E_INVALID, b"a document id that ends in | needs an identity from the server")
         return E_INVALID
     return OK
 
@@ -151,5 +151,5 @@ def guid() -> str:
     """A random GUID as text, as documents get it that are put without an id."""
     cdef char text[GUID_TEXT_SIZE]
     if not identifier_guid(text):
-        raise OSError("the system gives no randomness")
+        raise OSError("cannot get random bytes from the system")
     return text[:GUID_TEXT_SIZE].decode("ascii")

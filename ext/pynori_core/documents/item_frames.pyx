@@ -2,6 +2,7 @@
 
 cimport cython
 from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport UINT16_MAX, int64_t
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
@@ -13,12 +14,6 @@ from pynori_core.encoding cimport (
     blittable_string, blittable_validate,
 )
 from pynori_core.trees cimport SET_ALL, IndexEntry, RowScan, scan_next, scan_start, table_find
-
-cdef extern from *:
-    """
-    #define PYN_TICKS_MAX 3155378975999999999ULL  /* 9999-12-31T23:59:59.9999999 */
-    """
-    const uint64_t TICKS_MAX "PYN_TICKS_MAX"
 
 cdef const char* MAGIC = "PIF"
 cdef enum:
@@ -48,7 +43,8 @@ cdef struct Sender:                    # one call of `outgoing`
     uint64_t last_etag                 # up to which everything is in the frame or skipped
     bint ended
     bint plain                         # the receiver knows no extensions
-    bint extended                      # the frame needs FRAME_VERSION_EXTENDED
+    uint8_t version_max                # of the frames that the receiver reads
+    uint8_t version                    # that this frame needs
     # Where the user transaction began that is being written; what does not fit goes back to it.
     uint64_t user_txn
     uint64_t begin_size
@@ -69,8 +65,10 @@ cdef int frame_write(Sender* sender, const Item* item, uint8_t kind, uint32_t fl
         code = collection_read(&sender.snapshot.tables, item.header.collection, &record, &name, &name_size)
     if code != OK:
         return E_CORRUPT if code == E_NOT_FOUND else code
-    if kind_extends(kind) or flags > ITEM_FLAGS_PLAIN:
-        sender.extended = True
+    if flags & ITEM_INTERIM if kind_extends(kind) else item.name_size:
+        sender.version = FRAME_VERSION_CONTENT
+    elif sender.version == FRAME_VERSION and (kind_extends(kind) or flags > ITEM_FLAGS_PLAIN):
+        sender.version = FRAME_VERSION_EXTENDED
     memset(&header, 0, sizeof(FrameItem))
     header.kind = kind
     header.id_size = item.header.id_size
@@ -85,7 +83,8 @@ cdef int frame_write(Sender* sender, const Item* item, uint8_t kind, uint32_t fl
     output_append(output, &header, sizeof(FrameItem))
     output_append(output, vector, vector_count * sizeof(VectorEntry))
     output_append(output, name, name_size)
-    output_append(output, item.id, header.id_size + item.name_size)
+    output_append(output, item.id, header.id_size)
+    output_append(output, item.name, item.name_size)
     output_append(output, item.body, item.body_size)
     sender.items += 1
     return output.failure
@@ -98,6 +97,8 @@ cdef int send_item(Sender* sender, const Item* item, const VectorEntry* vector, 
         return send_version(sender, item[0], 0, vector, count)
     if may_have_interim(item):
         code = send_interim(sender, item[0], vector, count)
+    elif may_have_boundary(sender, item):
+        code = send_boundary(sender, item, vector, count)
     return code if code != OK else frame_write(sender, item, kind, item.header.flags, vector, count)
 
 
@@ -105,6 +106,8 @@ cdef int send_version(Sender* sender, Item item, uint32_t flags, const VectorEnt
     cdef Builder* builder = NULL
     cdef int code = OK
     flags |= item.header.flags & (ITEM_FLAGS_VERSION if sender.plain else ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS)
+    if sender.version_max < FRAME_VERSION_CONTENT:
+        item.name_size = 0
     if item.header.flags & ITEM_FLAGS_LISTS and item.body_size:
         builder = builder_borrow()
         if builder == NULL:
@@ -134,10 +137,39 @@ cdef int send_interim(Sender* sender, Item revision, const VectorEntry* vector, 
     if code != OK or item.header.user_txn == revision.header.user_txn or vector_compare(
             later, item_vector(tables, &item, later), vector, count) not in (VECTOR_NEWER, VECTOR_EQUAL):
         return code
-    revision.name_size = 0
+    # Made after the content that the document still has, it has changed only extensions too.
+    revision.name, revision.name_size = item.name, item.name_size
+    if vector_compare(content_vector(item.name), content_vector_count(item.name_size), vector, count) != VECTOR_OLDER:
+        revision.name_size = 0
     if revision.header.flags & ITEM_DELETE_REVISION:
         revision.body_size = 0
     return send_version(sender, revision, ITEM_INTERIM, vector, count)
+
+
+cdef int send_boundary(Sender* sender, const Item* segment, const VectorEntry* vector, int count) noexcept nogil:
+    """A segment may have been split, and its second half may wait for as long as appends keep it young.
+
+    The boundary tells where the next segment starts, so the receiver keeps the entries that it has from there on.
+    """
+    cdef VectorEntry later[VECTOR_ENTRIES_MAX]
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef ExtensionWalk walk
+    cdef int code = OK
+    extension_walk(&walk, &sender.snapshot.tables, ITEM_SEGMENT, key,
+                   identifier_key(segment.id, min64(segment.header.id_size, ID_SIZE_MAX), key), segment.name,
+                   segment.name_size - sizeof(int64_t))
+    extension_seek(&walk, segment.name, segment.name_size)
+    walk.deletions = walk.beyond = True
+    while code == OK:
+        code = extension_next(&walk)
+        if code == OK and (walk.item.body_size or walk.item.etag > segment.etag):
+            break
+    if code != OK:
+        return OK if code == E_NOT_FOUND else code
+    if vector_compare(later, item_vector(&sender.snapshot.tables, &walk.item, later), vector, count) != VECTOR_NEWER:
+        return OK
+    walk.item.header, walk.item.id, walk.item.body_size = segment.header, segment.id, 0
+    return frame_write(sender, &walk.item, ITEM_SEGMENT, ITEM_INTERIM, vector, count)
 
 
 cdef bint made_by_cluster_there(const Sender* sender, const Item* item, const VectorEntry* vector,
@@ -188,9 +220,13 @@ cdef inline bint may_have_interim(const Item* item) noexcept nogil:
         and not item.header.flags & ITEM_FLAGS_LATE
 
 
+cdef inline bint may_have_boundary(const Sender* sender, const Item* item) noexcept nogil:
+    return item.header.kind == ITEM_SEGMENT and sender.until_ticks and sender.version_max >= FRAME_VERSION_CONTENT
+
+
 cdef bint has_room(const Sender* sender, const Item* item) noexcept nogil:
     """Revisions, and deletions of what documents carry, can make a transaction of any size: it is split then."""
-    cdef uint64_t copies = 1 + may_have_interim(item)
+    cdef uint64_t copies = 1 + (may_have_interim(item) or may_have_boundary(sender, item))
     return sender.items == 0 or (
         sender.items + copies <= (PLAIN_FRAME_ITEMS_MAX if sender.plain else <uint64_t>FRAME_ITEMS_MAX)
         and sender.output.size + copies * item.body_size <= SENT_BYTES_MAX)
@@ -220,11 +256,11 @@ cdef void send_undo_txn(Sender* sender) noexcept nogil:
 cdef int send_stop_plain(Sender* sender) noexcept nogil:
     """A receiver that knows no extensions gets all before the first one, and the rest when it does."""
     send_undo_txn(sender)
-    sender.extended = False
+    sender.version = FRAME_VERSION
     if sender.last_etag > sender.since:
         return OK
     error_set(&sender.snapshot.txn.error, E_VERSION, b"the receiver's version of Pynori has no revisions, attachments, "
-              b"counters and time series; replication to it goes on when it is upgraded")
+              b"counters and time series; replication to it resumes when it is upgraded")
     return E_VERSION
 
 
@@ -258,7 +294,7 @@ cdef int send_items(Sender* sender) noexcept nogil:
             return OK
         else:
             code = send_item(sender, &item, vector, count)
-            if sender.plain and sender.extended:
+            if sender.plain and sender.version != FRAME_VERSION:
                 return send_stop_plain(sender)
             if send_overflows(sender):
                 send_undo_txn(sender)
@@ -288,7 +324,7 @@ cdef int send(Sender* sender, VectorEntry* vector, int* vector_count) noexcept n
     if sender.ended:
         sender.last_etag = state.last_etag
     memcpy(header.magic, MAGIC, 3)
-    header.version = FRAME_VERSION_EXTENDED if sender.extended else FRAME_VERSION
+    header.version = sender.version
     header.items = <uint32_t>sender.items
     header.size = sender.output.size
     if sender.output.failure != OK:
@@ -337,15 +373,16 @@ cdef class Outgoing:
 
 
 def outgoing(DocumentStore store not None, uint64_t since, str skip not None, uint64_t items_max, uint64_t bytes_max,
-             str own not None="", bint plain=False, uint64_t until_ticks=0, uint64_t until_etag=0):
+             str own not None="", bint plain=False, uint64_t until_ticks=0, uint64_t until_etag=0,
+             uint8_t frame_version=FRAME_VERSION_CONTENT):
     """The items behind the etag `since` that a receiver does not have, whose change vector is `skip`.
 
     Whole user transactions, at least one and else at most `items_max` items and `bytes_max` bytes. `last_etag` is where
     to go on; `ended`: there was nothing behind it, and `vector` is what the database had seen then. own: entries of
     the counters of cluster-wide transactions, from which on the receiver applies them by itself. plain: it knows no
     extensions. until_ticks: unless 0, the frame ends before the first transaction behind `until_etag` with a later
-    change, and may be empty. Blocks without the GIL. Raises: InvalidArgument, VersionError (an extension is next, and
-    `plain`), CorruptError.
+    change, and may be empty. frame_version: the latest that the receiver reads, unless it is plain. Blocks without the
+    GIL. Raises: InvalidArgument, VersionError (an extension is next, and `plain`), CorruptError.
     """
     cdef Sender sender
     cdef Snapshot snapshot
@@ -362,10 +399,12 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
     sender.skip_count = vector_parse(<const char*>skip_text.data, skip_text.size, sender.skip, VECTOR_ENTRIES_MAX)
     sender.own_count = vector_parse(<const char*>own_text.data, own_text.size, sender.own, VECTOR_ENTRIES_MAX)
     if sender.skip_count < 0 or sender.own_count < 0:
-        error_set(&error, E_INVALID, b"what the receiver has is no change vector")
+        error_set(&error, E_INVALID, b"the receiver's change vector is invalid")
         raise_error(&error)
     sender.since = since
     sender.plain = plain
+    sender.version = FRAME_VERSION
+    sender.version_max = FRAME_VERSION if plain else frame_version
     sender.until_ticks = until_ticks
     sender.until_etag = until_etag
     sender.items_max = min64(items_max, FRAME_ITEMS_MAX)
@@ -383,7 +422,7 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
         if exception is not None:
             raise exception
         made = Outgoing.__new__(Outgoing)
-        made.contents = frame_contents(&sender.output) if sender.extended else b""
+        made.contents = frame_contents(&sender.output) if sender.version != FRAME_VERSION else b""
         made.frame = PyBytes_FromStringAndSize(<const char*>sender.output.data, <Py_ssize_t>sender.output.size)
     finally:
         store_leave(store)
@@ -400,7 +439,7 @@ def outgoing(DocumentStore store not None, uint64_t since, str skip not None, ui
 # ---- reading
 
 cdef int refuse(ErrorDetail* error, int code, size_t position, const char* what) noexcept nogil:
-    error_set(error, code, b"a frame of items is wrong at byte %zu: %s", position, what)
+    error_set(error, code, b"invalid frame of items at byte %zu: %s", position, what)
     error.offset = position
     return code
 
@@ -408,12 +447,12 @@ cdef int refuse(ErrorDetail* error, int code, size_t position, const char* what)
 cdef int frame_open(const uint8_t* frame, size_t size, uint32_t* items, ErrorDetail* error) noexcept nogil:
     cdef FrameHeader header
     if size < sizeof(FrameHeader) or memcmp(frame, MAGIC, 3):
-        return refuse(error, E_INVALID, 0, b"it does not begin as one")
+        return refuse(error, E_INVALID, 0, b"it has no frame header")
     memcpy(&header, frame, sizeof(FrameHeader))
-    if header.version != FRAME_VERSION and header.version != FRAME_VERSION_EXTENDED:
-        return refuse(error, E_VERSION, 3, b"its version is not 1 or 2, which this build knows")
+    if not FRAME_VERSION <= header.version <= FRAME_VERSION_CONTENT:
+        return refuse(error, E_VERSION, 3, b"its version is not 1, 2 or 3, which this build supports")
     if header.size != size or size > FRAME_BYTES_MAX:
-        return refuse(error, E_INVALID, 8, b"its size is another one, or above FRAME_BYTES_MAX")
+        return refuse(error, E_INVALID, 8, b"its size is wrong, or exceeds FRAME_BYTES_MAX")
     if header.items > FRAME_ITEMS_MAX or header.items > size // sizeof(FrameItem):
         return refuse(error, E_INVALID, 4, b"it cannot hold that many items (FRAME_ITEMS_MAX)")
     items[0] = header.items
@@ -426,22 +465,26 @@ cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, Version
     cdef FrameItem header
     cdef uint64_t told
     cdef uint32_t known = ITEM_FLAGS_PLAIN
+    cdef uint8_t version = (<const FrameHeader*>frame).version
     cdef bint extends = False
     if size - here < sizeof(FrameItem):
-        return refuse(error, E_INVALID, here, b"an item is cut off")
+        return refuse(error, E_INVALID, here, b"an item is truncated")
     memcpy(&header, frame + here, sizeof(FrameItem))
-    if (<const FrameHeader*>frame).version == FRAME_VERSION_EXTENDED:
+    if version >= FRAME_VERSION_EXTENDED:
         extends = kind_extends(header.kind) and KINDS[header.kind].travels != TRAVELS_NEVER
         if header.kind == ITEM_REVISION:
             known = (ITEM_INTERIM - 1 - ITEM_FROM_INDEX) | ITEM_CREATION
         elif not extends:
             known = ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS | ITEM_INTERIM
+        elif version == FRAME_VERSION_CONTENT and header.kind == ITEM_SEGMENT and header.body_size == 0:
+            known |= ITEM_INTERIM
     told = sizeof(FrameItem) + header.vector_count * sizeof(VectorEntry)
     told += <uint64_t>header.collection_size + header.id_size + header.name_size + header.body_size
     if told != header.size or header.size > size - here:
         return refuse(error, E_INVALID, here, b"the sizes of an item contradict each other")
-    if header.reserved or (header.name_size and not extends) or header.last_modified > TICKS_MAX:
-        return refuse(error, E_INVALID, here, b"an item has a time or a field that cannot be")
+    if header.reserved or header.last_modified > TICKS_MAX or header.name_size > UINT16_MAX \
+            or (header.name_size and not extends and version < FRAME_VERSION_CONTENT):
+        return refuse(error, E_INVALID, here, b"an item has an invalid timestamp or field")
     if header.flags & ~known:
         return refuse(error, E_VERSION, here, b"an item has flags that this build does not know")
     if header.kind != sole_kind(header.body_size) and not extends:
@@ -462,29 +505,34 @@ cdef int frame_read(const uint8_t* frame, size_t size, size_t* position, Version
     parts.body_size = <size_t>header.name_size + header.body_size
     if extends and not extension_valid(header.kind, parts.body, header.name_size, parts.body + header.name_size,
                                        header.body_size):
-        return refuse(error, E_INVALID, here, b"the name or the body of an extension is not one of its kind")
+        return refuse(error, E_INVALID, here, b"the name or the body of an extension is invalid for its kind")
     return check_parts(parts, here, error)
 
 
 cdef int check_parts(const VersionParts* parts, size_t here, ErrorDetail* error) noexcept nogil:
     cdef bint extends = kind_extends(parts.order.kind)
     cdef bint is_document = not extends or (parts.order.kind == ITEM_REVISION and parts.body_size > REVISION_NAME_SIZE)
+    cdef size_t name_size = parts.order.name_size
     cdef ErrorDetail found
     error_clear(&found)
     if not 0 < parts.vector_count < VECTOR_ENTRIES_MAX or not vector_valid(parts.vector, parts.vector_count):
-        return refuse(error, E_INVALID, here, b"the change vector of an item is none")
+        return refuse(error, E_INVALID, here, b"the change vector of an item is invalid")
     if not <size_t>is_document <= parts.collection_size <= COLLECTION_NAME_SIZE_MAX or utf8_valid(
             parts.collection, parts.collection_size) != parts.collection_size:
-        return refuse(error, E_INVALID, here, b"the collection of an item is no name")
+        return refuse(error, E_INVALID, here, b"the collection name of an item is invalid")
     if not 0 < parts.id_size <= ID_SIZE_MAX or utf8_valid(parts.id, parts.id_size) != parts.id_size \
             or identifier_check(parts.id, parts.id_size, &found) != OK:
-        return refuse(error, E_INVALID, here, b"the id of an item is none")
+        return refuse(error, E_INVALID, here, b"the id of an item is invalid")
     if extends:
         return OK
-    if parts.body_size and blittable_validate(parts.body, parts.body_size, &found) != OK:
-        return refuse(error, E_INVALID, here, b"the body of an item is no document")
-    if parts.body_size and not states_collection(parts):
-        return refuse(error, E_INVALID, here, b"a document states another collection than its item")
+    if name_size and not content_version_valid(parts.body, name_size, parts.vector, parts.vector_count):
+        return refuse(error, E_INVALID, here, b"the content version of an item is invalid")
+    if parts.body_size == name_size:
+        return OK
+    if blittable_validate(parts.body + name_size, parts.body_size - name_size, &found) != OK:
+        return refuse(error, E_INVALID, here, b"the body of an item is not a document")
+    if not states_collection(parts):
+        return refuse(error, E_INVALID, here, b"a document and its item name different collections")
     return OK
 
 
@@ -497,7 +545,8 @@ cdef bint states_collection(const VersionParts* parts) noexcept nogil:
     cdef const uint8_t* stated = b"@empty"
     cdef size_t stated_size = 6
     cdef size_t size
-    if blittable_root(parts.body, parts.body_size, &root) != OK or root.type != BLITTABLE_OBJECT:
+    if blittable_root(parts.body + parts.order.name_size, parts.body_size - parts.order.name_size, &root) != OK \
+            or root.type != BLITTABLE_OBJECT:
         return False
     if blittable_get(&root, "@metadata", 9, &metadata) == OK and blittable_get(
             &metadata, "@collection", 11, &value) == OK and value.type == BLITTABLE_STRING:
@@ -520,6 +569,7 @@ cdef bytes empty_frame():
     return PyBytes_FromStringAndSize(<const char*>&header, sizeof(FrameHeader))
 
 
+LATEST_FRAME_VERSION = <int>FRAME_VERSION_CONTENT
 EMPTY_FRAME = empty_frame()            # of no items: for a vector or a position alone
 
 
@@ -545,7 +595,7 @@ def add_frame(Batch batch not None, const uint8_t[::1] frame not None, str vecto
     cdef int known_count = vector_parse(<const char*>vector_text.data, vector_text.size, known, VECTOR_ENTRIES_MAX)
     error_clear(&error)
     if known_count < 0:
-        error_set(&error, E_INVALID, b"what the sender has seen is no change vector")
+        error_set(&error, E_INVALID, b"the sender's change vector is invalid")
         raise_error(&error)
     batch.check_handed_over()
     # A record is an item, its header and two keys, each at most half as long again as what it is made of.
@@ -561,7 +611,7 @@ def add_frame(Batch batch not None, const uint8_t[::1] frame not None, str vecto
                     body_bytes += parts.body_size
                     code = command_version(&records, &parts, &error)
             if code == OK and position != size:
-                code = refuse(&error, E_INVALID, position, b"something follows its last item")
+                code = refuse(&error, E_INVALID, position, b"there is data after its last item")
         if code == OK:
             before = batch.records
             batch.records = records

@@ -56,7 +56,7 @@ cdef class DocumentStore:
                str allow_unsafe_filesystem=None, key=None):
         """Make a new database in an empty directory (or in memory, or on a DiskHandle); durable when this returns."""
         if len(database_id) != DATABASE_ID_SIZE:
-            raise ValueError("a database id has 16 bytes")
+            raise ValueError("a database id must have 16 bytes")
         return store_open(directory, database_id, tag, in_memory, allow_unsafe_filesystem, False, key)
 
     @staticmethod
@@ -79,7 +79,7 @@ cdef class DocumentStore:
         with nogil:
             code = env_close(env, &error)
         if code != OK:
-            error_set(&error, code, b"the environment does not close")
+            error_set(&error, code, b"cannot close the environment")
             raise_error(&error)
         self.env = NULL
 
@@ -229,7 +229,7 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
         store.disk = disk
     options.allow_filesystem = <const char*>allowed if allowed else NULL
     if tag_number == 0:
-        error_set(&error, E_INVALID, b"a node tag has 1 to 4 letters or digits")
+        error_set(&error, E_INVALID, b"a node tag must have 1 to 4 letters or digits")
         raise_error(&error)
     if database_id is not None:
         id_bytes = <const uint8_t*><const char*>database_id
@@ -243,7 +243,7 @@ cdef DocumentStore store_open(object directory, bytes database_id, str tag, bint
             if code == OK:
                 code = store_read_tables(store.env, tag_number, &store.tables, &error)
     if code != OK:
-        error_set(&error, code, b"the environment does not open")
+        error_set(&error, code, b"cannot open the environment")
         raise_error(&error)
     return store
 
@@ -392,11 +392,11 @@ cdef void snapshot_end(Snapshot* snapshot) noexcept nogil:
 cdef object snapshot_exception(Snapshot* snapshot, int code):
     cdef ErrorDetail error = snapshot.txn.error
     if code == E_TOO_LARGE:
-        error_set(&error, code, b"an answer in one piece has at most 1024 MB (OUTPUT_BYTES_MAX)")
+        error_set(&error, code, b"a result that is not streamed must have at most 1024 MB (OUTPUT_BYTES_MAX)")
     elif code == E_NO_MEMORY:
-        error_set(&error, code, b"there is no memory for the answer")
+        error_set(&error, code, b"no memory for the result")
     else:
-        error_set(&error, code, b"the database contradicts itself")
+        error_set(&error, code, b"the database is inconsistent")
     return error_exception(&error)
 
 
@@ -466,7 +466,7 @@ cdef int no_document(Snapshot* snapshot, const IndexEntry* entry) noexcept nogil
     """Why an id with an index entry has no document that can be read."""
     cdef uint8_t kind = (<const Cover*>entry.cover).kind
     if kind == ITEM_CONFLICT:
-        error_set(&snapshot.txn.error, E_CONFLICT, b"the document has several versions that nobody has resolved")
+        error_set(&snapshot.txn.error, E_CONFLICT, b"the document has an unresolved conflict")
         return E_CONFLICT
     return E_NOT_FOUND if kind_known(kind) else entry_refuse(&snapshot.txn, entry)
 
@@ -568,7 +568,7 @@ cdef class StoredDocument:
     def body(self):
         """The document as stored, without the server's metadata: a Document, whose properties are read in place."""
         if self.form == FORM_NONE:
-            raise AttributeError("a head has no body")
+            raise AttributeError("the document was read without its body")
         return document_wrap(self.item.body, self.item.body_size, self.row)
 
     @property
@@ -656,7 +656,7 @@ cdef StreamItem stream_item(DocumentStore store, Snapshot* snapshot, const Item*
     cdef StreamItem made = StreamItem.__new__(StreamItem)
     cdef bint is_json = item.body_size != 0 and KINDS[item.header.kind].body != BODY_BYTES
     made.json = item_json(store, &snapshot.tables, item, form if is_json else FORM_NONE, vector_text, &vector_size)
-    made.name = (<const char*>item.name)[:item.name_size]
+    made.name = (<const char*>item.name)[:item.name_size] if kind_extends(item.header.kind) else b""
     made.body = b"" if is_json or form == FORM_NONE else (<const char*>item.body)[:item.body_size]
     made.body_size = item.body_size
     made.deleted = item.body_size == 0

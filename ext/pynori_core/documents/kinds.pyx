@@ -12,5 +12,5 @@ cdef tuple STREAM_NAMES = (None, *(traits["stream_name"].decode() for traits in 
 
 cdef uint8_t extension_kind(uint8_t kind) except 0:
     if not kind_extends(kind):
-        raise ValueError(f"{kind} is no kind of extensions")
+        raise ValueError(f"{kind} is not a kind of extension")
     return kind

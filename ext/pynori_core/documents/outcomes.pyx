@@ -29,7 +29,7 @@ cdef class CommandResult:
     def __init__(self, bytes record not None):
         """For pickle and copy."""
         if <size_t>len(record) < sizeof(ResultHeader) or (<const ResultHeader*><const char*>record).size != len(record):
-            raise ValueError("these bytes are no result of a command")
+            raise ValueError("these bytes are not the result of a command")
         self.owner = record
         self.record = <const ResultHeader*><const char*>record
 
@@ -195,7 +195,7 @@ cdef object command_exception(const CommandFailure* failure, const uint8_t* comm
         exception.args = (f"Document {id} is in conflict, and {VERBS[command.header.kind]} was called with an expected "
                           f"change vector. Its versions have seen {seen}.",)
     elif command.header.kind == COMMAND_RESOLVE:
-        exception.args = (f"Document {id} has other versions by now than those that were resolved. "
+        exception.args = (f"Document {id} has changed since its versions were resolved. "
                           "Optimistic concurrency violation, transaction will be aborted.",)
     elif failure.code == E_CONCURRENCY:
         verb = VERBS[command.header.kind]

@@ -27,11 +27,11 @@ cdef Text text_of(str text) except *:
     cdef Text result
     cdef Py_ssize_t size
     if text is None:
-        raise TypeError("an id or a path is a str, not None")
+        raise TypeError("an id or a path must be a str, got None")
     try:
         result.data = <const uint8_t*>PyUnicode_AsUTF8AndSize(text, &size)
     except UnicodeEncodeError:
-        raise_invalid(E_INVALID, b"the text contains an unpaired surrogate")
+        raise_invalid(E_INVALID, b"the string contains an unpaired surrogate")
     result.size = <size_t>size
     return result
 
@@ -235,14 +235,14 @@ cdef LoadedDocuments load_all(Snapshot* snapshot, list ids, list includes, ItemF
     cdef LoadedDocuments loaded = LoadedDocuments.__new__(LoadedDocuments)
     cdef int code
     if len(includes) > INCLUDE_PATHS_MAX:
-        raise_invalid(E_TOO_LARGE, b"a load has at most 1000 include paths (INCLUDES_MAX)")
+        raise_invalid(E_TOO_LARGE, b"a load must have at most 1000 include paths (INCLUDES_MAX)")
     includes = includes[:]             # the paths point into its texts, while other threads run
     include_set_init(&found)
     try:
         paths = parse_paths(includes)
         code = load_results(snapshot, ids, paths, len(includes), form, output, &found, loaded)
         if found.failure == E_TOO_LARGE:
-            raise_invalid(E_TOO_LARGE, b"a load with its includes has at most 250,000 ids (INCLUDE_IDS_MAX)")
+            raise_invalid(E_TOO_LARGE, b"a load with includes must have at most 250,000 ids (INCLUDE_IDS_MAX)")
         if code == OK and found.count > BOUNDED_IDS_MAX and output.limit_bytes < OUTPUT_BYTES_MAX:
             code = E_TOO_LARGE
         if code == OK:
@@ -269,7 +269,7 @@ cdef IncludePath* parse_paths(list includes) except? NULL:
         for index in range(len(includes)):
             text = text_of(includes[index])
             if include_parse(text.data, text.size, &paths[index]) != OK:
-                raise_invalid(E_INVALID, b"an include path is names with dots between, and a prefix in parentheses")
+                raise_invalid(E_INVALID, b"an include path must be dot-separated names, optionally with a (prefix)")
     except BaseException:
         free(paths)
         raise
@@ -439,7 +439,7 @@ cdef class DocumentStream:
             code = pattern_set(&stream.walk.exclude, exclude_text.data, exclude_text.size)
         if code == E_TOO_LARGE:
             stream.close()
-            raise_invalid(E_TOO_LARGE, b"a prefix, a start and patterns have at most 512 bytes (ID_SIZE_BYTES_MAX)")
+            raise_invalid(E_TOO_LARGE, b"prefix, start and patterns must have at most 512 bytes (ID_SIZE_BYTES_MAX)")
         return stream_started(stream, code)
 
     @staticmethod

@@ -32,14 +32,14 @@ cdef int64_t series_time_of(object given) except -1:
     cdef int64_t time
     if isinstance(given, str):
         if not has_time_separators(given):
-            raise ValueError(f"{given[:40]!r} is not a time like 2026-12-31T23:59:59.999Z")
+            raise ValueError(f"{given[:40]!r} is not a timestamp like 2026-12-31T23:59:59.999Z")
         moment = parse_moment(given)
         span = moment - (NAIVE_ORIGIN if moment.tzinfo is None else UTC_ORIGIN)
         time = (<int64_t>span.days * 86400 + <int64_t>span.seconds) * 1000 + <int64_t>span.microseconds // 1000
     else:
         time = given
     if not 0 <= time <= SERIES_TIME_MAX:
-        raise ValueError("the time is outside the years 1 to 9999")
+        raise ValueError("the timestamp is outside the years 1 to 9999")
     return time
 
 

@@ -247,7 +247,7 @@ cdef class DocumentSnapshot:
             code = pattern_set(&scan.walk.exclude, exclude_text.data, exclude_text.size)
         if code == E_TOO_LARGE:
             scan_leave(scan)
-            raise_invalid(E_TOO_LARGE, b"a prefix, a start and patterns have at most 512 bytes (ID_SIZE_BYTES_MAX)")
+            raise_invalid(E_TOO_LARGE, b"prefix, start and patterns must have at most 512 bytes (ID_SIZE_BYTES_MAX)")
         return scan_started(scan, code)
 
     def recent(self, *, uint64_t start=0, uint64_t count=UINT64_MAX, bint ends_snapshot=False):
@@ -449,7 +449,7 @@ cdef class SnapshotScan:
 cdef object scan_take(SnapshotScan scan, ItemForm form):
     """As scan_step, by one thread at a time. The end closes the scan."""
     if not compare_swap64(&scan.busy, 0, 1):
-        raise ValueError("this scan is being stepped by another thread")
+        raise ValueError("another thread is using this scan")
     try:
         found = None if scan.ended else scan_step(scan, form)
         if found is None:

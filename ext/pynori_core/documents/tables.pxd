@@ -4,7 +4,8 @@ counts.
 One items table holds every kind of item of a database, a row per item version, in etag order; row id = etag. Beside
 it stand the collections and the state of the database. pynori/documents/TABLES.md draws the same for readers.
 
-A row: ItemHeader, vector_count VectorEntries, the id as spelt, the name of an extension, the body.
+A row: ItemHeader, vector_count VectorEntries, the id as spelt, a name, the body. The name is that of an extension, or
+the content version of a document (ContentHeader).
 Index 0 leads from an id's key to its newest row; what a write has to know of that row stands in the index entry
 (Cover).
 """
@@ -22,6 +23,7 @@ cdef enum:
     # old_keys.pxd. Older databases get it with the first transaction.
     TABLES_FORMAT = 4
     TABLES_FORMAT_EXTENDED = 5         # from the first use of an extension on
+    TABLES_FORMAT_CONTENT = 6          # from the first row with a content version on; the latest format
     TABLES_FORMAT_ALONE = 1            # nothing ever came from another instance: the state ends before `conflicts`
     INDEX_ID = 0                       # the unique index by key
     COLLECTION_NAME_SIZE_MAX = 512     # bytes
@@ -61,7 +63,24 @@ cdef packed struct ItemHeader:         # 40 bytes
     uint64_t user_txn                  # number of the user transaction that wrote it
     uint32_t tag                       # of the node that wrote it, in the entry of this database
     uint16_t vector_count              # 0: the change vector is this database's own entry alone, its etag the row id
-    uint16_t name_size                 # of an extension
+    uint16_t name_size                 # of an extension, or of a content version
+
+# A change of a document's extensions gives it a new version with the same content. Such a row has a *content version*
+# as its name: this header and the change vector that the content was written with, which the row's own has seen.
+# Concurrent versions are in conflict only if these vectors are. A row without a name is its own content version.
+cdef packed struct ContentHeader:
+    uint64_t last_modified
+    uint32_t flags                     # ITEM_FROM_CLUSTER, or 0
+
+cdef inline const VectorEntry* content_vector(const uint8_t* name) noexcept nogil:
+    return <const VectorEntry*>(name + sizeof(ContentHeader))
+
+
+cdef inline int content_vector_count(size_t name_size) noexcept nogil:
+    if name_size < sizeof(ContentHeader):
+        return 0
+    return <int>min((name_size - sizeof(ContentHeader)) // sizeof(VectorEntry), <size_t>VECTOR_ENTRIES_MAX - 1)
+
 
 cdef enum CoverFlag:
     COVER_SIMPLE_VECTOR = 1            # the row's vector_count is 0
@@ -150,7 +169,7 @@ cdef struct Item:                      # a row taken apart; pointers live as lon
     const uint8_t* id
     const uint8_t* body
     size_t body_size
-    const uint8_t* name                # of an extension
+    const uint8_t* name                # of an extension, or a content version
     size_t name_size
 
 cdef int tables_create(Txn* txn, const uint8_t* database_id, uint32_t tag, DocumentTables* tables) noexcept nogil

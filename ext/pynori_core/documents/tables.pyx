@@ -89,9 +89,9 @@ cdef int tables_open(Txn* txn, uint32_t tag, DocumentTables* tables) noexcept no
         return E_CORRUPT
     if code != OK:
         return code
-    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT_EXTENDED:
-        error_set(&txn.error, E_VERSION, b"the database's tables have format %u, this build knows 1 to %d",
-                  state.format, <int>TABLES_FORMAT_EXTENDED)
+    if not TABLES_FORMAT_ALONE <= state.format <= TABLES_FORMAT_CONTENT:
+        error_set(&txn.error, E_VERSION, b"the database's tables have format %u; this build supports 1 to %d",
+                  state.format, <int>TABLES_FORMAT_CONTENT)
         return E_VERSION
     memcpy(tables.database_id, state.database_id, DATABASE_ID_SIZE)
     tables.format = state.format
@@ -130,7 +130,7 @@ cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noex
                 return blittable_validate(item.body, item.body_size, &txn.error)
             return OK
         if not kind_known(header.kind):
-            error_set(&txn.error, E_CORRUPT, b"row %llu of 'items', page %llu: there is no kind %u of items",
+            error_set(&txn.error, E_CORRUPT, b"row %llu of 'items', page %llu: unknown item kind %u",
                       <unsigned long long>etag, <unsigned long long>row.page, <unsigned>header.kind)
             return E_CORRUPT
     error_set(&txn.error, E_CORRUPT, b"row %llu of 'items', page %llu: %llu bytes do not hold what the header says",
@@ -139,7 +139,7 @@ cdef int item_decode(Txn* txn, uint64_t etag, const Value* row, Item* item) noex
 
 
 cdef int entry_refuse(Txn* txn, const IndexEntry* entry) noexcept nogil:
-    error_set(&txn.error, E_CORRUPT, b"index 'items.id' calls row %llu an item of kind %u, which there is not",
+    error_set(&txn.error, E_CORRUPT, b"index 'items.id' calls row %llu an item of kind %u, which is unknown",
               <unsigned long long>entry.row_id, <unsigned>(<const Cover*>entry.cover).kind)
     return E_CORRUPT
 
@@ -263,7 +263,7 @@ cdef int collection_write(DocumentTables* tables, uint32_t number, const Collect
 # ---- the state of the database
 
 cdef inline uint64_t state_size(uint32_t format) noexcept nogil:
-    if format == TABLES_FORMAT_EXTENDED:
+    if format >= TABLES_FORMAT_EXTENDED:
         return sizeof(DatabaseState)
     return STATE_SIZE_ALONE if format == TABLES_FORMAT_ALONE else STATE_SIZE_PLAIN
 
@@ -274,7 +274,7 @@ cdef int state_read(DocumentTables* tables, DatabaseState* state) noexcept nogil
     if code != OK:
         return code
     # A later format's state may be longer; its number is what matters then.
-    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT_EXTENDED
+    if value.size < STATE_SIZE_ALONE or (load32(value.data) <= TABLES_FORMAT_CONTENT
                                          and value.size != state_size(load32(value.data))):
         error_set(&tables.database.txn.error, E_CORRUPT, b"the state of the database has a wrong size")
         return E_CORRUPT
@@ -307,7 +307,7 @@ cdef int known_read(DocumentTables* tables, VectorEntry* entries) noexcept nogil
         memcpy(entries, value.data, value.size)
         if vector_valid(entries, count):
             return count
-    error_set(&tables.database.txn.error, E_CORRUPT, b"the vector in tree 'database' is none")
+    error_set(&tables.database.txn.error, E_CORRUPT, b"the vector in tree 'database' is invalid")
     return -E_CORRUPT
 
 

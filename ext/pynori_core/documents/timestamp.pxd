@@ -5,6 +5,12 @@
 from libc.stddef cimport size_t
 from libc.stdint cimport int64_t, uint8_t, uint64_t
 
+cdef extern from *:
+    """
+    #define PYN_TICKS_MAX 3155378975999999999ULL  /* 9999-12-31T23:59:59.9999999 */
+    """
+    const uint64_t TICKS_MAX "PYN_TICKS_MAX"
+
 cdef enum:
     TIMESTAMP_TEXT_SIZE = 28
 

@@ -4,7 +4,9 @@
 #define PYNORI_MEMORY_H
 
 #include <stddef.h>
+#include <stdint.h>
 #include <sys/mman.h>
+#include <unistd.h>
 
 #define PYN_HUGE_PAGE_BYTES (2 << 20)
 
@@ -25,7 +27,12 @@ static inline void *pyn_memory_take(size_t size, int populate) {
 
 static inline void pyn_memory_give(void *memory, size_t size) { munmap(memory, size); }
 
-/* Let the system have the pages back; the bytes are zero again. */
-static inline void pyn_memory_discard(void *memory, size_t size) { (void)madvise(memory, size, MADV_DONTNEED); }
+/* Let the system have back those of its pages that lie wholly in the range. They may be larger than ours, and it would
+   round the range up. Each byte is zero afterwards, or what it was. */
+static inline void pyn_memory_discard(void *memory, size_t size) {
+    uintptr_t mask = (uintptr_t)getpagesize() - 1;
+    uintptr_t start = ((uintptr_t)memory + mask) & ~mask, end = ((uintptr_t)memory + size) & ~mask;
+    if (start < end) (void)madvise((void *)start, end - start, MADV_DONTNEED);
+}
 
 #endif

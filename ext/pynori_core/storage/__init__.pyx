@@ -6,6 +6,7 @@ One extension module, its parts from the bottom up: a part uses those above it i
 include "page_types.pyx"
 include "disk.pyx"
 include "cipher.pyx"
+include "copies.pyx"
 include "window.pyx"
 include "spill.pyx"
 include "next_chunk.pyx"

@@ -39,7 +39,7 @@ cdef bytes cipher_secret(object key):
         return None
     cdef bytes secret = key.engine_secret()
     if len(secret) != CIPHER_KEY_SIZE or sodium.wipe == NULL:
-        raise ValueError("a key has 32 bytes, and needs cipher_install")
+        raise ValueError("a key must have 32 bytes, and needs cipher_install")
     return secret
 
 

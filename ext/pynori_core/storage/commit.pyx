@@ -88,6 +88,7 @@ cdef bint spills(Env* env) noexcept nogil:
 
 
 cdef void writer_give(Env* env) noexcept nogil:
+    pager_transaction_ends(&env.pager, &env.scratch.writer_window_time)
     mutex_lock(&env.mutex)
     env.writer_active = False
     condition_broadcast(&env.changed)
@@ -122,8 +123,7 @@ cdef int env_begin_write(Env* env, Txn* txn) noexcept nogil:
     mutex_unlock(&env.mutex)
     if txn.error.code != OK:
         return txn.error.code
-    if env.pager.window != NULL:
-        windows_keep_handler()
+    pager_transaction_begins(&env.pager, &env.scratch.writer_window_time)
     scratch_reclaim(&env.scratch)
     if atomic_load64(&env.scratch.used_bytes) > env.collect_bytes:
         collect(env)
@@ -195,6 +195,7 @@ cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
     sealed.user_txn_last = txn.user_txn_last
     txn.env = NULL
     txn.map_pages = 0
+    pager_transaction_ends(&env.pager, &env.scratch.writer_window_time)
     mutex_lock(&env.mutex)
     while env.queue_count + env.journal_busy >= SEALED_MAX - 1:
         condition_wait(&env.changed, &env.mutex)

@@ -483,8 +483,8 @@ cdef int disk_open_real(const char* directory, const char* allow_filesystem, Dis
     unsafe = unsafe_filesystem(real.directory, &lasting)
     made.lasting = lasting
     if unsafe != NULL and (allow_filesystem == NULL or strcmp(unsafe, allow_filesystem) != 0):
-        error_set(error, E_UNSAFE_FILESYSTEM, "%s lies on file system type '%s', which does not keep what a database "
-                  "needs; allow it by that name if you must", directory, unsafe)
+        error_set(error, E_UNSAFE_FILESYSTEM, "%s is on file system type '%s', which is not safe for a database; "
+                  "allow it by name to use it anyway", directory, unsafe)
         real_release(made)
         return E_UNSAFE_FILESYSTEM
     disk[0] = made
@@ -542,7 +542,7 @@ cdef int disk_create_real(const char* directory, const char* allow_filesystem, D
     cdef int result
     disk[0] = NULL
     if size == 0 or size >= PATH_MAX_BYTES - 16:
-        error_set(error, E_INVALID, "a path has 1 to %d bytes", PATH_MAX_BYTES - 17)
+        error_set(error, E_INVALID, "a path must have 1 to %d bytes", PATH_MAX_BYTES - 17)
         return E_INVALID
     strncpy(final, directory, PATH_MAX_BYTES)
     while size > 1 and final[size - 1] == c"/":
@@ -755,7 +755,7 @@ cdef class DiskHandle:
         cdef int code
         error_clear(&error)
         if self.disk != NULL:
-            raise ValueError("a handle is made once")
+            raise ValueError("a handle can be initialized only once")
         if directory is None:
             code = disk_open_memory(&self.disk, &error)
         else:

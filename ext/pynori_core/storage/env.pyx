@@ -301,7 +301,7 @@ cdef int close_begin(Env* env, ErrorDetail* error) noexcept nogil:
     mutex_lock(&env.mutex)
     if env.closing:
         result = E_CLOSED
-        error_set(error, E_CLOSED, "the environment is closing already")
+        error_set(error, E_CLOSED, "the environment is already closing")
     elif env.writer_active:
         result = E_BUSY
         error_set(error, E_BUSY, "a write transaction is still open")
@@ -347,8 +347,7 @@ cdef int env_begin_read(Env* env, Txn* txn) noexcept nogil:
         scratch_unregister(reader)
         error_set(&txn.error, E_CLOSED, "the environment is closing")
         return E_CLOSED
-    if env.pager.window != NULL:
-        windows_keep_handler()
+    pager_transaction_begins(&env.pager, &reader.window_time)
     # The order matters: a map taken after the transaction number is long enough for it.
     txn.id = atomic_load64(&env.published_txn)
     txn.map_pages = atomic_load64(&env.pager.file_pages)
@@ -364,6 +363,7 @@ cdef int env_begin_read(Env* env, Txn* txn) noexcept nogil:
 
 cdef void env_end_read(Txn* txn) noexcept nogil:
     if txn.env != NULL:
+        pager_transaction_ends(&(<Env*>txn.env).pager, &(<ReaderSlot*>txn.state).window_time)
         txn.env = NULL
         txn.map_pages = 0          # whoever still looks for a page gets an error
         scratch_unregister(<ReaderSlot*>txn.state)

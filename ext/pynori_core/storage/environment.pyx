@@ -384,7 +384,7 @@ cdef class WriteTxn(Transaction):
         """
         cdef uint8_t* target
         if offset + data.shape[0] > PAGE_SIZE:
-            raise ValueError("the bytes leave the page")
+            raise ValueError("the range exceeds the page")
         if noted:
             target = txn_modify_range(&self.memory, page, offset, offset + <uint32_t>data.shape[0])
         else:

@@ -446,7 +446,7 @@ cdef const uint8_t* reader_bytes(JournalReader* reader, uint64_t offset, uint64_
     if step > reader.size_bytes - offset:
         step = reader.size_bytes - offset
     if size > reader.size_bytes - offset:
-        error_set(error, E_CORRUPT, "%s: a record leaves the file", reader.file.name)
+        error_set(error, E_CORRUPT, "%s: a record exceeds the file", reader.file.name)
         error.offset = offset
         return NULL
     if record_buffer_reserve(&reader.window, step) != OK:

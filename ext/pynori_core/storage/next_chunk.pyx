@@ -17,7 +17,7 @@ cdef extern from *:
 
 cdef enum:
     CHUNK_BYTES_MAX = 4194304      # chunks double up to this; a larger buffer gets a chunk of its own size
-    FAULT_BYTES = 4096
+    FAULT_BYTES = 4096             # the smallest page of any system
     CHUNK_ON_ITS_WAY = 1           # in the place of an address
 
 cdef void* next_chunk = NULL       # atomic

@@ -141,7 +141,7 @@ cdef int pager_check_image(Pager* pager, uint64_t page, const uint8_t* data, Err
     cdef const PageHeader* header = <const PageHeader*>data
     if header.page != page:
         if header.page == 0 and header.type == 0:
-            return corrupt(page, b"was never written, yet something refers to it", error)
+            return corrupt(page, b"was never written, but something refers to it", error)
         return corrupt(page, b"carries another page's number", error)
     if header.env_id_short != pager.env_id_short:
         return corrupt(page, b"belongs to another environment", error)
@@ -149,20 +149,20 @@ cdef int pager_check_image(Pager* pager, uint64_t page, const uint8_t* data, Err
         return corrupt(page, b"has an unknown type", error)
     if page_traits(header.type).run:
         if header.run_pages == 0 or header.run_pages > atomic_load64(&pager.file_pages) - page:
-            return corrupt(page, b"is a run that leaves the file", error)
+            return corrupt(page, b"is a run that exceeds the file", error)
         return OK
     if header.hash != hash64(data + 8, PAGE_SIZE - 8, page_seed(pager, page)):
-        return corrupt(page, b"does not have the hash of its bytes", error)
+        return corrupt(page, b"has a wrong checksum", error)
     return OK
 
 
 cdef int pager_read(Pager* pager, uint64_t page, uint32_t pages, uint8_t* buffer, ErrorDetail* error) noexcept nogil:
     cdef int result
     if page + pages > atomic_load64(&pager.file_pages):
-        return corrupt(page, b"lies beyond the end of the file", error)
+        return corrupt(page, b"is beyond the end of the file", error)
     result = pager.disk.read(pager.file, buffer, <uint64_t>pages << PAGE_SHIFT, page << PAGE_SHIFT)
     if result == ENODATA:
-        return corrupt(page, b"is cut off: the file is shorter than its header says", error)
+        return corrupt(page, b"is truncated: the file is shorter than its header says", error)
     if result != 0:
         return disk_error(error, result, b"read", DATA_NAME, page << PAGE_SHIFT)
     return pager_unseal(pager, page, pages, buffer, error)
@@ -206,7 +206,7 @@ cdef int pager_verify_item(Pager* pager, uint64_t page, uint32_t* pages, ErrorDe
             hash = hash64(buffer + i * PAGE_SIZE, PAGE_SIZE, hash)
         done += step
     atomic_add64(&pager.verified_pages, run_pages)
-    return OK if hash == expected else corrupt(page, b"is a run without the hash of its bytes", error)
+    return OK if hash == expected else corrupt(page, b"is a run with a wrong checksum", error)
 
 
 # Writing.
@@ -351,6 +351,9 @@ cdef int pager_view(Pager* pager, PagerMap* map) noexcept nogil:
             return errno
         (<PageWindow*>pager.window).fill = pager_fill
         (<PageWindow*>pager.window).forget = pager_forget
+        (<PageWindow*>pager.window).oldest_time = pager_oldest_time
+        (<PageWindow*>pager.window).copies.disk = pager.disk
+        (<PageWindow*>pager.window).copies.cipher = pager.cipher
     return window_view(<PageWindow*>pager.window, map.size_bytes, &map.base)
 
 
@@ -367,23 +370,52 @@ cdef void pager_forget(void* pager, uint64_t page) noexcept nogil:
     scratch_forget_verified((<Pager*>pager).scratch, page)
 
 
+cdef uint64_t pager_oldest_time(void* pager) noexcept nogil:
+    return scratch_oldest_window_time((<Pager*>pager).scratch)
+
+
+cdef void pager_transaction_begins(Pager* pager, uint64_t* time) noexcept nogil:
+    """time: where the transaction notes that of the window, until it ends."""
+    if pager.window != NULL:
+        windows_keep_handler()
+        atomic_store64(time, window_time(<PageWindow*>pager.window))
+
+
+cdef inline void pager_transaction_ends(Pager* pager, uint64_t* time) noexcept nogil:
+    if pager.window != NULL:
+        atomic_store64(time, 0)
+        window_transaction_ended(<PageWindow*>pager.window)
+
+
+cdef inline bint pager_stays_prepared(const Pager* pager, const uint8_t* data) noexcept nogil:
+    """A run in a window is asked for at each use: its later pages may have left it, and may fail to come back."""
+    return pager.window == NULL or not page_traits((<const PageHeader*>data).type).run
+
+
 cdef int pager_lend(Pager* pager, uint64_t page, ErrorDetail* error) noexcept nogil:
     """As pager_verify, in the window. The hash of a run shows that its pages belong together."""
     cdef const uint8_t* data = window_lend(<PageWindow*>pager.window, page, error)
     cdef PageHeader header
     cdef uint64_t hash, inner
+    cdef bint verified
     if data == NULL or pager_check_image(pager, page, data, error) != OK:
         return error.code
     header = (<const PageHeader*>data)[0]
     if not page_traits(header.type).run:
         return OK
-    hash = pager_hash(pager, page, data, 1)
+    verified = window_run_verified(<PageWindow*>pager.window, page, False)
+    hash = header.hash if verified else pager_hash(pager, page, data, 1)
     for inner in range(page + 1, page + header.run_pages):
         data = window_lend(<PageWindow*>pager.window, inner, error)
         if data == NULL:
             return error.code
-        hash = hash64(data, PAGE_SIZE, hash)
-    return OK if hash == header.hash else corrupt(page, b"is a run without the hash of its bytes", error)
+        if not verified:
+            hash = hash64(data, PAGE_SIZE, hash)
+    if hash != header.hash:
+        return corrupt(page, b"is a run with a wrong checksum", error)
+    if not verified:
+        window_run_verified(<PageWindow*>pager.window, page, True)
+    return OK
 
 
 # Headers.
@@ -422,13 +454,13 @@ cdef int pager_load_header(Pager* pager, FileHeader* header, ErrorDetail* error)
         if error_a.code != OK:
             memcpy(error, &error_a, sizeof(ErrorDetail))
             return error_a.code
-        error_set(error, E_CORRUPT, "%s: neither copy of the header (offsets 0 and 65536) is whole", DATA_NAME)
+        error_set(error, E_CORRUPT, "%s: neither copy of the header (offsets 0 and 65536) is intact", DATA_NAME)
         return E_CORRUPT
     memcpy(header, &copy_a if valid_a and (not valid_b or copy_a.sequence > copy_b.sequence) else &copy_b,
            sizeof(FileHeader))
     if not FORMAT_VERSION <= header.version <= FORMAT_VERSION_SEALED or header.page_size != PAGE_SIZE \
             or header.hash_algorithm != HASH_ALGORITHM_XXH3:
-        error_set(error, E_VERSION, "%s: format version %u with pages of %u bytes; this build knows 1 to %d",
+        error_set(error, E_VERSION, "%s: format version %u with pages of %u bytes; this build supports 1 to %d",
                   DATA_NAME, header.version, header.page_size, FORMAT_VERSION_SEALED)
         return E_VERSION
     if header.features_incompatible != 0:
@@ -447,7 +479,7 @@ cdef int pager_check_key(Pager* pager, const FileHeader* header, ErrorDetail* er
     if header.version != FORMAT_VERSION_SEALED:
         if pager.cipher == NULL:
             return OK
-        error_set(error, E_WRONG_KEY, "the files are not encrypted, yet a key was given")
+        error_set(error, E_WRONG_KEY, "the files are not encrypted, but a key was given")
     elif pager.cipher == NULL:
         error_set(error, E_WRONG_KEY, "the files are encrypted, and no key was given")
     elif cipher_unseal(pager.cipher, KEY_HEADERS, <uint8_t*>header, 0, header, header_bound_size(header),

@@ -397,7 +397,7 @@ cdef int record_open(RecordCursor* cursor, const RecordHeader* header, const uin
                       <unsigned long long>header.plain_size)
             return E_NO_MEMORY
         if lz4_decompress(stored, <int>header.stored_size, plain.data, <int>header.plain_size) != OK:
-            error_set(error, E_CORRUPT, "the payload of transaction %llu has its hash, yet cannot be decompressed",
+            error_set(error, E_CORRUPT, "the payload of transaction %llu is intact, but cannot be decompressed",
                       <unsigned long long>header.txn_id)
             return E_CORRUPT
         stored = plain.data

@@ -158,7 +158,7 @@ cdef int check_beginning(Recovery* recovery, ErrorDetail* error) noexcept nogil:
                 return OK
     if recovery.offset == 0:
         return OK
-    error_set(error, E_CORRUPT, "%s is damaged or another one: the record of transaction %llu does not end at offset "
+    error_set(error, E_CORRUPT, "%s is damaged or was replaced: the record of transaction %llu does not end at offset "
               "%llu; transactions after it may be lost; nothing was changed", recovery.reader.file.name,
               <unsigned long long>recovery.last_txn, <unsigned long long>recovery.offset)
     error.offset = recovery.offset
@@ -261,7 +261,7 @@ cdef int replay(Recovery* recovery, const RecordHeader* header, const uint8_t* s
         elif result == E_NOT_FOUND:
             result = E_CORRUPT     # not the end of the payload
     if result != E_NOT_FOUND:
-        error_set(error, E_CORRUPT, "%s: the record of transaction %llu at offset %llu is whole, yet makes no sense",
+        error_set(error, E_CORRUPT, "%s: the record of transaction %llu at offset %llu is intact, but malformed",
                   recovery.reader.file.name, <unsigned long long>header.txn_id,
                   <unsigned long long>recovery.offset)
         error.offset = recovery.offset

@@ -74,7 +74,8 @@ cdef struct PageVersion:           # 128 bytes, two cache lines; the second one 
 cdef struct ReaderSlot:            # a cache line of its own
     uint64_t epoch                 # 0: free
     uint64_t txn_id                # its snapshot; 0: not known yet
-    uint64_t padding[6]
+    uint64_t window_time           # of an encrypted environment: `window_time` when it began; else 0
+    uint64_t padding[5]
 
 cdef struct RetiredBatch:
     uint64_t epoch                 # freed when no reader is of an earlier one
@@ -98,6 +99,7 @@ cdef struct Scratch:
     uint32_t slot_chunks_high      # chunks at and above it were never made
     ReaderSlot* readers
     uint32_t readers_high          # slots that were ever used
+    uint64_t writer_window_time    # as ReaderSlot.window_time, of the write transaction
     uint64_t epoch                 # counts publications, aborts and flushes; from 1
     Pool buffers[11]               # by class: 1 << class pages
     PageVersion* versions          # pool

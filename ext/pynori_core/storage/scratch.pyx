@@ -29,7 +29,6 @@ cdef extern from *:
     #endif
     }
     """
-    void memory_discard "pyn_memory_discard"(void* memory, size_t size) noexcept nogil
     void poison "pyn_poison"(void* memory, size_t size) noexcept nogil
 
 cdef enum:
@@ -477,6 +476,15 @@ cdef uint64_t scratch_oldest_txn(Scratch* scratch, uint64_t published) noexcept 
             if 0 < txn_id < published:
                 published = txn_id
     return published
+
+
+cdef uint64_t scratch_oldest_window_time(Scratch* scratch) noexcept nogil:
+    """Of the transactions that are open; UINT64_MAX: there is none."""
+    cdef uint64_t oldest = atomic_load64(&scratch.writer_window_time) - 1
+    cdef uint32_t i
+    for i in range(atomic_load32(&scratch.readers_high)):
+        oldest = min(oldest, atomic_load64(&scratch.readers[i].window_time) - 1)
+    return oldest if oldest == UINT64_MAX else oldest + 1
 
 
 cdef uint32_t scratch_readers(Scratch* scratch) noexcept nogil:

@@ -95,7 +95,7 @@ cdef int seals_read(Seals* seals, uint64_t block, ErrorDetail* error) noexcept n
     seals.newer = seals.copies[1].sequence > seals.copies[0].sequence
     if failed != 0 and seals.copies[seals.newer].sequence == 0:
         if failed == ENODATA:
-            error_set(error, E_CORRUPT, "%s is cut off before block %llu", SEALS_NAME, <unsigned long long>block)
+            error_set(error, E_CORRUPT, "%s is truncated before block %llu", SEALS_NAME, <unsigned long long>block)
             return E_CORRUPT
         return disk_error(error, failed, b"read", SEALS_NAME, seals_offset(block, 0))
     seals.block = block

@@ -993,7 +993,7 @@ cdef class SimDisk(DiskHandle):
 
     def __init__(self, uint64_t seed=1, bint durable=True):
         if self.disk != NULL:
-            raise ValueError("a handle is made once")
+            raise ValueError("a handle can be initialized only once")
         self.disk = <Disk*>sim_new(seed, durable)
         if self.disk == NULL:
             raise MemoryError()

@@ -24,7 +24,7 @@ cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
     cdef PageVersion* last = NULL
     cdef void** slot
     if page >= txn.map_pages:
-        error_set(&txn.error, E_CORRUPT, "page %llu lies beyond the end of the data file (%llu pages)",
+        error_set(&txn.error, E_CORRUPT, "page %llu is beyond the end of the data file (%llu pages)",
                   <unsigned long long>page, <unsigned long long>txn.map_pages)
         return NULL
     slot = scratch_slot(&env.scratch, page)
@@ -36,7 +36,8 @@ cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
         if version == <PageVersion*>SLOT_UNVERIFIED:
             if pager_prepare(&env.pager, page, &txn.error) != OK:
                 return NULL
-            compare_swap_pointer(slot, <void*>SLOT_UNVERIFIED, <void*>SLOT_VERIFIED)
+            if pager_stays_prepared(&env.pager, txn.map_base + (page << PAGE_SHIFT)):
+                compare_swap_pointer(slot, <void*>SLOT_UNVERIFIED, <void*>SLOT_VERIFIED)
         return txn.map_base + (page << PAGE_SHIFT)
     while version != NULL and version.txn_id > txn.id:
         last = version
@@ -49,7 +50,8 @@ cdef const uint8_t* txn_page_slow(Txn* txn, uint64_t page) noexcept nogil:
     if not atomic_load32(&last.flags) & VERSION_MAP_VERIFIED:
         if pager_prepare(&env.pager, page, &txn.error) != OK:
             return NULL
-        atomic_or32(&last.flags, VERSION_MAP_VERIFIED)
+        if env.pager.window == NULL:   # a window could not take the flag back
+            atomic_or32(&last.flags, VERSION_MAP_VERIFIED)
     return txn.map_base + (page << PAGE_SHIFT)
 
 
@@ -88,7 +90,7 @@ cdef bint push_version(Txn* txn, PageVersion* version) noexcept nogil:
             version.flags &= ~<uint32_t>VERSION_MAP_VERIFIED
         else:
             version.older = NULL
-            if head == <void*>SLOT_VERIFIED:
+            if head == <void*>SLOT_VERIFIED and env.pager.window == NULL:
                 version.flags |= VERSION_MAP_VERIFIED
         if compare_swap_pointer(slot, head, version):
             break

@@ -7,6 +7,7 @@ the next reader asks for it again. If none has by the second pass, the unit is c
 
 A transaction keeps the addresses of pages until it ends, and may read more than memory holds. So one may still point
 into a closed unit. The handler of that fault decrypts the unit again, as the system does for a mapped file.
+If the file has gone bad meanwhile, the page comes from a second copy (`copies.pyx`).
 
 Invariant: in an open unit every page that was lent is loaded.
 Locks: `windows_mutex`, then a window's. Whoever holds one of them touches no view, so the handler may take both.
@@ -41,6 +42,7 @@ cdef enum:
     UNIT_BYTES_MIN = 32768                 # and no less than a page of the system
     MAPPINGS_PER_ISLAND = 4                # a stretch of open units takes two, and half of all are left to others
     OLDER_UNITS_MAX = 1024                 # open in the older views of a window; each may take two mappings
+    TIME_ROUND_SHIFT = 32                  # a window's time is the rounds of its hand, and below them its unit
     VIEWS_MAX = 24                         # each is at least twice as large as the one before
 
 cdef enum WindowMark:
@@ -48,16 +50,19 @@ cdef enum WindowMark:
     MARK_LOADED = 2                # the memory file holds the page
     MARK_OPEN = 4                  # of a unit's first page: the newest view lets the unit be used
     MARK_ASKED = 8                 # of a unit's first page: it was asked for since the hand passed
+    MARK_COPIED = 16               # its latest copy, if that is still there, is what the file should hold
+    MARK_RUN_VERIFIED = 32         # of a run's first page: its pages belong together
 
 cdef struct WindowView:
     uint8_t* base
     uint64_t size_bytes
 
 cdef struct PageWindow:
-    void* owner                    # given to the three functions, which are called with the window's mutex held
+    void* owner                    # given to the four functions, which are called with the window's mutex held
     int (*fill)(void* owner, uint64_t page, uint8_t* plain, ErrorDetail* error) noexcept nogil
     void (*drain)(void* owner, uint64_t page, uint8_t* plain) noexcept nogil   # keeps a page; NULL: views are read-only
     void (*forget)(void* owner, uint64_t page) noexcept nogil                  # or NULL
+    uint64_t (*oldest_time)(void* owner) noexcept nogil    # at which an open transaction began; NULL without copies
     PageWindow* next
     Mutex mutex                    # guards all below; views are added with `windows_mutex` held too
     int descriptor                 # of the memory file
@@ -67,6 +72,10 @@ cdef struct PageWindow:
     uint8_t* marks                 # WindowMark by page, for the newest view and one unit more
     uint64_t pages_high            # units from this page on were never open
     uint64_t hand                  # first page of the unit that the clock looks at next
+    uint64_t rounds                # that the hand has begun
+    uint64_t time                  # atomic: see `window_time`
+    uint64_t copies_time           # atomic: transactions from this time on need none of the copies; 0: there are none
+    PageCopies copies
     uint64_t loaded_bytes
     uint64_t islands               # stretches of open units
     uint8_t plain[PAGE_SIZE]       # not on the stack, which is small in a handler
@@ -115,6 +124,8 @@ cdef PageWindow* window_make(void* owner) noexcept nogil:
         return NULL
     handle_opened(HANDLE_MAPPING)
     window.owner = owner
+    window.rounds = 1
+    window.time = unit_time(window, 0)
     mutex_init(&window.mutex)
     atomic_store64(&windows_islands_max, mappings_max() // MAPPINGS_PER_ISLAND)
     mutex_lock(&windows_mutex)
@@ -138,6 +149,7 @@ cdef void window_release(PageWindow* window) noexcept nogil:
         windows_hand = window.next
     window_count(window, -window.loaded_bytes, -window.islands)
     mutex_unlock(&windows_mutex)
+    copies_drop(&window.copies)
     for i in range(window.view_count):
         munmap(window.views[i].base, window.views[i].size_bytes)
     close_descriptor(window.descriptor)
@@ -189,7 +201,7 @@ cdef const uint8_t* window_lend(PageWindow* window, uint64_t page, ErrorDetail* 
     windows_make_room()
     mutex_lock(&window.mutex)
     if page << PAGE_SHIFT >= window.views[window.view_count - 1].size_bytes:
-        error_set(error, E_CORRUPT, "page %llu lies beyond the end of the file", <unsigned long long>page)
+        error_set(error, E_CORRUPT, "page %llu is beyond the end of the file", <unsigned long long>page)
     elif unit_open(window, page & ~(unit_pages - 1), error) == OK and window_load(window, page, error) == OK:
         window.marks[page] |= MARK_LENT
         data = window.views[window.view_count - 1].base + (page << PAGE_SHIFT)
@@ -200,9 +212,34 @@ cdef const uint8_t* window_lend(PageWindow* window, uint64_t page, ErrorDetail* 
 cdef void window_replace(PageWindow* window, uint64_t page, uint8_t* plain) noexcept nogil:
     """The file is about to get other bytes for a page that nobody reads. `plain` lies in no view."""
     mutex_lock(&window.mutex)
-    window.marks[page] &= ~MARK_LENT
+    window.marks[page] &= ~(MARK_LENT | MARK_COPIED | MARK_RUN_VERIFIED)
     if window.marks[page] & MARK_LOADED and window_store(window, page, plain) != 0:
         window_unload(window, page)
+    mutex_unlock(&window.mutex)
+
+
+cdef bint window_run_verified(PageWindow* window, uint64_t page, bint set) noexcept nogil:
+    """Whether the hash of the run that begins at this page was found right. set: it just was."""
+    mutex_lock(&window.mutex)
+    if set:
+        window.marks[page] |= MARK_RUN_VERIFIED
+    set = window.marks[page] & MARK_RUN_VERIFIED
+    mutex_unlock(&window.mutex)
+    return set
+
+
+cdef inline uint64_t window_time(PageWindow* window) noexcept nogil:
+    """Where the hand stands, never 0. A transaction that begins now has to ask for all units that it has passed."""
+    return atomic_load64(&window.time)
+
+
+cdef void window_transaction_ended(PageWindow* window) noexcept nogil:
+    if atomic_load64(&window.copies_time) == 0:
+        return
+    mutex_lock(&window.mutex)
+    if window.oldest_time(window.owner) >= window.copies_time:
+        copies_drop(&window.copies)
+        atomic_store64(&window.copies_time, 0)
     mutex_unlock(&window.mutex)
 
 
@@ -221,11 +258,15 @@ cdef int window_store(PageWindow* window, uint64_t page, uint8_t* plain) noexcep
 
 
 cdef int window_load(PageWindow* window, uint64_t page, ErrorDetail* error) noexcept nogil:
+    cdef ErrorDetail failure
     cdef int result
     if window.marks[page] & MARK_LOADED:
         return OK
-    result = window.fill(window.owner, page, window.plain, error)
-    if result != OK:
+    error_clear(&failure)
+    result = window.fill(window.owner, page, window.plain, &failure)
+    if result != OK and not (window.marks[page] & MARK_COPIED and copies_find(&window.copies, page, window.plain)):
+        if error.code == OK:
+            error[0] = failure
         return result
     if window_store(window, page, window.plain) != 0:
         return disk_error(error, ENOMEM, b"keep", b"a decrypted page", page << PAGE_SHIFT)
@@ -302,9 +343,29 @@ cdef void unit_pass(PageWindow* window, uint64_t first) noexcept nogil:
             if read_descriptor(window.descriptor, window.plain, PAGE_SIZE, page << PAGE_SHIFT) != 0:
                 return
             window.drain(window.owner, page, window.plain)
+    elif window.oldest_time != NULL:
+        unit_copy(window, first)
     window.marks[first] &= ~MARK_OPEN
     window_count(window, -open_unit_bytes, unit_open_neighbours(window, first) - 1)
     unit_discard(window, first)
+
+
+cdef inline uint64_t unit_time(PageWindow* window, uint64_t first) noexcept nogil:
+    return window.rounds << TIME_ROUND_SHIFT | first // unit_pages
+
+
+cdef void unit_copy(PageWindow* window, uint64_t first) noexcept nogil:
+    """Only a transaction that began before the hand passed the unit the last time can point into it."""
+    cdef uint64_t passed = unit_time(window, first) - (<uint64_t>1 << TIME_ROUND_SHIFT)
+    cdef uint64_t page
+    if window.oldest_time(window.owner) > passed:
+        return
+    atomic_store64(&window.copies_time, passed + 1)
+    for page in range(first, first + unit_pages):
+        if window.marks[page] & MARK_LENT and window.marks[page] & MARK_LOADED \
+                and read_descriptor(window.descriptor, window.plain, PAGE_SIZE, page << PAGE_SHIFT) == 0 \
+                and copies_add(&window.copies, page, window.plain):
+            window.marks[page] |= MARK_COPIED
 
 
 # All windows.
@@ -337,7 +398,9 @@ cdef void windows_make_room() noexcept nogil:
             window.hand += unit_pages
         if window.hand == window.pages_high:
             window.hand = 0
+            window.rounds += 1
             windows_hand = window.next
+        atomic_store64(&window.time, unit_time(window, window.hand))
         mutex_unlock(&window.mutex)
     mutex_unlock(&windows_mutex)
 
@@ -364,7 +427,7 @@ cdef int window_fault(void* address) noexcept nogil:
 
 
 cdef void window_fault_open(PageWindow* window, int view, uint64_t first) noexcept nogil:
-    """A reader in the middle of a page that is lost has no true answer: the process ends, as in `guard.pxd`."""
+    """A reader in the middle of a page that is lost with its copy has no true answer: the process ends."""
     cdef ErrorDetail error
     error_clear(&error)
     windows_make_room()

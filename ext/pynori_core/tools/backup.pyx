@@ -10,7 +10,7 @@ from libc.string cimport memcpy, memset
 from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, E_TOO_LARGE, E_VERSION, OK, error_set, max64, raise_error
 from pynori_core.documents cimport (
     COVER_DELETION, COVER_LARGE, COVER_SPELLING, DATABASE_ID_SIZE, ITEM_KEY_SIZE_MAX, TABLES_FORMAT,
-    TABLES_FORMAT_EXTENDED, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DatabaseState, DocumentSnapshot, Item,
+    TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_TEXT_MAX, Cover, DatabaseState, DocumentSnapshot, Item,
     ItemHeader, Snapshot, VectorEntry, cover_flags, identifier_spelling, item_body_valid, item_vector, known_write,
     rows_counted_all, snapshot_exception, snapshot_view, state_write, tables_vector, vector_format, vector_parse,
 )
@@ -170,7 +170,7 @@ cdef int restore_end(DocumentStore store, Copier* copier, int code, bint waits) 
             code = env_flush(copier.target, &copier.error)
     store_leave(store)
     if code != OK:
-        error_set(&copier.error, code, b"the rows and records of the backup make no database")
+        error_set(&copier.error, code, b"the rows and records of the backup are inconsistent")
         raise_error(&copier.error)
     return 0
 
@@ -281,7 +281,7 @@ def restore_state(DocumentStore store not None, bytes change_vector not None, ui
     cdef int count = vector_parse(change_vector, <size_t>len(change_vector), vector, VECTOR_ENTRIES_MAX - 1)
     restore_begin(store, &copier)
     cdef int code = state_read(&copier.tables, &state) if count >= 0 else E_TOO_LARGE
-    if code == OK and state.format > TABLES_FORMAT_EXTENDED:
+    if code == OK and state.format > TABLES_FORMAT_CONTENT:
         code = E_VERSION
         error_set(&copier.txn.error, code, b"the tables have format %u, which this build does not know", state.format)
     elif code == OK and rows_counted_all(&state) != rows:

@@ -55,7 +55,7 @@ def check_headers(DiskHandle disk not None):
         if header.magic != MAGIC_FILE:
             findings.append(f"I4: header copy {name} (page {page}) has no magic number")
         elif header.hash != hash64(header, sizeof(FileHeader) - 8, 0):
-            findings.append(f"I4: header copy {name} (page {page}) does not have the hash of its bytes")
+            findings.append(f"I4: header copy {name} (page {page}) has a wrong checksum")
         elif any(content[sizeof(FileHeader):]):
             findings.append(f"I4: header copy {name} (page {page}) is followed by bytes that are not zero")
     return findings
@@ -66,7 +66,7 @@ cdef list check_seals(Environment owner):
     cdef uint64_t block
     if owner.env.published_txn != owner.env.checkpoint_txn:
         return []
-    return [f"E2 violated: seals.pynori: a copy of block {block} does not have the hash of its bytes"
+    return [f"E2 violated: seals.pynori: a copy of block {block} has a wrong checksum"
             for block in range(owner.env.published_file_pages // SEAL_BLOCK_PAGES + 1)
             if not pager_seals_whole(&owner.env.pager, block)]
 
@@ -94,7 +94,7 @@ cdef int check_free_space(Transaction owner, bytearray owned, uint64_t file_page
             if used and not trees_whole:
                 continue           # it may belong to what could not be walked
             findings.append(f"T9 violated: page {index * BITMAP_PAGES + page} is marked as "
-                            + ("used, and nobody has it" if used else "free, and is in use"))
+                            + ("used, but is not in use" if used else "free, but is in use"))
             if len(findings) >= FINDINGS_MAX:
                 return 0
     return 0

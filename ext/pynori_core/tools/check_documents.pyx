@@ -159,7 +159,7 @@ cdef class DocumentChecker:
             self.finding(f"D7: {place}: its index entry does not lead to the newest version, {etags[count - 1]}")
         for first in range(count):
             if not self.version(key, key_size, etags[first], &item):
-                self.finding(f"D7: {place}: the version {etags[first]} is no readable row of this id")
+                self.finding(f"D7: {place}: the version {etags[first]} is not a readable row of this id")
                 continue
             if first < count - 1:
                 self.body(&item)
@@ -251,7 +251,7 @@ cdef class DocumentChecker:
             self.finding(f"D7: {self.versions} versions in conflict, set {members}, told {self.state.versions}")
         count = known_read(&self.tables, known)
         if count < 0:
-            self.finding("D8: what is known of other instances is no change vector")
+            self.finding("D8: the vector of other instances is invalid")
         if self.state.format == TABLES_FORMAT_ALONE and (count > 0 or lists or members):
             self.finding("D8: there is something of other instances, and the format says that there is not")
         return 0

@@ -137,7 +137,7 @@ cdef class IndexChecker:
         cdef size_t last_size = 0
         while field_term(field, &here, &term, &size):
             if term_size(term, size) != size or (last != NULL and not ascends(last, last_size, term, size)):
-                self.finding(f"X3 violated: a term of field {field.number} of entry {id} is none, or out of order")
+                self.finding(f"X3 violated: a term of field {field.number} of entry {id} is invalid, or out of order")
                 return 0
             last = term
             last_size = size
@@ -193,7 +193,7 @@ cdef class IndexChecker:
             documents += 1
             ids.count = 0
             if entries_decode(&value, &ids) != OK or ids.count == 0:
-                self.finding(f"X4 violated: the entries of {self.text(cursor.key, cursor.key_size)} are no list")
+                self.finding(f"X4 violated: the entries of {self.text(cursor.key, cursor.key_size)} are malformed")
             for index in range(ids.count):
                 self.led(ids.ids[index], cursor.key, cursor.key_size)
             led += ids.count
@@ -434,7 +434,7 @@ cdef class IndexChecker:
             if code != OK:
                 break
             if value.size == 0 or value.size % GROUP_NUMBER_SIZE:
-                self.finding(f"X16 violated: the groups of {self.text(cursor.key, cursor.key_size)} are no list")
+                self.finding(f"X16 violated: the groups of {self.text(cursor.key, cursor.key_size)} are malformed")
             for index in range(value.size // GROUP_NUMBER_SIZE):
                 number = load64_be(value.data + index * GROUP_NUMBER_SIZE)
                 counts[number] = counts.get(number, 0) + 1

@@ -85,7 +85,7 @@ cdef int copier_wrote(Copier* copier, uint64_t size_bytes) noexcept nogil:
     if copier.step_bytes < COPY_STEP_BYTES:
         return OK
     if atomic_load32(copier.canceled):
-        error_set(&copier.txn.error, E_CLOSED, b"the compaction was ended on request")
+        error_set(&copier.txn.error, E_CLOSED, b"the compaction was canceled")
         return E_CLOSED
     code = env_commit(&copier.txn, &copier.error)
     return code if code != OK else copier_begin(copier)
@@ -425,7 +425,7 @@ cdef class Compaction:
                     env_abort(&txn)
         if code != OK:
             self.close()
-            error_set(&error, code, b"the new files cannot be made")
+            error_set(&error, code, b"the new files cannot be created")
             raise_error(&error)
 
     def __dealloc__(self):

@@ -93,7 +93,7 @@ def environment_id(DiskHandle disk not None):
         copy = <const FileHeader*><const char*>content
         if copy.magic == MAGIC_FILE and copy.hash == hash64(copy, sizeof(FileHeader) - 8, 0):
             return copy.env_id[:16]
-    raise CorruptError("data.pynori: neither copy of the header is whole")
+    raise CorruptError("data.pynori: neither copy of the header is intact")
 
 
 def journal_records(DiskHandle disk not None, str name not None, uint64_t number, bytes env_id not None):
@@ -161,7 +161,7 @@ def page_lines(bytes content not None):
         if page_sound(data, top.page, top.tree, top.level):
             yield from slot_lines(content)
         else:
-            yield "its slots make no sense"
+            yield "its slots are malformed"
     elif top.type == PAGE_TYPE_CATALOG:
         yield f"{top.count} trees, next page {top.link}"
         yield from catalog_lines(content)

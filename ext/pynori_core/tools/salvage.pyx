@@ -185,7 +185,7 @@ cdef class Salvage:
         cdef uint64_t etag = self.row_id(content, position)
         kept = self.row_item(content, position, &item)
         if kept is None:
-            why = self.decoding.error.text.decode() if self.decoding.error.code != OK else "its value is not whole"
+            why = self.decoding.error.text.decode() if self.decoding.error.code != OK else "its value is incomplete"
             self.lost_rows.append((etag, f"of page {page}: {why}"))
             return 0
         text = key[:item_key(&item, key)]

@@ -100,7 +100,7 @@ cdef class Wreck:
             if header.magic == MAGIC_FILE and header.hash == hash64(header, sizeof(FileHeader) - 8, 0):
                 found.append((header.env_id[:16], content))
             else:
-                self.notes.append(f"header copy {name} is not whole")
+                self.notes.append(f"header copy {name} is damaged")
         return found
 
     def choose_id(self, list headers, list records):
@@ -231,7 +231,7 @@ cdef class Wreck:
         cdef RecordCursor cursor
         cdef bytearray content = self.plain_record(record)
         if content is None:
-            self.notes.append(f"{record}: makes no sense")
+            self.notes.append(f"{record}: malformed")
             return 0
         cdef const uint8_t* data = <const uint8_t*><const char*>content
         cdef int code
@@ -245,7 +245,7 @@ cdef class Wreck:
             self.replay_page(record.txn_id, whole_from, &cursor)
             code = record_next(&cursor)
         if code != E_NOT_FOUND:
-            self.notes.append(f"{record}: makes no sense")
+            self.notes.append(f"{record}: malformed")
         return 0
 
     cdef int replay_page(self, uint64_t txn_id, uint64_t whole_from, RecordCursor* cursor) except -1:

@@ -14,7 +14,7 @@ cdef int raise_code(Transaction owner, int code) except -1:
     if owner.txn.error.code == code:
         raise_error(&owner.txn.error)
     error_clear(&detail)
-    error_set(&detail, code, "tree: key, size or flags out of bounds, or the key is there already"
+    error_set(&detail, code, "tree: key, size or flags out of bounds, or the key already exists"
               if code == E_INVALID else "no such tree or key")
     return raise_error(&detail)
 

@@ -140,7 +140,7 @@ cdef int attachment_copy(Writer* writer, Owner* owner, const AttachmentCommand* 
     if code != OK:
         return code
     if taken.body_size:
-        return refuse_named(command.failure, E_CONCURRENCY, "Attachment '%.*s' of '%.*s' exists already. Delete it "
+        return refuse_named(command.failure, E_CONCURRENCY, "Attachment '%.*s' of '%.*s' already exists. Delete it "
                             "before another one takes its name.", &command.name, owner.id, owner.id_size)
     return attachment_write(writer, owner, &command.name, writer.scratch.data, writer.scratch.size)
 

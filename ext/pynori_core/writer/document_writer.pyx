@@ -57,7 +57,7 @@ cdef int sink_open(Sink* sink) except -1:
     sink.pushers = 0
     sink.wake_fd = wake_open()
     if sink.wake_fd < 0:
-        raise OSError("no descriptor for waking the event loop can be had")
+        raise OSError("cannot create a descriptor to wake the event loop")
     return 0
 
 
@@ -154,7 +154,7 @@ cdef class Dispatcher:
             except Exception as error:
                 # One of them could not take its answer: the others still get theirs.
                 self.loop_reference().call_exception_handler(
-                    {"message": "the end of a write could not be told", "exception": error})
+                    {"message": "the result of a write could not be delivered", "exception": error})
             finally:
                 Py_DECREF(<object>user.owner)
                 user_destroy(user)
@@ -197,7 +197,7 @@ cdef object refusal(int code):
     cdef ErrorDetail error
     error_clear(&error)
     if code == E_BUSY:
-        error_set(&error, code, b"too much waits to be written here (MERGER_QUEUE_SIZE_BYTES_MAX, MERGER_WAIT_MS_MAX)")
+        error_set(&error, code, b"too many writes are waiting (MERGER_QUEUE_SIZE_BYTES_MAX, MERGER_WAIT_MS_MAX)")
     elif code == E_CLOSED:
         error_set(&error, code, b"the database is closed, or was opened before a fork")
     else:

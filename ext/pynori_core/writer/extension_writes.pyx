@@ -151,7 +151,7 @@ cdef int extension_append(Writer* writer, Owner* owner, uint8_t kind, Subject* s
     if code == OK:
         code = extension_link(&writer.tables, subject.key, subject.key_size, &entry)
         extension_counted(writer, &subject.fresh, 1)
-    writer.state.format = TABLES_FORMAT_EXTENDED
+    format_require(writer, TABLES_FORMAT_EXTENDED)
     writer.state.extension_etags[kind - ITEM_REVISION] = subject.etag
     writer.vector_count = vector_in_full(writer, subject.etag, vector_count)
     return extension_sound(writer, code)

@@ -69,5 +69,5 @@ cdef int document_require(Writer* writer, Owner* owner, const char* what, const 
 
 
 cdef int refuse_payload(CommandFailure* failure) noexcept nogil:
-    error_set(&failure.detail, E_INVALID, b"the payload of the command does not have the form of its kind")
+    error_set(&failure.detail, E_INVALID, b"the payload of the command is malformed")
     return E_INVALID

@@ -37,7 +37,7 @@ cdef enum Origin:                      # of a version that is written
 cdef inline int document_write(Writer* writer, Subject* subject, uint32_t collection, int vector_count,
                                Origin origin) noexcept nogil:
     """As row_append, of a document or a tombstone, with all that follows from it."""
-    if likely(writer.state.format != TABLES_FORMAT_EXTENDED and not subject.conflicted and writer.former.size == 0
+    if likely(writer.state.format < TABLES_FORMAT_EXTENDED and not subject.conflicted and writer.former.size == 0
               and subject.flags < ITEM_HAS_REVISIONS):
         return row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
     return document_write_extended(writer, subject, collection, vector_count, origin)
@@ -59,7 +59,7 @@ cdef int document_write_extended(Writer* writer, Subject* subject, uint32_t coll
     if code == OK:
         code = document_plan(writer, &owner, subject, &rule, origin, &revises)
     if subject.flags >= ITEM_HAS_REVISIONS:
-        writer.state.format = TABLES_FORMAT_EXTENDED
+        format_require(writer, TABLES_FORMAT_EXTENDED)
     if code == OK:
         code = row_append(writer, subject, sole_kind(subject.body_size), collection, vector_count)
     if code == OK and origin != RELISTED and (subject.flags & ITEM_HAS_REVISIONS or subject.body_size == 0):
@@ -74,6 +74,7 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
     cdef bint interim = subject.flags & ITEM_INTERIM
     # An import brings the revision of a deletion before the deletion itself.
     cdef bint brings_own = subject.flags & ITEM_HAS_REVISIONS if origin == ARRIVED else interim and not owner.exists
+    cdef uint64_t old_time
     cdef Item old
     cdef int code = OK
     subject.flags &= ~<uint32_t>ITEM_INTERIM
@@ -85,15 +86,16 @@ cdef int document_plan(Writer* writer, Owner* owner, Subject* subject, const Rev
         rule_keeps(rule) or (writer.former.size and subject.flags & ITEM_RESOLVED))
     if code == OK and subject.found and (revises[0] or subject.cover.flags & COVER_REVISED):
         code = subject_row(writer, subject, &old)
-        if code == OK and origin == MADE_HERE:
-            # Revisions are ordered by time, whatever the clocks of the nodes say.
-            subject.last_modified = max64(subject.last_modified, old.header.last_modified)
+        old_time = old.header.last_modified if code == OK else 0
         if code == OK and subject.exists and revises[0] and writer.former.size == 0:
             code = revisions_end_with(writer, owner, &old) if subject.cover.flags & COVER_REVISED else E_NOT_FOUND
             if code == OK:
                 revises[0] = key_order(old.body, old.body_size, subject.body, subject.body_size) != 0
             elif code == E_NOT_FOUND:      # a version of this very transaction was never committed
-                code = OK if old.header.user_txn == writer.user_txn else former_keep_row(writer, &old, ITEM_FROM_OLD)
+                code = OK if old.header.user_txn == writer.user_txn else former_keep_old(writer, owner, &old, &old_time)
+        if origin == MADE_HERE:
+            # Revisions are ordered by time, whatever the clocks of the nodes say.
+            subject.last_modified = max64(subject.last_modified, old_time)
     if interim:
         revises[0] = False
     if code == OK and not (revises[0] or brings_own or writer.former.size):
@@ -220,6 +222,7 @@ cdef int body_relist(const uint8_t** body, size_t* size, const BlittableValue* l
 
 cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised) noexcept nogil:
     """Write the document again if its lists or flags are out of date. revised: in any case, for a revision follows."""
+    cdef ContentVersion content
     cdef Subject subject
     cdef Item item
     cdef int count
@@ -260,6 +263,9 @@ cdef int owner_relist(Writer* writer, Owner* owner, Origin origin, bint revised)
         count = vector_own(writer, &subject, NULL, 0)
     if count < 0 or writer.listed.failure != OK:
         return -count if count < 0 else writer.listed.failure
+    if not subject.flags & ITEM_FROM_INDEX:
+        content_of_row(writer, &item, &content)
+        content_give(writer, &subject, &content, count)
     return document_write_extended(writer, &subject, subject.cover.collection, count,
                                    RELISTED if origin == MADE_UNREVISED else origin)
 

@@ -12,11 +12,11 @@ from libc.string cimport memcmp, memcpy, memset, strlen
 from pynori_core.base cimport E_NOT_FOUND, E_NO_MEMORY, OK, min64, output_append, output_clear, unlikely
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
-    ITEM_FLAGS_LISTS, ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES, ITEM_IS_REVISION,
-    ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE, TABLES_FORMAT_EXTENDED,
-    VECTOR_ENTRIES_MAX, CollectionRecord, ExtensionWalk, Item, VectorEntry, builder_borrow, builder_return,
-    collection_read, document_relist, extension_find, extension_next, extension_resume, extensions_alive,
-    identifier_key, item_vector, key_order, metadata_get, revision_name,
+    ITEM_FLAGS_LISTS, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES,
+    ITEM_IS_REVISION, ITEM_KEY_SIZE_MAX, ITEM_RESOLVED, ITEM_REVISION, ITEM_SERIES, REVISION_NAME_SIZE,
+    TABLES_FORMAT_EXTENDED, TICKS_MAX, VECTOR_ENTRIES_MAX, CollectionRecord, ExtensionWalk, Item, VectorEntry,
+    builder_borrow, builder_return, collection_read, document_relist, extension_find, extension_next, extension_resume,
+    extensions_alive, identifier_key, item_vector, key_order, metadata_get, revision_name,
 )
 from pynori_core.encoding cimport (
     BlittableValue, Builder, blittable_root, builder_begin, builder_copy, builder_finish, builder_name,
@@ -55,7 +55,7 @@ cdef int rule_read(Writer* writer, const uint8_t* key, size_t key_size, Revision
         each = <const RevisionRule*>(rules.data + offset)
         offset += sizeof(RevisionRule) + each.key_size
         if offset > rules.size:
-            return broken(writer, b"a rule of revisions is cut off")
+            return broken(writer, b"a revisions configuration is truncated")
         if each.key_size == 0 or (each.key_size == key_size and not memcmp(each + 1, key, key_size)):
             memcpy(rule, each, sizeof(RevisionRule))
         if key == NULL:
@@ -89,7 +89,7 @@ cdef int rules_write(Writer* writer, const uint8_t* rules, size_t size) noexcept
     cdef int index
     for index in range(WRITER_COLLECTIONS):
         writer.collections[index].rule_known = False
-    writer.state.format = TABLES_FORMAT_EXTENDED
+    format_require(writer, TABLES_FORMAT_EXTENDED)
     return tree_put(&writer.tables.database, RULES_KEY, RULES_KEY_SIZE, rules, size, PUT_UPSERT)
 
 
@@ -114,6 +114,29 @@ cdef int former_keep_row(Writer* writer, const Item* item, uint32_t flags) noexc
     cdef Arrival version = Arrival(ITEM_REVISION, NULL, 0, item.body, item.body_size, &vector[0],
                                    item_vector(&writer.tables, item, vector), item.header.last_modified,
                                    item.header.flags | flags)
+    return former_keep(writer, &version, item.header.collection)
+
+
+cdef int former_keep_old(Writer* writer, Owner* owner, const Item* item, uint64_t* time) noexcept nogil:
+    """A version that is replaced and has no revision. time: that of its revision.
+
+    A deleted revision never comes back under its name, on any instance. The new one is a tick later, so it has another.
+    That is done too where the deletion may have been purged here, and not yet on another instance.
+    """
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef uint8_t name[REVISION_NAME_SIZE]
+    cdef Item found
+    cdef Arrival version = Arrival(ITEM_REVISION, NULL, 0, item.body, item.body_size, &vector[0],
+                                   item_vector(&writer.tables, item, vector), item.header.last_modified,
+                                   item.header.flags | ITEM_FROM_OLD)
+    revision_name(version.last_modified, vector, version.vector_count, name)
+    cdef int code = extension_find(&writer.tables, ITEM_REVISION, owner.key, owner.key_size, name, REVISION_NAME_SIZE,
+                                   &found)
+    if code != OK and code != E_NOT_FOUND:
+        return code
+    if found.body_size == 0 if code == OK else writer.state.purged_etag != 0 and writer.known_count != 0:
+        version.last_modified = min64(version.last_modified + 1, TICKS_MAX)
+    time[0] = version.last_modified
     return former_keep(writer, &version, item.header.collection)
 
 

@@ -77,7 +77,7 @@ cdef struct Subject:                   # the item a command is about, and what i
     uint64_t last_modified
     const uint8_t* body
     size_t body_size                   # 0: a deletion
-    const uint8_t* name                # of an extension
+    const uint8_t* name                # of an extension, or a content version
     size_t name_size
     bint relisted                      # the body has its lists of extensions already
 

@@ -11,11 +11,12 @@ from pynori_core.base cimport (
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
     ID_NUMBER_DIGITS, INDEX_ID, ITEM_CONFLICT, ITEM_DOCUMENT, ITEM_FROM_CLUSTER, ITEM_TOMBSTONE, TABLES_FORMAT,
-    VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader, KindTraits, ResultHeader,
-    collection_create, collection_find, collection_read, collection_write, conflict_delete, conflict_read, cover_flags,
-    cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key, identifier_spelling, item_decode,
-    item_vector, kind_known, kind_traits, known_read, known_write, rows_count, state_read, state_write, tables_bind,
-    tables_home, tables_listed, tables_set, tag_format, timestamp_now, vector_compare, vector_etag, vector_merge,
+    TABLES_FORMAT_CONTENT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_OLDER, AgreedOrder, CommandHeader, ItemHeader,
+    KindTraits, ResultHeader, collection_create, collection_find, collection_read, collection_write, conflict_delete,
+    conflict_read, cover_flags, cover_offset, cover_set_offset, departure_add, entry_refuse, identifier_key,
+    identifier_spelling, item_decode, item_vector, kind_extends, kind_known, kind_traits, known_read, known_write,
+    rows_count, state_read, state_write, tables_bind, tables_home, tables_listed, tables_set, tag_format, timestamp_now,
+    vector_compare, vector_etag, vector_merge,
 )
 from pynori_core.trees cimport (
     INLINE_SIZE_MAX, SET_ALL, Value, set_add, set_remove, table_append, table_delete, table_find, table_index_put,
@@ -33,6 +34,10 @@ cdef int broken(Writer* writer, const char* what) noexcept nogil:
 
 cdef Txn* writer_txn(Writer* writer) noexcept nogil:
     return writer.tables.items.txn
+
+
+cdef inline void format_require(Writer* writer, uint32_t format) noexcept nogil:
+    writer.state.format = <uint32_t>max64(writer.state.format, format)
 
 
 # ---- the transaction's frame
@@ -80,7 +85,7 @@ cdef int writer_reload(Writer* writer) noexcept nogil:
     writer.known_dirty = False
     cdef int code = state_read(&writer.tables, &writer.state)
     if code == OK:
-        writer.state.format = <uint32_t>max64(writer.state.format, TABLES_FORMAT)
+        format_require(writer, TABLES_FORMAT)
         writer.known_count = known_read(&writer.tables, writer.known)
         if writer.known_count < 0:
             code = -writer.known_count
@@ -431,6 +436,8 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     if unlikely(subject.name_size != 0):
         header.name_size = <uint16_t>subject.name_size
         memcpy(row + size - subject.name_size, subject.name, subject.name_size)
+        if not kind_extends(kind):
+            format_require(writer, TABLES_FORMAT_CONTENT)
     if subject.body_size:
         memcpy(row + size, subject.body, subject.body_size)
     writer.state.last_etag = subject.etag

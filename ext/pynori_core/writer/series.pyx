@@ -10,16 +10,17 @@ from libc.stdint cimport INT64_MAX, UINT64_MAX, int64_t, uint8_t, uint16_t, uint
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, OK, Output, error_set, load16, load32, load64, output_append, output_clear,
-    output_init, output_release,
+    E_CORRUPT, E_INVALID, E_NOT_FOUND, OK, Output, error_set, load16, load32, load64, load64_be, output_append,
+    output_clear, output_init, output_release,
 )
 from pynori_core.documents cimport (
-    ID_SIZE_MAX, ITEM_SEGMENT, ITEM_SERIES, LANE_SIZE, PACKED_ENTRY_SIZE, SEGMENT_ENTRIES_FULL, SEGMENT_SIZE_FULL,
-    SERIES_APPEND, SERIES_COPY, SERIES_DELETE, SERIES_FORMAT, SERIES_INCREMENT, SERIES_TAG_SIZE_MAX, SERIES_TIME_MAX,
-    SERIES_WIDTH_MAX, TIMESTAMP_TEXT_SIZE, CommandFailure, Segment, SegmentCoder, SegmentEncoder, Series, SeriesEntry,
-    SeriesExtent, SeriesHeader, SeriesReader, segment_begin, segment_decode, segment_encode, segment_rewind, series_add,
-    series_advance, series_close, series_damaged, series_following, series_init, series_lane, series_measure,
-    series_open, series_pack, series_row_name, series_segment, series_step, timestamp_format,
+    ID_SIZE_MAX, ITEM_INTERIM, ITEM_SEGMENT, ITEM_SERIES, LANE_SIZE, PACKED_ENTRY_SIZE, SEGMENT_ENTRIES_FULL,
+    SEGMENT_SIZE_FULL, SERIES_APPEND, SERIES_COPY, SERIES_DELETE, SERIES_FORMAT, SERIES_INCREMENT, SERIES_TAG_SIZE_MAX,
+    SERIES_TIME_MAX, SERIES_WIDTH_MAX, TIMESTAMP_TEXT_SIZE, CommandFailure, Segment, SegmentCoder, SegmentEncoder,
+    Series, SeriesEntry, SeriesExtent, SeriesHeader, SeriesReader, segment_begin, segment_decode, segment_encode,
+    segment_rewind, series_add, series_advance, series_close, series_damaged, series_following, series_init,
+    series_lane, series_measure, series_open, series_pack, series_row_name, series_segment, series_step,
+    timestamp_format,
 )
 from pynori_core.encoding cimport (
     Builder, builder_integer, builder_name, builder_object_begin, builder_object_end, builder_string,
@@ -433,11 +434,40 @@ cdef int segment_receive(Writer* writer, Owner* owner, const Arrival* arrival) n
     series_init(&series, &writer.tables, owner.id, owner.id_size, arrival.name, 0)
     series.prefix_size = arrival.name_size - LANE_SIZE - 8
     memcpy(series.name, arrival.name, series.prefix_size)
+    if arrival.flags & ITEM_INTERIM:
+        return segment_keep_rest(writer, owner, &series, arrival[0])
     code = series_measure(&series, 0, SERIES_TIME_MAX, 1, &before) or extension_accept(writer, owner, arrival, NULL) \
         or series_measure(&series, 0, SERIES_TIME_MAX, 1, &after)
     if code == OK and before.count != after.count:
         owner.relist = True
     return code
+
+
+cdef int segment_keep_rest(Writer* writer, Owner* owner, Series* series, Arrival boundary) noexcept nogil:
+    """Copy the entries from a boundary on into a segment that stands in for the one to come, which has seen it."""
+    cdef const uint8_t* lane = boundary.name + series.prefix_size
+    cdef int64_t start = load64_be(lane + LANE_SIZE)
+    cdef Output* body = &writer.scratch
+    cdef SegmentEncoder encoder
+    cdef SegmentCoder coder
+    cdef Segment old
+    cdef int code = series_segment(series, lane, start, True, &old)
+    if code != OK or old.start == start or old.header.last < start:
+        return OK if code == E_NOT_FOUND else code
+    segment_begin(&encoder)
+    segment_rewind(&coder)
+    while coder.count < old.header.count and encoder.coder.position < SEGMENT_SIZE_FULL * 8:
+        if segment_decode(&old, &coder) != OK:
+            return series_damaged(series)
+        if coder.entry.time >= start:
+            segment_encode(&encoder, &coder.entry)
+    encoder.header.format, encoder.header.spelling_size = SERIES_FORMAT, old.header.spelling_size
+    encoder.header.node_tag = old.header.node_tag
+    output_append(body, &encoder.header, sizeof(SeriesHeader))
+    output_append(body, old.spelling, old.header.spelling_size)
+    output_append(body, encoder.bits, (encoder.coder.position + 7) // 8)
+    boundary.body, boundary.body_size, boundary.flags = body.data, body.size, 0
+    return body.failure or extension_accept(writer, owner, &boundary, NULL)
 
 
 cdef void series_list_time(Builder* builder, const char* name, size_t size, int64_t time) noexcept nogil:

@@ -7,6 +7,8 @@ is in conflict:
 
 - of two versions with equal vectors the greater one stays (`version_order`);
 - what an index has written here stays, since each instance has its own;
+- a version that has changed only extensions counts as the one that wrote its content (`content_versions.pyx`), here and
+  in the rules below: it gives way to any version that has seen that one;
 - of one that a cluster-wide transaction wrote and another one, that stays which has seen more of those transactions;
 - of two documents that count how many numbers were given ("Raven/Hilo/"), the one that counts higher stays;
 - of two deletions, and of two documents with the same content, the greater one stays.

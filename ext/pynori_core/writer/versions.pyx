@@ -5,15 +5,17 @@ from libc.stdint cimport int64_t, uint8_t, uint16_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CONCURRENCY, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, error_set, load32, output_append, output_clear,
+    E_CONCURRENCY, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, error_set, load32, max64, min64, output_append,
+    output_clear,
 )
 from pynori_core.documents cimport (
     COMMAND_VERSION, CONFLICT_VERSIONS_MAX, COVER_SPELLING, DATABASE_ID_SIZE, ID_KEY_SIZE_MAX, INDEX_ID,
     ITEM_CONFLICTED, ITEM_FLAGS_LISTS, ITEM_FLAGS_VERSION, ITEM_FROM_CLUSTER, ITEM_FROM_INDEX, ITEM_HAS_REVISIONS,
-    ITEM_INTERIM, ITEM_RESOLVED, ITEM_REVISION, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, VECTOR_NEWER,
-    VECTOR_OLDER, VERSION_CONFLICT, VERSION_IGNORED, VERSION_STORED, CollectionRecord, Item, ResolveOrder, ResultHeader,
-    VectorOrder, VersionOrder, VersionOutcome, collection_read, conflict_read, conflict_write, identifier_key,
-    identifier_spelling, key_order, kind_extends, vector_compare, vector_merge, vector_raft,
+    ITEM_INTERIM, ITEM_RESOLVED, ITEM_REVISION, TICKS_MAX, VECTOR_CONFLICT, VECTOR_ENTRIES_MAX, VECTOR_EQUAL,
+    VECTOR_NEWER, VECTOR_OLDER, VERSION_CONFLICT, VERSION_IGNORED, VERSION_STORED, CollectionRecord, ContentHeader,
+    Item, ResolveOrder, ResultHeader, VectorOrder, VersionOrder, VersionOutcome, collection_read, conflict_read,
+    conflict_write, content_vector, content_vector_count, identifier_key, identifier_spelling, key_order, kind_extends,
+    vector_compare, vector_merge, vector_raft,
 )
 from pynori_core.encoding cimport BLITTABLE_INTEGER, BlittableValue, blittable_equal, blittable_get, blittable_root
 from pynori_core.trees cimport IndexEntry, table_index_put
@@ -33,6 +35,11 @@ cdef struct Version:
     size_t id_size
     const uint8_t* body
     size_t body_size                   # 0: a deletion
+    const uint8_t* name                # its content version as it is stored
+    size_t name_size                   # 0: it is its own
+    ContentHeader content              # of that one in any case, as the next two
+    const VectorEntry* content_vector
+    int content_count
     uint64_t etag                      # of its row; 0: it arrives
     bint lost                          # a rule has decided against its content
     bint gone                          # it has been seen by what arrives, or has become a part of it
@@ -42,6 +49,9 @@ cdef struct Settled:                   # what is to be written; its vector is in
     Version* winner
     int vector_count
     uint32_t flags
+    uint64_t last_modified
+    bint overtakes                     # a change of extensions has given way to other content
+    ContentVersion content
     int left                           # versions that stay beside it
 
 
@@ -66,6 +76,23 @@ cdef void version_of(Writer* writer, const Item* item, Version* version) noexcep
     version.body = item.body
     version.body_size = item.body_size
     version.etag = item.etag
+    version_name(version, item.name, item.name_size)
+
+
+cdef void version_name(Version* version, const uint8_t* name, size_t name_size) noexcept nogil:
+    version.name, version.name_size = name, name_size
+    version.content_count = content_vector_count(name_size)
+    if version.content_count:
+        version.content = (<const ContentHeader*>name)[0]
+        version.content_vector = content_vector(name)
+    else:
+        version.content = ContentHeader(version.last_modified, version.flags & ITEM_FROM_CLUSTER)
+        version.content_vector, version.content_count = version.vector, version.vector_count
+
+
+cdef void content_of_version(const Version* version, ContentVersion* content) noexcept nogil:
+    content.header, content.count = version.content, version.content_count
+    memcpy(content.vector, version.content_vector, <size_t>content.count * sizeof(VectorEntry))
 
 
 cdef int versions_load(Writer* writer, Subject* subject, Version* versions, int* count) noexcept nogil:
@@ -141,7 +168,20 @@ cdef int version_order(Writer* writer, const Command* command, const Version* le
     if order == 0 and left.collection != right.collection:
         order = key_order(left_key, collection_key_of(writer, command, left, left_key),
                           right_key, collection_key_of(writer, command, right, right_key))
-    return order if order else <int>(left.flags > right.flags) - <int>(left.flags < right.flags)
+    if order == 0 and left.flags != right.flags:
+        return 1 if left.flags > right.flags else -1
+    # An instance of an older release passes a version on without its content version.
+    return order if order else key_order(left.name, left.name_size, right.name, right.name_size)
+
+
+cdef Version* greater_content(Writer* writer, const Command* command, Version* left, Version* right) noexcept nogil:
+    """As version_order would choose between the versions that wrote their contents."""
+    cdef Version left_content = left[0]
+    cdef Version right_content = right[0]
+    if not same_content(left, right):
+        left_content.last_modified = left.content.last_modified
+        right_content.last_modified = right.content.last_modified
+    return left if version_order(writer, command, &left_content, &right_content) > 0 else right
 
 
 cdef bint same_content(const Version* left, const Version* right) noexcept nogil:
@@ -168,45 +208,49 @@ cdef int64_t hilo_max(const Version* version) noexcept nogil:
     return value.integer if value.type == BLITTABLE_INTEGER else 0
 
 
-cdef Version* winner_by_cluster(const Writer* writer, int vector_count, Version* left, Version* right) noexcept nogil:
+cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept nogil:
     """What has seen more of the cluster-wide transactions; of equals what was written on top of one. NULL: neither."""
-    cdef uint64_t left_seen = vector_raft(writer.vector, vector_count)
-    cdef uint64_t right_seen = vector_raft(right.vector, right.vector_count)
+    cdef Version* left = settled.winner
+    cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
+    cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
     if left_seen != right_seen:
         return left if left_seen > right_seen else right
-    if (left.flags ^ right.flags) & ITEM_FROM_CLUSTER:
-        return right if left.flags & ITEM_FROM_CLUSTER else left
+    if left.content.flags != right.content.flags:
+        return right if left.content.flags else left
     return NULL
 
 
-cdef Version* winner_by_rule(Writer* writer, const Command* command, int vector_count, Version* left,
-                             Version* right) noexcept nogil:
-    """The one that stays of two in conflict; NULL: no rule says. `left` has writer.vector."""
+cdef Version* winner_by_rule(Writer* writer, const Command* command, const Settled* settled, Version* right,
+                             VectorOrder contents) noexcept nogil:
+    """The one that stays of what is settled so far and a concurrent version; NULL: no rule says."""
+    cdef Version* left = settled.winner
     cdef Version* winner
-    if right.flags & ITEM_FROM_INDEX:
+    if right.flags & ITEM_FROM_INDEX or contents == VECTOR_OLDER:
         return right
-    if (left.flags | right.flags) & ITEM_FROM_CLUSTER:
-        winner = winner_by_cluster(writer, vector_count, left, right)
+    if contents != VECTOR_CONFLICT:
+        return left if contents == VECTOR_NEWER else greater_content(writer, command, left, right)
+    if left.content.flags | right.content.flags:
+        winner = winner_by_cluster(settled, right)
         if winner != NULL:
             return winner
     if is_hilo(command) and left.body_size and right.body_size:
         if hilo_max(left) != hilo_max(right):
             return left if hilo_max(left) > hilo_max(right) else right
-        return left if version_order(writer, command, left, right) > 0 else right
-    if same_content(left, right):
-        return left if version_order(writer, command, left, right) > 0 else right
-    return NULL
+        return greater_content(writer, command, left, right)
+    return greater_content(writer, command, left, right) if same_content(left, right) else NULL
 
 
 # ---- deciding
 
-cdef bint was_dropped(Writer* writer, const Version* arriving) noexcept nogil:
+cdef bint was_dropped(Writer* writer, const Version* arriving, int count) noexcept nogil:
     """Nothing here has seen it, and yet it was brought here or made here: it was deleted, and the tombstone dropped.
 
     It comes from who was late in sending it. A deletion may come again: it may be in conflict elsewhere. What this
     database made itself counts up to the last dropped tombstone: files that were restored from an old copy get back
-    what they made later.
+    what they made later. count: of the versions here. Without any, a change of extensions shares its content's end.
     """
+    if count == 0:
+        return arriving.body_size != 0 and was_brought(writer, arriving.content_vector, arriving.content_count)
     return arriving.body_size != 0 and was_brought(writer, arriving.vector, arriving.vector_count)
 
 
@@ -226,10 +270,13 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
                                      and version_order(writer, command, arriving, here) <= 0):
             return E_NOT_FOUND
         same = same or order == VECTOR_EQUAL
-    if not same and (count == 0 or not arriving.flags & ITEM_RESOLVED) and was_dropped(writer, arriving):
+    if not same and (count == 0 or not arriving.flags & ITEM_RESOLVED) and was_dropped(writer, arriving, count):
         return E_NOT_FOUND
     settled.winner = arriving
     settled.flags = arriving.flags
+    settled.last_modified = arriving.last_modified
+    settled.overtakes = False
+    content_of_version(arriving, &settled.content)
     settled.vector_count = arriving.vector_count
     memcpy(writer.vector, arriving.vector, <size_t>arriving.vector_count * sizeof(VectorEntry))
     while merged:
@@ -240,22 +287,44 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
             if here.gone:
                 continue
             order = vector_compare(writer.vector, settled.vector_count, here.vector, here.vector_count)
-            winner = settled.winner
             if order == VECTOR_CONFLICT:
-                winner = winner_by_rule(writer, command, settled.vector_count, settled.winner, here)
+                order = vector_compare(settled.content.vector, settled.content.count, here.content_vector,
+                                       here.content_count)
+                winner = winner_by_rule(writer, command, settled, here, order)
                 if winner == NULL:
                     settled.left += 1
                     continue
-                settled.vector_count = vector_merge(writer.vector, settled.vector_count, VECTOR_ENTRIES_MAX - 1,
-                                                    here.vector, here.vector_count)
-                if settled.vector_count < 0:
+                if settle_merge(writer, command, settled, here, winner, order) != OK:
                     return E_TOO_LARGE
-                if not is_hilo(command) and not same_content(settled.winner, here):
-                    (settled.winner if winner == here else here).lost = not winner.flags & ITEM_FROM_INDEX
-                settled.winner = winner
-                settled.flags = winner.flags | ITEM_RESOLVED
                 merged = True      # it has seen more now: others may be older than it
             here.gone = True
+    return OK
+
+
+cdef int settle_merge(Writer* writer, const Command* command, Settled* settled, Version* here, Version* winner,
+                      VectorOrder contents) noexcept nogil:
+    """What is settled has seen `here` from now on. contents: the order of their content versions."""
+    cdef Version* loser = settled.winner if winner == here else here
+    cdef uint64_t latest = max64(settled.last_modified, here.last_modified)
+    cdef uint64_t content_time = settled.content.header.last_modified
+    settled.vector_count = vector_merge(writer.vector, settled.vector_count, VECTOR_ENTRIES_MAX - 1, here.vector,
+                                        here.vector_count)
+    if settled.vector_count < 0:
+        return E_TOO_LARGE
+    content_join(&settled.content, here.content_vector, here.content_count)
+    if winner == here:
+        settled.last_modified, settled.content.header = here.last_modified, here.content
+    if same_content(winner, loser):
+        settled.content.header.last_modified = max64(content_time, here.content.last_modified)
+    elif contents == VECTOR_CONFLICT:
+        loser.lost = not is_hilo(command) and not winner.flags & ITEM_FROM_INDEX
+    else:
+        # Its revision has to follow both. And an older release, which sees a conflict here, resolves it to a version
+        # with this vector and the latest time: of two such versions the later one stays.
+        settled.last_modified = min64(latest + 1, TICKS_MAX)
+        settled.overtakes = True
+    settled.winner = winner
+    settled.flags = winner.flags | ITEM_RESOLVED
     return OK
 
 
@@ -305,10 +374,16 @@ cdef void subject_take(Subject* subject, const Version* version, uint32_t flags)
         subject.fresh.flags = COVER_SPELLING
 
 
+cdef void subject_settle(Writer* writer, Subject* subject, const Settled* settled, uint32_t flags) noexcept nogil:
+    subject_take(subject, settled.winner, settled.flags | flags)
+    subject.last_modified = settled.last_modified
+    content_give(writer, subject, &settled.content, settled.vector_count)
+
+
 cdef int store_alone(Writer* writer, Subject* subject, const Settled* settled) noexcept nogil:
     """It is the only version."""
     cdef Version* winner = settled.winner
-    subject_take(subject, winner, settled.flags | winner.revised)
+    subject_settle(writer, subject, settled, 0 if settled.overtakes else winner.revised)
     return document_write(writer, subject, winner.collection, settled.vector_count, ARRIVED)
 
 
@@ -334,7 +409,7 @@ cdef int store_conflict(Writer* writer, Subject* subject, const Settled* settled
         memcpy(writer.vector, winner.vector, <size_t>winner.vector_count * sizeof(VectorEntry))
     if code != OK:
         return code
-    subject_take(subject, winner, settled.flags)
+    subject_settle(writer, subject, settled, 0)
     etags[left] = subject.etag
     code = version_append(writer, subject, winner.collection, settled.vector_count, &entry)
     if code == OK:
@@ -349,12 +424,15 @@ cdef int store_conflict(Writer* writer, Subject* subject, const Settled* settled
 
 cdef int store_first(Writer* writer, Subject* subject, Version* version, uint64_t* etag) noexcept nogil:
     """What was the document, or its tombstone, is written again as a version; the subject gets the etag behind it."""
+    cdef ContentVersion content
     cdef IndexEntry entry
     cdef int code = keep(writer, version)
+    content_of_version(version, &content)
     memcpy(writer.vector, version.vector, <size_t>version.vector_count * sizeof(VectorEntry))
     if code == OK:
         code = row_retire(writer, subject)
     subject_take(subject, version, version.flags)
+    content_give(writer, subject, &content, version.vector_count)
     etag[0] = subject.etag
     if code == OK:
         code = version_append(writer, subject, version.collection, version.vector_count, &entry)
@@ -390,8 +468,9 @@ cdef void version_arriving(const Command* command, Version* version) noexcept no
     version.revised = order.flags & ITEM_HAS_REVISIONS
     version.id = command.id
     version.id_size = command.header.id_size
-    version.body = command.body + sizeof(VersionOrder)
-    version.body_size = command.header.body_size - sizeof(VersionOrder)
+    version.body = command.body + sizeof(VersionOrder) + order.name_size
+    version.body_size = command.header.body_size - sizeof(VersionOrder) - order.name_size
+    version_name(version, command.body + sizeof(VersionOrder), order.name_size)
 
 
 cdef int version_result(const Subject* subject, VersionOutcome outcome, Output* results) noexcept nogil:
@@ -436,7 +515,7 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
         code = versions_load(writer, &subject, versions, &count)
     if code != OK:
         return code
-    memset(&settled, 0, sizeof(Settled))
+    settled.left = settled.flags = 0
     code = settle(writer, command, &arriving, versions, count, &settled)
     # An interim version starts no conflict: the version that follows it may have seen what is here.
     if code == E_NOT_FOUND or (order.flags & ITEM_INTERIM and (settled.left or settled.flags & ITEM_RESOLVED)):
@@ -444,7 +523,7 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
     if code == OK and settled.left >= CONFLICT_VERSIONS_MAX:
         code = E_TOO_LARGE
     if code != OK:
-        error_set(&failure.detail, code, b"versions in conflict, or entries of what has seen them, are too many: 255")
+        error_set(&failure.detail, code, b"a conflict must have at most 255 versions and change vector entries")
         return code
     for index in range(count + 1):
         if code == OK:
@@ -454,6 +533,11 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
     if code != OK:
         return code
     return version_result(&subject, VERSION_CONFLICT if settled.left else VERSION_STORED, results)
+
+
+cdef int vector_refuse(CommandFailure* failure) noexcept nogil:
+    error_set(&failure.detail, E_TOO_LARGE, b"a change vector must have at most 255 entries (VECTOR_ENTRIES_MAX)")
+    return E_TOO_LARGE
 
 
 cdef bint order_matches(const Command* command, const ResolveOrder* order, const Version* versions,
@@ -485,6 +569,7 @@ cdef bint order_matches(const Command* command, const ResolveOrder* order, const
 cdef int version_resolve(Writer* writer, const Command* command, Output* results,
                          CommandFailure* failure) noexcept nogil:
     cdef Version versions[CONFLICT_VERSIONS_MAX]
+    cdef ContentVersion content
     cdef Version outcome
     cdef ResolveOrder order
     cdef Subject subject
@@ -499,14 +584,16 @@ cdef int version_resolve(Writer* writer, const Command* command, Output* results
     if code != OK:
         return code
     if not subject.conflicted or not order_matches(command, &order, versions, count):
-        error_set(&failure.detail, E_CONCURRENCY, b"the versions of the document are other ones by now")
+        error_set(&failure.detail, E_CONCURRENCY, b"the versions of the document have changed")
         return E_CONCURRENCY
+    content.header, content.count = ContentHeader(0, 0), 0
     for index in range(count):
         vector_count = vector_merge(writer.vector, vector_count, VECTOR_ENTRIES_MAX - 1, versions[index].vector,
                                     versions[index].vector_count)
         if vector_count < 0:
-            error_set(&failure.detail, E_TOO_LARGE, b"a change vector has at most 255 entries (VECTOR_ENTRIES_MAX)")
-            return E_TOO_LARGE
+            return vector_refuse(failure)
+        content_join(&content, versions[index].content_vector, versions[index].content_count)
+        content.header.last_modified = max64(content.header.last_modified, versions[index].content.last_modified)
         if version_order(writer, command, &versions[index], greatest) > 0:
             greatest = &versions[index]
     outcome = greatest[0]
@@ -521,6 +608,7 @@ cdef int version_resolve(Writer* writer, const Command* command, Output* results
     if code != OK:
         return code
     subject_take(&subject, &outcome, ITEM_RESOLVED)
+    content_give(writer, &subject, &content, vector_count)
     code = document_write(writer, &subject, outcome.collection, vector_count, MADE_ANYWHERE)
     if code == OK:
         code = result_append(writer, command, &subject, outcome.collection, vector_count, results)
@@ -535,8 +623,7 @@ cdef int known_merge(Writer* writer, const Command* command, Output* results,
     count = vector_merge(merged, writer.known_count, VECTOR_ENTRIES_MAX - 2, command.source,
                          command.header.source_count)
     if count < 0:
-        error_set(&failure.detail, E_TOO_LARGE, b"a change vector has at most 255 entries (VECTOR_ENTRIES_MAX)")
-        return E_TOO_LARGE
+        return vector_refuse(failure)
     if count != writer.known_count or memcmp(merged, writer.known, <size_t>count * sizeof(VectorEntry)):
         memcpy(writer.known, merged, <size_t>count * sizeof(VectorEntry))
         writer.known_count = count

@@ -59,7 +59,7 @@ cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Ou
             if failure.detail.code == OK:
                 failure.detail = writer_txn(writer).error
             if code == E_TOO_LARGE:
-                error_set(&failure.detail, code, b"a document with the names of its extensions has at most 64 MB "
+                error_set(&failure.detail, code, b"a document with its extensions' names is limited to 64 MB "
                           b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
             error_set(&failure.detail, code, b"command %u of the batch failed", index)
             return code
@@ -176,7 +176,7 @@ cdef int put(Writer* writer, const Command* command, Output* results, CommandFai
         return code
     vector_count = vector_next(writer, command, &subject)
     if unlikely(vector_count < 0):
-        error_set(&failure.detail, -vector_count, b"a change vector has at most 255 entries (VECTOR_ENTRIES_MAX)")
+        error_set(&failure.detail, -vector_count, b"a change vector must have at most 255 entries (VECTOR_ENTRIES_MAX)")
         return -vector_count
     # Nothing was changed so far, and nothing is refused from here on.
     if unlikely(collection == 0):
@@ -207,7 +207,7 @@ cdef int delete(Writer* writer, const Command* command, Output* results, Command
         return code
     vector_count = vector_next(writer, command, &subject)
     if unlikely(vector_count < 0):
-        error_set(&failure.detail, -vector_count, b"a change vector has at most 255 entries (VECTOR_ENTRIES_MAX)")
+        error_set(&failure.detail, -vector_count, b"a change vector must have at most 255 entries (VECTOR_ENTRIES_MAX)")
         return -vector_count
     code = document_write(writer, &subject, subject.cover.collection, vector_count, origin_of(command))
     if code == OK:

@@ -20,10 +20,11 @@ from typing import Any, cast
 
 import httptools
 import msgspec
-from lz4 import block  # type: ignore[import-untyped]
+from pynori_core.base import CorruptError, compress, decompress
 
 from pynori import limits
 from pynori.errors import PynoriError, Unavailable
+from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.sockets import ClientTls, dial
 
@@ -186,7 +187,9 @@ class Channel(asyncio.Protocol):
 
 def packed(payload: bytes) -> tuple[int, bytes]:
     """Flags and payload of a frame. Larger payloads are compressed, which releases the GIL."""
-    return (COMPRESSED, block.compress(payload)) if len(payload) >= _COMPRESS_FROM else (0, payload)
+    if len(payload) < _COMPRESS_FROM:
+        return 0, payload
+    return COMPRESSED, len(payload).to_bytes(4, "little") + compress(payload)
 
 
 def _unpacked(payload: bytes) -> bytes:
@@ -194,8 +197,8 @@ def _unpacked(payload: bytes) -> bytes:
     if len(payload) < 4 or size > limits.CHANNEL_FRAME_SIZE_BYTES_MAX:
         raise ValueError(f"a compressed payload of {size} bytes")
     try:
-        return bytes(block.decompress(payload))
-    except block.LZ4BlockError as error:
+        return decompress(memoryview(payload)[4:], size)
+    except CorruptError as error:
         raise ValueError(str(error)) from None
 
 

@@ -1,0 +1,72 @@
+"""Second copies of decrypted pages that leave memory while a transaction may still point into them.
+
+A reader in the middle of a page cannot be told that the page is lost. So when the data file fails to give the page a
+second time, it comes from here. The copies are sealed, and lie in a ring of files without names.
+
+They belong to a window (`window.pyx`), whose mutex guards them.
+"""
+
+from libc.stdint cimport uint8_t, uint64_t
+from libc.stdlib cimport free, malloc
+from libc.string cimport memcpy
+
+cdef extern from "pynori_memory.h":
+    void memory_discard "pyn_memory_discard"(void* memory, size_t size) noexcept nogil
+
+cdef enum:
+    COPIES_PER_FILE = 256
+    COPY_FILES_MAX = 128           # 256 MB: four of the largest documents. Beyond that the oldest copies go
+
+cdef struct CopyFile:
+    uint8_t* base
+    uint64_t pages[COPIES_PER_FILE]
+    Seal seals[COPIES_PER_FILE]
+
+cdef struct PageCopies:
+    Disk* disk                     # NULL: the window keeps no copies
+    const Cipher* cipher
+    uint64_t count                 # made since the last `copies_drop`
+    CopyFile* files[COPY_FILES_MAX]
+
+
+cdef bint copies_add(PageCopies* copies, uint64_t page, uint8_t* plain) noexcept nogil:
+    """`plain` is sealed afterwards. False: there is no room on the disk."""
+    cdef CopyFile** file = &copies.files[copies.count // COPIES_PER_FILE % COPY_FILES_MAX]
+    cdef uint64_t index = copies.count % COPIES_PER_FILE
+    if file[0] == NULL:
+        file[0] = <CopyFile*>malloc(sizeof(CopyFile))
+        if file[0] == NULL or copies.disk.spill(copies.disk, COPIES_PER_FILE * PAGE_SIZE, &file[0].base) != 0:
+            free(file[0])
+            file[0] = NULL
+            return False
+    file[0].pages[index] = page
+    cipher_seal(copies.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page), &file[0].seals[index])
+    memcpy(file[0].base + index * PAGE_SIZE, plain, PAGE_SIZE)
+    if index == COPIES_PER_FILE - 1:
+        memory_discard(file[0].base, COPIES_PER_FILE * PAGE_SIZE)      # the file keeps the bytes
+    copies.count += 1
+    return True
+
+
+cdef bint copies_find(const PageCopies* copies, uint64_t page, uint8_t* plain) noexcept nogil:
+    """The latest copy of a page."""
+    cdef uint64_t number = copies.count
+    cdef const CopyFile* file
+    while number > 0 and copies.count - number < COPIES_PER_FILE * COPY_FILES_MAX:
+        number -= 1
+        file = copies.files[number // COPIES_PER_FILE % COPY_FILES_MAX]
+        if file.pages[number % COPIES_PER_FILE] == page:
+            memcpy(plain, file.base + number % COPIES_PER_FILE * PAGE_SIZE, PAGE_SIZE)
+            return cipher_unseal(copies.cipher, KEY_SPILL, plain, PAGE_SIZE, &page, sizeof(page),
+                                 &file.seals[number % COPIES_PER_FILE])
+    return False
+
+
+cdef void copies_drop(PageCopies* copies) noexcept nogil:
+    cdef int index
+    for index in range(COPY_FILES_MAX):
+        if copies.files[index] != NULL:
+            copies.disk.unspill(copies.disk, copies.files[index].base, COPIES_PER_FILE * PAGE_SIZE)
+            free(copies.files[index])
+            copies.files[index] = NULL
+    copies.count = 0

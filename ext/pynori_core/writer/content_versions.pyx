@@ -1,0 +1,47 @@
+"""Content versions in the writer: what a version that changes only extensions remembers of the one before it.
+
+`documents/tables.pxd` has the idea and the bytes. Whatever merges versions joins their content versions too. So no
+change of extensions, and no merge that one has caused, ever counts as a change of the content.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t
+from libc.string cimport memcpy
+
+from pynori_core.documents cimport (
+    ITEM_FROM_CLUSTER, VECTOR_ENTRIES_MAX, VECTOR_OLDER, ContentHeader, Item, VectorEntry, content_vector_count,
+    item_vector, vector_compare, vector_merge,
+)
+
+cdef packed struct ContentVersion:     # begins with the name of a row
+    ContentHeader header
+    VectorEntry vector[VECTOR_ENTRIES_MAX]
+    int count
+
+
+cdef void content_of_row(Writer* writer, const Item* item, ContentVersion* content) noexcept nogil:
+    content.count = content_vector_count(item.name_size)
+    if content.count:
+        memcpy(content, item.name, content_size(content))
+    else:
+        content.header = ContentHeader(item.header.last_modified, item.header.flags & ITEM_FROM_CLUSTER)
+        content.count = item_vector(&writer.tables, item, content.vector)
+
+
+cdef inline size_t content_size(const ContentVersion* content) noexcept nogil:
+    return sizeof(ContentHeader) + content.count * sizeof(VectorEntry)
+
+
+cdef void content_join(ContentVersion* content, const VectorEntry* vector, int count) noexcept nogil:
+    """It has room if the change vectors of the two versions could be merged, for those have seen these."""
+    content.count = max(0, vector_merge(content.vector, content.count, VECTOR_ENTRIES_MAX - 1, vector, count))
+
+
+cdef void content_give(Writer* writer, Subject* subject, const ContentVersion* content,
+                       int vector_count) noexcept nogil:
+    """Name the row that will be, whose change vector is in writer.vector, unless it is its own content version."""
+    subject.name = <const uint8_t*>content
+    subject.name_size = 0
+    if content.count and vector_compare(content.vector, content.count, writer.vector,
+                                        vector_in_full(writer, subject.etag, vector_count)) == VECTOR_OLDER:
+        subject.name_size = content_size(content)
