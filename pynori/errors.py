@@ -16,7 +16,9 @@ PynoriError
 
 from __future__ import annotations
 
+import errno
 import functools
+import os
 from collections.abc import Callable
 from typing import Any, ClassVar, ParamSpec, TypeVar
 
@@ -699,6 +701,16 @@ REFUSALS: dict[int, type[PynoriError]] = {
 }
 
 
+# Each hears the message of every damaged page that a read meets in this process, in the reader's thread.
+DAMAGE_LISTENERS: list[Callable[[str], object]] = []
+
+
+def lacks_space(error: BaseException) -> bool:
+    """Whether a full disk or quota is the cause, also of a failed sync and of the refusals that follow it."""
+    causes = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
+    return isinstance(error, DiskFull | engine.DiskFull) or any(each in str(error) for each in causes)
+
+
 def from_engine(error: engine.EngineError) -> PynoriError:
     """The error that stands for one of the engine. It has the same message, and the engine's error as its cause."""
     if isinstance(error, engine.ConflictError):
@@ -715,6 +727,8 @@ def from_engine(error: engine.EngineError) -> PynoriError:
     else:
         ours = _FROM_ENGINE.get(type(error), InternalError)(str(error))
     ours.__cause__ = error
+    for listener in DAMAGE_LISTENERS.copy() if isinstance(ours, Corrupt) else ():
+        listener(ours.message)
     return ours
 
 

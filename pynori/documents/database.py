@@ -12,7 +12,6 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import os
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from dataclasses import dataclass
@@ -62,6 +61,7 @@ from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, befo
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
 from pynori.runtime.rand import Rand, SystemRand
+from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.query_memory import QueryMemory
 from pynori.security.keys import Key
 from pynori.security.sealed_temporary import temporary_file
@@ -123,7 +123,7 @@ class Database:
         self._scripts = options.scripts or Scripts()
         self.patches = Preparer(self, self._scripts, clock, self.value_of)
         # Held while a thread parses a large body for it, so that processors are left for other databases.
-        self.parsing = asyncio.Semaphore(max(1, len(os.sched_getaffinity(0)) // 2))
+        self.parsing = asyncio.Semaphore(max(1, processors() // 2))
         self.series_configuration = Configuration()  # as it was told; replaced, never changed
         self.value_changes = 0  # how often compare-exchange values have changed while it was open, as it was told
         self._closing: asyncio.Task[None] | None = None

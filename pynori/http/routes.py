@@ -276,7 +276,7 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/operations/state", operations.state_of_server, READ),
     Route("GET", "/periodic-backup/status", backups.status, READ),
     Route("GET", "/rachis/waitfor", diagnostics.wait_for_raft_index, READ),
-    Route("GET", "/readyz", monitoring.quick, NONE),
+    Route("GET", "/readyz", monitoring.ready, NONE),
     Route("GET", "/secrets/generate", keys.generate, READ),
     Route("GET", "/setup/alive", diagnostics.alive, NONE),
     Route("GET", "/sorters", code_definitions.get_sorters, READ),

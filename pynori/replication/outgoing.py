@@ -79,6 +79,8 @@ class OutgoingLink:
         self.accepted = 0  # etag up to which the receiver has everything on disk
         self.sent = 0  # etag up to which everything was sent
         self._failure = ""  # why the link is not connected
+        self._failing: tuple[float, str] | None = None  # since when its tries have failed, and the last reason
+        self._settled_at = NEVER  # from when on the present connection counts as a recovery
         self.connected_at: datetime | None = None
         self.sent_items = 0
         self.sent_batches = 0
@@ -126,6 +128,19 @@ class OutgoingLink:
         return self._pause or self._failure
 
     @property
+    def lasting_failure(self) -> str:
+        """Why it has not worked for a while, even if it connects now and then; "": it works, or is paused."""
+        now = self._loop.time()
+        if self._failing is None or self._pause or now >= self._settled_at:
+            return ""
+        return self._failing[1] if now - self._failing[0] >= limits.REPLICATION_FAILING_MS / 1_000 else ""
+
+    def _note_failure(self) -> None:
+        now = self._loop.time()
+        since = now if self._failing is None or now >= self._settled_at else self._failing[0]
+        self._failing, self._settled_at = (since, self._failure) if self._failure else None, NEVER
+
+    @property
     def is_connected(self) -> bool:
         return self.connected_at is not None
 
@@ -154,6 +169,7 @@ class OutgoingLink:
                           db=self._database.name, error=error)  # fmt: skip
             finally:
                 self.connected_at = None
+            self._note_failure()
             pause_ms = min(max(2 * pause_ms, limits.REPLICATION_RETRY_MS_MIN), limits.REPLICATION_RETRY_MS_MAX)
             await asyncio.sleep(pause_ms / 1_000)
 
@@ -185,6 +201,7 @@ class OutgoingLink:
             self._failure = ""
             self._told = ""
             self.connected_at = self._clock.now()
+            self._settled_at = self._loop.time() + limits.REPLICATION_SETTLED_MS / 1_000
             self._note(sender)
             log.info("replication", f"linked to {self.destination.name} at {url} from etag {start.position} on",
                      db=self._database.name)  # fmt: skip

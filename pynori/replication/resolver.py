@@ -111,6 +111,8 @@ class Resolver:
             except JavaScriptError as error:
                 self._fail(script[0], str(error))
                 merged = None
+            else:
+                self.failures.pop(script[0], None)
             if merged is not None:
                 return merged
         won = winner(self.rules, versions)

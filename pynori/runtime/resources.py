@@ -1,9 +1,11 @@
-"""What the system allows this process, and what it uses of that: memory and open files."""
+"""What the system allows this process, and what it uses of that: processors, memory and open files."""
 
 from __future__ import annotations
 
 import contextlib
 import errno
+import functools
+import math
 import os
 import resource
 from collections.abc import Iterator
@@ -15,23 +17,32 @@ DESCRIPTORS = Path("/proc/self/fd")
 def memory_bytes_max(root: Path = Path("/")) -> int:
     """The memory of the machine, or the lowest limit of this process's control groups. root: of /proc and /sys."""
     found = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
-    for file in _limit_files(root):
-        text = _text(file).strip()
-        if text.isdecimal():
-            found.append(int(text))
+    for group in _groups(root, "memory"):
+        texts = (_text(group / name).strip() for name in ("memory.max", "memory.high", "memory.limit_in_bytes"))
+        found += [int(text) for text in texts if text.isdecimal()]
     return min(found)
 
 
-def _limit_files(root: Path) -> Iterator[Path]:
-    """Of the process's group and of all above it: a container may see its own group as the topmost one."""
+@functools.cache
+def processors(root: Path = Path("/")) -> int:
+    """How many processors the process can keep busy: those it may run on, or fewer by a container's CPU quota."""
+    found = [len(os.sched_getaffinity(0))]
+    for group in _groups(root, "cpu"):
+        quota = _text(group / "cpu.max") or f"{_text(group / 'cpu.cfs_quota_us')} {_text(group / 'cpu.cfs_period_us')}"
+        with contextlib.suppress(ValueError, ZeroDivisionError):  # "max", or no such file
+            time_us, period_us = map(int, quota.split())
+            if time_us > 0:
+                found.append(math.ceil(time_us / period_us))
+    return min(found)
+
+
+def _groups(root: Path, controller: str) -> Iterator[Path]:
+    """The folders of the process's control group and of all above it: a container may see its own as the topmost."""
     for line in _text(root / "proc/self/cgroup").splitlines():
         _, controllers, path = line.split(":", 2)
-        group = Path(path.lstrip("/"))
-        for each in (group, *group.parents):
-            if not controllers:
-                yield from (root / "sys/fs/cgroup" / each / name for name in ("memory.max", "memory.high"))
-            elif "memory" in controllers.split(","):
-                yield root / "sys/fs/cgroup/memory" / each / "memory.limit_in_bytes"
+        if not controllers or controller in controllers.split(","):
+            top, group = root / "sys/fs/cgroup" / (controllers and controller), Path(path.lstrip("/"))
+            yield from (top / each for each in (group, *group.parents))
 
 
 def private_bytes(process: int | str = "self") -> int:

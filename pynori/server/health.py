@@ -1,8 +1,7 @@
-"""The answers of `/health/quick` for balancers, and of `/health` for people.
+"""The responses of `/health/quick` and `/readyz` for load balancers, and of `/health` for people.
 
-The quick one compares a few values in memory. The full one adds faults of databases and indexes, damaged pages, a lack
-of disk or open files, and a cluster without a majority. Its list of shards has one entry, shard 0: the cluster's own
-state, which is active while this node hears of a majority.
+The first two compare a few values in memory. The last has the problems of all services. Its list of shards has one
+entry, shard 0: the cluster's own state, which is active while this node can reach a majority.
 """
 
 from __future__ import annotations
@@ -21,6 +20,11 @@ def quick(server: Server) -> tuple[int, bytes]:
     if server.is_running and server.state.driver.failure is None:
         return 200, b"OK"
     return 503, b"UNAVAILABLE"
+
+
+def ready(server: Server) -> tuple[int, bytes]:
+    """Status and body of `/readyz`: as `quick`, and unavailable also where a restart would not help."""
+    return quick(server) if all(each.is_ready() for each in server.services) else (503, b"UNAVAILABLE")
 
 
 def full(server: Server) -> dict[str, Any]:

@@ -7,11 +7,13 @@ the reverse order: the caller closes the listeners first. No service knows the s
 from __future__ import annotations
 
 import os
-from collections.abc import Callable
+from collections import Counter
+from collections.abc import Callable, Iterator
 from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
+from prometheus_client.core import GaugeMetricFamily, Metric
 from pynori_core.base import EngineError
 
 import pynori
@@ -28,7 +30,7 @@ from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import Problem
+from pynori.runtime.problems import ALL_DATABASES, Problem
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
@@ -45,9 +47,10 @@ from pynori.server.security.audit import AuditLog
 from pynori.server.security.master_key import open_ring
 from pynori.server.services.backups.metrics import backup_families
 from pynori.server.services.backups.scheduler import Backups
+from pynori.server.services.cluster import ClusterService
+from pynori.server.services.databases import DatabaseService
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.imports import Imports
-from pynori.server.services.node import ClusterService, DatabaseService
 from pynori.server.services.scrubber import Scrubber
 from pynori.server.services.supervision import Supervision
 from pynori.vectors.embedder import Embedder
@@ -101,7 +104,7 @@ class Server:
         self.data_directory = directory
         self.state = state
         self.tasks = Tasks()
-        self.audit = _audit_log(settings, directory, clock)
+        self.audit = _audit_log(settings, directory, clock, state.gossip.clock_watch.doubt)
         self.operations = Operations(clock)
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.nodes = Nodes(state)
@@ -121,14 +124,15 @@ class Server:
         self.databases = Databases(directory.databases if directory else None, state, options, clock, rand, ring)
         self.nodes.admit = self.databases.keys.admit
         self.databases.tenants.defaults = default_limits(settings)
+        self.cluster = ClusterService(state, clock, settings.compare_exchange_expiry_seconds)
         self.channels = {
-            "raft": state.accept,
+            "raft": self.cluster.accept,
             "state": state.accept_state,
             "join": self.nodes.accept,
             "replication": self.databases.accept,
             keys.OPERATION: self.databases.keys.accept,
         }
-        self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases)
+        self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
         self.backups = Backups(self.databases, state, settings, clock)
@@ -144,6 +148,7 @@ class Server:
         self.services = self._services()
         for service in self.services:
             self.metrics.add_source(service.families)
+        self.metrics.add_source(self._problem_families)
 
     def _services(self) -> list[Service]:
         """In the order in which they open. A new service is one line here."""
@@ -156,7 +161,7 @@ class Server:
             self.disk_watch,
             self.pressure,
             self.certificate_health,
-            ClusterService(self.state, self.settings.compare_exchange_expiry_seconds),
+            self.cluster,
         )
         return [each for each in services if each is not None]
 
@@ -166,6 +171,16 @@ class Server:
         now, before = self.clock.now(), self._first_seen
         self._first_seen = seen = {key: before.get(key, now) for key in ((each.database, each.key) for each in found)}
         return [replace(each, since=each.since or seen[each.database, each.key]) for each in found]
+
+    def _problem_families(self) -> Iterator[Metric]:
+        labels = ["kind", "severity", "database"]
+        family = GaugeMetricFamily("pynori_problems", "Problems and hints that /health shows.", labels=labels)
+        found = Counter(
+            (each.kind, each.severity.value, (each.database or "").strip(ALL_DATABASES)) for each in self.problems()
+        )
+        for values, count in found.items():
+            family.add_metric(values, count)
+        yield family
 
     def _secure(self, tls: NodeTls) -> None:
         from pynori.server.security.certificate_health import CertificateHealth
@@ -303,9 +318,11 @@ async def _restore_tls(tls: NodeTls, ring: KeyRing | None, settings: Settings, c
         log.warn("tls", warning)
 
 
-def _audit_log(settings: Settings, directory: DataDirectory | None, clock: Clock) -> AuditLog | None:
+def _audit_log(
+    settings: Settings, directory: DataDirectory | None, clock: Clock, doubt: Callable[[], str]
+) -> AuditLog | None:
     folder = settings.audit_directory or (directory.path / AUDIT if directory and settings.secured else None)
-    return None if folder is None else AuditLog(folder, settings.audit_kept_hours, clock)
+    return None if folder is None else AuditLog(folder, settings.audit_kept_hours, clock, doubt)
 
 
 def _embedder(settings: Settings) -> Embedder | None:

@@ -587,6 +587,8 @@ class Driver:
 
     async def leave(self) -> None:
         """Take no part any more and leave the store open: another driver is to take it over."""
+        if self._closed:
+            return
         self._closed = True
         if self._next_tick is not None:
             self._next_tick.cancel()

@@ -8,16 +8,17 @@ last of them, so that a restart can neither skip nor repeat one.
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import shutil
 import threading
-from collections.abc import Iterator, Mapping, Sequence, Set
+from collections.abc import Callable, Iterator, Mapping, Sequence, Set
 from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from pynori_core.base import NotFound
+from pynori_core.base import DiskError, DiskFull, NotFound, Poisoned, UnknownOutcome
 from pynori_core.storage import Env
 from pynori_core.tools import exchange
 
@@ -95,10 +96,11 @@ class Round:
 class Store:
     """The node's files. Calls block on the disk: not for the event loop, but for single reads."""
 
-    __slots__ = ("_env", "_generation", "_tables")
+    __slots__ = ("_env", "_generation", "_opener", "_tables")
 
-    def __init__(self, env: Env) -> None:
+    def __init__(self, env: Env, opener: Callable[[], Env] | None = None) -> None:
         self._env = env
+        self._opener = opener
         self._generation = 0  # of the trees that hold the tables
         self._tables: tuple[str, ...] = ()  # all of them, once loaded
 
@@ -107,7 +109,14 @@ class Store:
         """Open the state in `directory`, creating it when there is none; None: in memory."""
         if directory is None:
             return cls(Env.create(None))
-        return cls(_environment(directory, key))
+        return cls(_environment(directory, key), lambda: _environment(directory, key))
+
+    def reopen(self) -> None:
+        """Close the files and recover them, after a failed write."""
+        if self._opener is not None:
+            with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # the journal has every commit
+                self._env.close()
+            self._env = self._opener()
 
     def load(self, tables: tuple[str, ...]) -> Loaded:
         """Read what a node starts from; `tables`: the small ones."""

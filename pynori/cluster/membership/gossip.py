@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections.abc import Callable, Iterable, Mapping
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
 
@@ -29,7 +29,7 @@ from pynori.cluster.membership.swim_types import (
 )
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
-from pynori.runtime.clock_watch import ClockWatch
+from pynori.runtime.clock_watch import ClockWatch, Reading
 from pynori.runtime.rand import Rand
 
 
@@ -50,15 +50,17 @@ class _Frame(msgspec.Struct, array_like=True, frozen=True):
     source: int
     subject: int
     news: list[_News]
+    clock: Any = None  # the sender's `Reading`; version 0.1 sends none
 
 
 _encoder = msgspec.msgpack.Encoder()
 _decoder = msgspec.msgpack.Decoder(_Frame)
 
 
-def encode(message: SwimMessage) -> bytes:
+def encode(message: SwimMessage, clock: Reading | None = None) -> bytes:
     """The payload of a frame. Whom it is for is known by the channel."""
-    return _encoder.encode((message.kind, message.number, message.source, message.subject, message.news))
+    fields = (message.kind, message.number, message.source, message.subject, message.news)
+    return _encoder.encode(fields if clock is None else (*fields, clock))
 
 
 def decode(payload: bytes, target: int) -> SwimMessage:
@@ -68,6 +70,13 @@ def decode(payload: bytes, target: int) -> SwimMessage:
         raise ValueError(f"a gossip message has too many updates: {len(frame.news)}")
     news = tuple(News(each.subject, each.state, each.incarnation, each.accuser) for each in frame.news)
     return SwimMessage(frame.kind, target, frame.source, frame.number, frame.subject, news)
+
+
+def _clock_of(payload: bytes) -> Reading | None:
+    match _decoder.decode(payload).clock:
+        case [float(now_ms), float(steady_ms)] if math.isfinite(now_ms + steady_ms):
+            return Reading(now_ms, steady_ms)
+    return None
 
 
 def options(random_below: Callable[[int], int], period_ms: float) -> SwimOptions:
@@ -174,6 +183,7 @@ class Gossip:
         self._swim.step(message, self._clock.monotonic_ms())
         if message.source in self._swim.members:
             self._transport.hurry(message.source)
+            self.clock_watch.hear(self._tags.get(message.source, ""), _clock_of(payload))
         self._serve()
 
     def _ring(self) -> None:
@@ -186,7 +196,7 @@ class Gossip:
         messages = self._swim.take_messages()
         if self._transport is not None:
             for message in messages:
-                payload = encode(message)
+                payload = encode(message, self.clock_watch.reading())
                 self.sent += 1
                 self.sent_bytes += len(payload)
                 self._transport.gossip(message.target, payload)

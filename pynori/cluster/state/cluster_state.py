@@ -124,6 +124,21 @@ class ClusterState(Replica):
         self.gossip.end()
         await self.driver.close()
 
+    async def recover(self) -> None:
+        """After a failed write: begin again from what the disk holds, as a restart would. Raises: EngineError."""
+        if self._is_moving:
+            return
+        self._is_moving = True
+        try:
+            await self.driver.leave()
+            loop = asyncio.get_running_loop()
+            await loop.run_in_executor(None, self.store.reopen)
+            before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
+        finally:
+            self._is_moving = False
+        self.driver.transport.open_all()
+        self._published(before | {(name, key) for name, table in self.tables.items() for key in table})
+
     # ------------------------------------------------------------ listeners
 
     def listen(self, listener: Callable[[Changed], None]) -> None:
@@ -193,6 +208,7 @@ class ClusterState(Replica):
         others = {tag: node for tag, node in nodes.items() if node["id"] != self.driver.node_id and node["url"]}
         self.driver.transport.set_peers({node["id"]: node["url"] for node in others.values()})
         self.gossip.set_nodes({node["id"]: tag for tag, node in others.items()})
+        self.gossip.clock_watch.set_nodes(others.keys(), len(self.driver.membership.voters))
 
     def announced(self, url: str) -> None:
         """This node listens at `url`: now others can be told where it is reached."""
@@ -256,18 +272,23 @@ class ClusterState(Replica):
             await self.driver.leave()
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
-            loaded = await loop.run_in_executor(None, self.store.load, SMALL_TABLES)
-            before = {(name, key) for name, table in self.tables.items() for key in table}
-            for name, table in self.tables.items():
-                table.clear()
-                table.update(loaded.tables[name])
-            loaded.tables = self.tables
-            self._node = node
-            self.driver = Driver(self.store, loaded, node["id"], self._rand, self._election_ms)
-            self._take_part()
+            before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
         finally:
             self._is_moving = False
         self._change_listeners.call(before)
+
+    def _continue_from(self, loaded: Loaded) -> Changed:
+        """Take part with a new driver; returns the keys that the tables had."""
+        assert loaded.node is not None
+        before = {(name, key) for name, table in self.tables.items() for key in table}
+        for name, table in self.tables.items():
+            table.clear()
+            table.update(loaded.tables[name])
+        loaded.tables = self.tables
+        self._node = loaded.node
+        self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms)
+        self._take_part()
+        return before
 
 
 def _load(store: Store, rand: Rand) -> Loaded:

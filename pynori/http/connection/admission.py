@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from pynori.errors import Overloaded
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
-from pynori.server.parts.tenants.gates import Client, Gate
+from pynori.runtime.scheduling.gates import Client, Gate
 
 SETTINGS_PATH = "/admin/configuration/settings"
 KILL_PATH = "/kill"

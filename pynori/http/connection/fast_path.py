@@ -22,7 +22,7 @@ from pynori.http.core.shapes import error_response
 from pynori.http.handlers import queries
 from pynori.http.handlers.documents import put, written
 from pynori.limits import COMPRESSED_SIZE_BYTES_MIN
-from pynori.server.parts.tenants.gates import Gate
+from pynori.runtime.scheduling.gates import Gate
 
 # The route of what the native half has begun.
 COUNTED = Route("PUT", "", put, Permission.WRITE)

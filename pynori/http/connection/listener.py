@@ -40,8 +40,8 @@ from pynori.runtime.clock import SystemClock
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.tls import Handshakes
+from pynori.runtime.scheduling.gates import Gate
 from pynori.runtime.scheduling.memory_budget import Budget
-from pynori.server.parts.tenants.gates import Gate
 from pynori.server.process.memory import budget_bytes
 from pynori.server.security.audit import AuditLog
 from pynori.server.server import Server

@@ -41,7 +41,7 @@ from pynori.http.core.head import (
 from pynori.http.core.intake import hand_over, may_read_on
 from pynori.http.core.request import Body, Request, answering
 from pynori.http.core.response import PACKED, Answer, Deferred, Reply, Response, StreamResponse, Upgrade, field, settle
-from pynori.http.core.shapes import error_response
+from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.core.stream import close_chunks, gather
 from pynori.limits import (
     BODY_SHARED_PAUSE_MS,
@@ -499,8 +499,8 @@ class Connection(ShortCuts, asyncio.Protocol):
             return self.transport is not None
         except asyncio.CancelledError:
             raise
-        except Exception:
-            log.exception("a streamed answer failed after its first byte")
+        except Exception as error:
+            log.error("a streamed response failed after its first byte: %s", as_pynori_error(error, "a stream").message)
             self.abort()
             return False
         finally:

@@ -11,8 +11,14 @@ METRICS = b"text/plain; version=1.0.0; charset=utf-8"
 
 
 def quick(request: Request) -> Response:
-    """Answer OK, or UNAVAILABLE with the status 503."""
+    """Return OK, or UNAVAILABLE with the status 503."""
     status, body = health.quick(request.server)
+    return Response(status, body, content_type=TEXT)
+
+
+def ready(request: Request) -> Response:
+    """Return OK, or UNAVAILABLE with the status 503 when the node cannot serve its databases."""
+    status, body = health.ready(request.server)
     return Response(status, body, content_type=TEXT)
 
 

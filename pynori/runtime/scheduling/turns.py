@@ -9,12 +9,12 @@ from __future__ import annotations
 
 import asyncio
 import math
-import os
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from weakref import WeakValueDictionary
 
 from pynori.limits import QUERY_NEIGHBOUR_MS, QUERY_TURN_MS
+from pynori.runtime.resources import processors
 
 
 class Turns:
@@ -22,7 +22,7 @@ class Turns:
 
     def __init__(self, count: int | None = None) -> None:
         self.on_shared: Callable[[int], None] = lambda time_ms: None  # hears for how long the node counts as shared
-        self._count = count or max(1, len(os.sched_getaffinity(0)) // 2)
+        self._count = count or max(1, processors() // 2)
         self._free: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
         self._last_owner: str | None = None
         self._shared_until_s = -math.inf

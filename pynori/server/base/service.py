@@ -24,6 +24,10 @@ class Service:
         """What does not work now. Called for each `/health` and each scrape, so it must be quick."""
         return []
 
+    def is_ready(self) -> bool:
+        """False: a load balancer should send this node no requests. Called for each `/readyz`."""
+        return True
+
     def families(self) -> Iterable[Metric]:
         """The metrics, for each scrape."""
         return ()

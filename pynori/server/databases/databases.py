@@ -242,6 +242,12 @@ class Databases(OpenDatabases):
                 await self._instances.open(name)
         return raft_index
 
+    async def reopen(self, name: str) -> None:
+        """Try again to open a database that has failed."""
+        async with self.turn(name):
+            if self.look_up(name.lower())[1] is not None and self._instances.is_wanted(name):
+                await self._instances.open(name)
+
     def start_compaction(self, name: str, operation: Operation) -> None:
         """Compact a database in the background. Raises at once when it cannot be compacted."""
         if name.lower() not in self.unloaded:

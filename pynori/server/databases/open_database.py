@@ -28,6 +28,7 @@ from pynori.server.parts.changes.feed import ChangeFeed
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.parts.indexes import DatabaseIndexes
 from pynori.server.parts.replication import DatabaseReplication
+from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
 from pynori.server.tasks.host import ClusterHost
@@ -68,6 +69,7 @@ class OpenDatabase:
         self.ready_queries = ReadyQueries(database, self.indexes, clock)
         self.transactions = parts.add(ClusterTransactions(database, record, state))
         self.replication = parts.add(DatabaseReplication(database, record, state, self.transactions, self.tasks, clock))
+        parts.add(ReplicationHealth(database, self.replication))
         parts.add(ReplicationStandby(database, record, state, self.replication))
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
         self.operations = parts.add(Operations(clock, self.changes.operation_changed))

@@ -25,6 +25,7 @@ from pynori.errors import (
     PynoriError,
     Unavailable,
     from_engine,
+    lacks_space,
 )
 from pynori.indexes.worker import IndexThreads
 from pynori.runtime import log
@@ -214,6 +215,9 @@ class OpenDatabases:
                     if self._open.get(each.name.lower()) is each:  # else it was deleted or disabled meanwhile
                         await self._restart(each, failure)
 
+    def stopped_by_full_disk(self) -> list[str]:
+        return [key for key, error in self._failures.items() if lacks_space(error)]
+
     async def _restart(self, each: OpenDatabase, failure: PynoriError) -> None:
         """Close a database and open it again through recovery, which reads past the cache.
 
@@ -227,6 +231,8 @@ class OpenDatabases:
             await self.close(key)
         except (EngineError, PynoriError) as error:
             log.error("databases", f"closing database {each.name} failed: {error}", db=each.name)
+        if lacks_space(failure):
+            return  # the disk is not broken: its watch reopens the database
         restarts = self._restarts.get(key, 0)
         if restarts >= limits.DATABASE_REOPENS_MAX or self.files.in_memory:
             log.error("databases", f"database {each.name} stays closed until somebody enables it", db=each.name)

@@ -26,6 +26,7 @@ from pynori.documents.database import Batch, CommandResult, Database
 from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
 from pynori.parts.part import Part
 from pynori.runtime import log
+from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.tasks import Tasks
 
@@ -43,7 +44,8 @@ class ClusterTransactions(Part):
         self._reported = self._applied
         self._waiting = 0  # callers of `run`
         self._results: dict[int, list[CommandResult | Seen]] = {}  # by raft index, while there are callers of `run`
-        self._is_due = False
+        self._failure = ""  # why they cannot be applied; a retry is waiting
+        self._is_due = self._is_closed = False
         self._is_reporting = False
         self._tasks = Tasks()
 
@@ -68,7 +70,7 @@ class ClusterTransactions(Part):
         return [Seen(each["id"], each["document"] is None, vectors.get(each["id"], "")) for each in documents]
 
     def catch_up_soon(self) -> None:
-        """Apply what the cluster has agreed on, in a task. A failure goes to the log, and the next call tries again."""
+        """Apply what the cluster has agreed on, in a task. After a failure it tries again."""
         if not self._is_due:
             self._is_due = True
             self._tasks.start(f"cluster-wide transactions of {self._name}", self._catch_up_later())
@@ -78,11 +80,23 @@ class ClusterTransactions(Part):
         await self.catch_up_at_start()
 
     async def catch_up_at_start(self) -> None:
-        """Apply what the last run of the server has left. A failure goes to the log."""
-        try:
+        """Apply what the last run of the server has left. After a failure it tries again."""
+        with contextlib.suppress(PynoriError):
             await self.catch_up()
-        except PynoriError as error:
+
+    def _failed(self, error: PynoriError) -> None:
+        if not self._failure and not self._is_closed:
             log.error("cluster", f"cluster-wide transactions of {self._name} cannot be applied: {error}", db=self._name)
+            self._tasks.start(f"cluster-wide transactions of {self._name}", self._retry())
+        self._failure = f"cluster-wide transactions cannot be applied: {error}"
+
+    async def _retry(self) -> None:
+        while self._failure:
+            await asyncio.sleep(limits.TASK_RETRY_MS_MIN / 1_000)
+            await self.catch_up_at_start()
+
+    def problems(self) -> list[Problem]:
+        return [Problem("cluster-transactions", self._failure)] if self._failure else []
 
     @property
     def own(self) -> str:
@@ -111,15 +125,21 @@ class ClusterTransactions(Part):
         self._reported = remembered
 
     def is_busy(self) -> bool:
-        return bool(self._waiting) or self._turn.locked() or self._is_reporting
+        return bool(self._waiting) or self._turn.locked() or self._is_reporting or bool(self._failure)
 
     async def close(self) -> None:
+        self._is_closed = True
         await self._tasks.cancel()
 
     async def catch_up(self) -> None:
         """Apply everything that the cluster has agreed on so far."""
         async with self._turn:
-            await self._apply_until(math.inf)
+            try:
+                await self._apply_until(math.inf)
+            except PynoriError as error:
+                self._failed(error)
+                raise
+            self._failure = ""
         # The state drops applied transactions many at a time, for that takes a command as well. Nobody waits for it.
         if not self._is_reporting and self._applied >= self._reported + limits.CLUSTER_TRANSACTIONS_REPORTED:
             self._is_reporting = True

@@ -13,7 +13,7 @@ import asyncio
 import hashlib
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import timedelta
 from pathlib import Path
 from typing import Any
@@ -35,8 +35,9 @@ PERIOD_S = 60
 class AuditLog(Service):
     """The log of one node. It belongs to the event loop."""
 
-    def __init__(self, folder: Path, kept_hours: int, clock: Clock) -> None:
-        """Raises: CannotStart."""
+    def __init__(self, folder: Path, kept_hours: int, clock: Clock, doubt: Callable[[], str] = str) -> None:
+        """doubt: says why old files must not be removed by the clock now. Raises: CannotStart."""
+        self._doubt = doubt
         self._folder = folder
         self._kept = timedelta(hours=kept_hours)
         self._clock = clock
@@ -109,7 +110,7 @@ class AuditLog(Service):
 
     def _remove_before(self, name: str) -> None:
         for path in self._folder.glob(FILES):
-            if path.name < name:
+            if path.name < name and not self._doubt():
                 path.unlink(missing_ok=True)
 
     def _failed(self, error: OSError) -> None:

@@ -5,7 +5,8 @@ take documents again, without a restart.
 
 The watch looks every DISK_WATCH_MS, so a fast writer may pass the watermark and fill the disk. For this case a file
 holds DISK_RESERVE_BYTES from the start. The watch removes it, and deletes and the checkpoint that frees journals have
-its blocks. It makes the file again once there is room.
+its blocks. It makes the file again once there is room. What has stopped for all that, the cluster's state or a
+database, is then reopened.
 
 A database whose folder is a file system of its own is watched alone: when it is full, the others go on.
 """
@@ -23,11 +24,13 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from prometheus_client.core import GaugeMetricFamily, Metric
+from pynori_core.base import EngineError
 
 from pynori import limits
+from pynori.cluster.state import ClusterState
 from pynori.config import Settings
 from pynori.documents.database import Database
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, lacks_space
 from pynori.runtime import log
 from pynori.runtime.problems import Problem
 from pynori.server.base.service import Service
@@ -61,12 +64,14 @@ class DiskSpace:
 class DiskWatch(Service):
     """Looks at the disk of a data directory and tells the databases. Belongs to one event loop."""
 
-    def __init__(self, directory: Path, settings: Settings, databases: Databases) -> None:
+    def __init__(self, directory: Path, settings: Settings, databases: Databases, state: ClusterState) -> None:
+        self._state = state
         self._directory = directory
         self._settings = settings
         self._databases = databases
         self._reserve = directory / RESERVE_NAME
-        self._refusing = False
+        self._refusing = self._is_stopping = False
+        self._recovering = asyncio.Lock()
         self.last: DiskSpace | None = None  # as the last look found it
         self._device = directory.stat().st_dev
         self._devices: dict[Path, int] = {}  # of the databases' folders
@@ -133,9 +138,43 @@ class DiskWatch(Service):
 
     async def run(self) -> None:
         """Look again and again, until cancelled."""
+        await asyncio.gather(self._watch(), self._recover())
+
+    async def _watch(self) -> None:
         while True:
             await self.look()
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
+
+    async def _recover(self) -> None:
+        """Reopen what a full disk has stopped. Free space does not show an exhausted quota, so the pauses grow."""
+        pause_ms = limits.DISK_WATCH_MS
+        while True:
+            await asyncio.sleep(pause_ms / 1_000)
+            failure, names = self._state.driver.failure, self._databases.stopped_by_full_disk()
+            has_stopped = failure is not None and lacks_space(failure)
+            if not (has_stopped or names) or self.last is None or self.last.free_bytes < limits.DISK_RESERVE_BYTES // 2:
+                pause_ms = limits.DISK_WATCH_MS
+                continue
+            pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX)
+            async with self._recovering:
+                if self._is_stopping:
+                    return
+                if has_stopped:
+                    await self._recover_state()
+                for name in names:
+                    await self._databases.reopen(name)
+
+    async def _recover_state(self) -> None:
+        try:
+            await self._state.recover()
+            log.warn("disk", "the cluster's state was recovered after a full disk")
+        except (EngineError, OSError) as error:
+            log.error("disk", f"the cluster's state cannot be recovered yet: {error}")
+
+    async def stop(self) -> None:
+        """A recovery must not be cancelled halfway."""
+        async with self._recovering:
+            self._is_stopping = True
 
     async def look(self) -> None:
         """Look once: measure the free space, and tell the databases whether they take documents."""

@@ -1,12 +1,16 @@
 """Reads every page of every database again and again, slowly, to find damage while there are good copies elsewhere.
 
 The first pass begins SCRUB_START_MS after the server's start, the next ones every SCRUB_PERIOD_MS. A pass reads small
-steps at a bounded rate. The log, the metrics and `/health` tell of damaged pages until a later pass finds none.
+steps at a bounded rate. The log, the metrics and `/health` tell of damaged pages until they are whole again.
+
+A read that meets a damaged page names its number, and not its database. So that page is verified in each open one.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import re
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 
@@ -14,7 +18,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
 
 from pynori import limits
-from pynori.errors import PynoriError
+from pynori.errors import DAMAGE_LISTENERS, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
@@ -23,12 +27,15 @@ from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 
 PAGE_SIZE_BYTES = 8_192
+PAGE = re.compile(r"\bpage (\d+)")
+REPAIR = "Replace this instance from another one, restore a backup, or run pynori salvage."
 
 
 @dataclass(slots=True)
 class ScrubState:
     """The findings of one database."""
 
+    instance: str  # the id of the files
     pages_read: int = 0
     passes: int = 0
     damaged: list[tuple[int, int, str]] = field(default_factory=list)  # first page, number of pages, what is wrong
@@ -47,11 +54,60 @@ class Scrubber(Service):
         self._step_ms = limits.SCRUB_STEP_PAGES * PAGE_SIZE_BYTES * 1_000 / max(rate_bytes_per_second, 1)
         self._is_on = rate_bytes_per_second > 0
         self._states: dict[str, ScrubState] = {}
+        self._met: dict[int, str] = {}  # by page, the errors of reads that have yet to be verified
+        self._has_met = asyncio.Event()
 
     async def run(self) -> None:
-        """Make pass after pass, until cancelled."""
-        if not self._is_on:
-            return
+        loop = asyncio.get_running_loop()
+
+        def listener(message: str) -> None:
+            with contextlib.suppress(RuntimeError):  # the loop has been closed
+                loop.call_soon_threadsafe(self._read_failed, message)
+
+        DAMAGE_LISTENERS.append(listener)
+        try:
+            await asyncio.gather(self._verify_again_and_again(), *([self._make_passes()] if self._is_on else []))
+        finally:
+            DAMAGE_LISTENERS.remove(listener)
+
+    def _read_failed(self, message: str) -> None:
+        if (page := PAGE.search(message)) and len(self._met) < limits.SCRUB_FINDINGS_MAX:
+            self._met[int(page[1])] = message
+            self._has_met.set()
+
+    async def _verify_again_and_again(self) -> None:
+        while True:
+            is_damaged = any(state.damaged for state in self._states.values())
+            with contextlib.suppress(TimeoutError):
+                async with asyncio.timeout(limits.DAMAGE_RECHECK_MS / 1_000 if is_damaged else None):
+                    await self._has_met.wait()
+            self._has_met.clear()
+            pages = list(self._met)
+            for opened in self._databases.open_databases():
+                with contextlib.suppress(PynoriError):  # it has been closed
+                    await self._verify(opened, pages)
+            self._met = {page: message for page, message in self._met.items() if page not in pages}
+            await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)  # reads may fail without end
+
+    async def _verify(self, opened: OpenDatabase, pages: list[int]) -> None:
+        """Read these pages of a database; without any, those that are known to be damaged."""
+        state = self._state_of(opened)
+        known = {first: count for first, count, _ in state.damaged}
+        new = [page for page in pages if not any(first <= page < first + count for first, count in known.items())]
+        for page in new if pages else known:
+            findings = (await asyncio.to_thread(opened.database.scrub, page, 1))[2]
+            if not findings or findings[0][0] != page:
+                state.damaged = [each for each in state.damaged if each[0] != page]
+            elif page not in known:
+                self._report(opened.name, state.damaged, *findings[0])
+
+    def _state_of(self, opened: OpenDatabase) -> ScrubState:
+        state = self._states.get(opened.name)
+        if state is None or state.instance != opened.database.id:
+            state = self._states[opened.name] = ScrubState(opened.database.id)
+        return state
+
+    async def _make_passes(self) -> None:
         await asyncio.sleep(limits.SCRUB_START_MS / 1_000)
         while True:
             start_ms = self._clock.monotonic_ms()
@@ -70,7 +126,7 @@ class Scrubber(Service):
 
     async def scrub(self, opened: OpenDatabase) -> None:
         """Make one pass over one database. It ends early when the database closes."""
-        state = self._states.setdefault(opened.name, ScrubState())
+        state = self._state_of(opened)
         found: list[tuple[int, int, str]] = []
         page = 0
         while True:
@@ -89,6 +145,7 @@ class Scrubber(Service):
             await asyncio.sleep(self._step_ms / 1_000)
         state.damaged = found
         state.passes += 1
+        self._has_met.set()
 
     def _report(self, name: str, found: list[tuple[int, int, str]], first: int, count: int, why: str) -> None:
         """Add a finding. One that goes on where the last one ends becomes part of it, and is not logged again."""
@@ -103,17 +160,22 @@ class Scrubber(Service):
 
     def problems(self) -> list[Problem]:
         """One for each database that has damaged pages."""
-        return [
-            Problem("damaged-pages", f"{state.damaged_pages} damaged pages, the first: {state.damaged[0][2]}").of(name)
+        found = [
+            Problem(
+                "damaged-pages", f"{state.damaged_pages} damaged pages, the first: {state.damaged[0][2]}", REPAIR
+            ).of(name)
             for name, state in self._known()
             if state.damaged
         ]
+        if self._met and not found:
+            return [Problem("damaged-pages", f"a read has met a damaged page: {next(iter(self._met.values()))}")]
+        return found
 
     def families(self) -> Iterator[Metric]:
         read = CounterMetricFamily("pynori_scrubbed_pages", "Pages that the scrubber has read.", labels=["database"])
         passes = CounterMetricFamily("pynori_scrub_passes", "Whole passes of the scrubber.", labels=["database"])
         damaged = GaugeMetricFamily(
-            "pynori_damaged_pages", "Damaged pages that the last pass of the scrubber found.", labels=["database"]
+            "pynori_damaged_pages", "Damaged pages that the scrubber or a read has found.", labels=["database"]
         )
         for name, state in self._known():
             read.add_metric([name], state.pages_read)
@@ -122,8 +184,11 @@ class Scrubber(Service):
         yield from (read, passes, damaged)
 
     def _known(self) -> list[tuple[str, ScrubState]]:
-        """States of databases that are still there."""
-        names = set(self._databases.names())
-        for name in self._states.keys() - names:
-            del self._states[name]
+        """The states of the instances that this node has."""
+        databases = self._databases
+        for opened in databases.open_databases():
+            self._state_of(opened)
+        for name in list(self._states):
+            if databases.look_up(name.lower()) == (None, None) and name.lower() not in databases.unloaded:
+                del self._states[name]
         return sorted(self._states.items())

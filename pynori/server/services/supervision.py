@@ -27,17 +27,6 @@ from pynori.server.databases.open_database import OpenDatabase
 Disk = Callable[[], tuple[int, int]]  # free and total bytes
 
 
-async def run_expiry(state: ClusterState, every_seconds: int) -> None:
-    """Remove the compare-exchange values that have expired, while this node leads. Runs until cancelled."""
-    while True:
-        await asyncio.sleep(every_seconds)
-        if state.driver.is_leader:
-            try:
-                await state.compare_exchange.expire()
-            except PynoriError as error:
-                log.warn("cluster", f"expired compare-exchange values could not be removed yet: {error}")
-
-
 class Supervision(Service):
     """Sends the reports of this node and, while it leads, makes the decisions. Belongs to one event loop."""
 

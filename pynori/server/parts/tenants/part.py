@@ -22,8 +22,8 @@ from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.scheduling.gates import Gate, Gates
 from pynori.runtime.scheduling.tasks import Tasks
-from pynori.server.parts.tenants.gates import Gate, Gates
 from pynori.server.parts.tenants.settings import Limit, Limits, default_limits, limits_of
 from pynori.server.parts.tenants.size import ValuesSize, used_bytes
 
@@ -57,7 +57,7 @@ class DatabaseLimits(Part):
 
     def follow(self, record: Record) -> None:
         self.limits = limits_of(record["Settings"], self._tenants.defaults)
-        self._tenants.gates.follow(self.name, self.limits)
+        self._tenants.gates.follow(self.name, self.limits[Limit.CONNECTIONS], self.limits[Limit.REQUESTS])
         self._database.query_memory.size_bytes_max = self.limits[Limit.QUERY_MEMORY] * MIB
         self._limit_scripts(self.limits[Limit.SCRIPT_MEMORY] * MIB)
         self._judge_size()

@@ -8,6 +8,7 @@ from enum import StrEnum
 
 from pynori.config import OPTIONS, Settings
 from pynori.errors import InvalidArgument
+from pynori.runtime.scheduling import gates
 
 PREFIX = "limits."
 
@@ -15,8 +16,8 @@ PREFIX = "limits."
 class Limit(StrEnum):
     """The names of the settings."""
 
-    CONNECTIONS = "Limits.MaxConnections"
-    REQUESTS = "Limits.MaxConcurrentRequests"
+    CONNECTIONS = gates.CONNECTIONS
+    REQUESTS = gates.REQUESTS
     QUERY_MEMORY = "Limits.MaxQueryMemoryInMb"
     SCRIPT_MEMORY = "Limits.MaxScriptMemoryInMb"
     SIZE = "Limits.MaxSizeInMb"

@@ -129,7 +129,7 @@ class Run:
     async def _delete_expired(self, kind: str, destination: Destination, full: Made) -> None:
         # Somebody who needs an old chain may have changed the task since the run began.
         plan = self._node.current_plan(self._key)
-        if plan is None or self._may_be_behind:
+        if plan is None or self._may_be_behind or self._node.state.gossip.clock_watch.doubt():
             return
         now = self._node.clock.now()
         try:

@@ -1,7 +1,8 @@
-"""Metrics of databases, replication and gossip, computed for each scrape."""
+"""The service for all databases of a node, and the metrics of databases, replication and gossip."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
@@ -12,14 +13,18 @@ from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
 from pynori.runtime import resources
+from pynori.runtime.problems import Problem
+from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.parts.tenants.part import limit_families
+from pynori.server.process import open_files
 
 # name, sentence, field of the database's statistics
 _DATABASE_GAUGES = (
     ("documents", "Documents of the database.", "documents"),
     ("tombstones", "Tombstones of the database.", "tombstones"),
+    ("conflicts", "Documents that are in conflict.", "conflicts"),
     ("last_etag", "Etag of the last change.", "last_etag"),
     ("database_size_bytes", "Size of the database's files.", "size_bytes"),
     ("database_free_pages", "Pages of the data file that are free.", "free_pages"),
@@ -44,6 +49,28 @@ _DATABASE_COUNTERS = (
     ("checkpoint_pages", "Pages that checkpoints wrote into the data file.", "checkpoint_pages"),
     ("writer_waits", "Times that the writer waited for memory for pages.", "writer_waits"),
 )
+
+
+class DatabaseService(Service):
+    """Reopens databases that have failed, unloads idle ones, and reports on all of them."""
+
+    def __init__(self, databases: Databases, state: ClusterState) -> None:
+        self._databases = databases
+        self._state = state
+
+    async def run(self) -> None:
+        await asyncio.gather(self._databases.watch(), self._databases.loading.run())
+
+    def is_ready(self) -> bool:
+        """One database that cannot be opened must not take the others out of service."""
+        databases = self._databases
+        return bool(databases.open_databases() or databases.unloaded or not databases.failures())
+
+    def problems(self) -> list[Problem]:
+        return self._databases.problems() + open_files.problems()
+
+    def families(self) -> Iterator[Metric]:
+        return server_families(self._databases, self._state)
 
 
 def server_families(databases: Databases, state: ClusterState) -> Iterator[Metric]:

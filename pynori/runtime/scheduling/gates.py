@@ -13,7 +13,8 @@ from collections.abc import Callable
 from typing import Protocol
 
 from pynori.errors import Overloaded
-from pynori.server.parts.tenants.settings import Limit, Limits
+
+CONNECTIONS, REQUESTS = "Limits.MaxConnections", "Limits.MaxConcurrentRequests"  # the settings
 
 
 class Client(Protocol):
@@ -35,7 +36,7 @@ class Gate:
         self.connections_max = self.requests_max = 0  # 0: no limit
         self.connections: set[asyncio.BaseTransport] = set()  # also those that have left HTTP for a WebSocket
         self.busy: set[Client] = set()
-        self.refusals = Counter[Limit]()
+        self.refusals = Counter[str]()  # by setting
         self._short_cuts: set[Client] = set()  # may read without passing the gate, while it has a free place
 
     def connect(self, transport: asyncio.BaseTransport) -> None:
@@ -45,7 +46,7 @@ class Gate:
         if len(self.connections) >= self.connections_max:
             self._drop_closed()
         if len(self.connections) >= self.connections_max:
-            raise self._refusal(Limit.CONNECTIONS, f"({self.connections_max}) open connections. Close some")
+            raise self._refusal(CONNECTIONS, f"({self.connections_max}) open connections. Close some")
         self.connections.add(transport)
 
     def begin(self, client: Client) -> None:
@@ -53,7 +54,7 @@ class Gate:
         if not self.requests_max:
             return
         if client not in self.busy and not self._has_place():
-            raise self._refusal(Limit.REQUESTS, f"({self.requests_max}) requests under way. Repeat the request later")
+            raise self._refusal(REQUESTS, f"({self.requests_max}) requests in progress. Retry the request later")
         self.busy.discard(client)
         if self._short_cuts and not self._has_place(2):
             self._end_short_cuts()
@@ -94,7 +95,7 @@ class Gate:
         while self._short_cuts:
             self._short_cuts.pop().forget_short_cuts()
 
-    def _refusal(self, limit: Limit, text: str) -> Overloaded:
+    def _refusal(self, limit: str, text: str) -> Overloaded:
         self.refusals[limit] += 1
         return Overloaded(f"the database '{self.name}' has {limit} {text}, or ask an operator to raise the limit.")
 
@@ -111,9 +112,9 @@ class Gates:
         for name in [name for name in self.by_name if not exists(name)]:
             del self.by_name[name]
 
-    def follow(self, name: str, limits: Limits) -> None:
+    def follow(self, name: str, connections_max: int, requests_max: int) -> None:
         gate = self.by_name.pop(name.lower(), None) or Gate(name)
-        before, now = (gate.connections_max, gate.requests_max), (limits[Limit.CONNECTIONS], limits[Limit.REQUESTS])
+        before, now = (gate.connections_max, gate.requests_max), (connections_max, requests_max)
         gate.connections_max, gate.requests_max = now
         if any(now):
             self.by_name[name.lower()] = gate

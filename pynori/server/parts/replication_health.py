@@ -1,0 +1,59 @@
+"""What an operator is told about the replication of a database: its group, its links and its conflicts."""
+
+from __future__ import annotations
+
+from pynori.documents.database import Database
+from pynori.errors import PynoriError
+from pynori.parts.part import Part, Record
+from pynori.replication.replication import Replication
+from pynori.runtime.problems import Problem, Severity
+
+
+class ReplicationHealth(Part):
+    def __init__(self, database: Database, replication: Replication) -> None:
+        self._database = database
+        self._replication = replication
+        self._rehabs: dict[str, str] = {}  # by tag, why the instance is not a member
+
+    def follow(self, record: Record) -> None:
+        topology = record["Topology"]
+        reasons = topology.get("DemotionReasons") or {}
+        self._rehabs = {tag: reasons.get(tag) or "it has to catch up" for tag in topology["Rehabs"]}
+
+    def problems(self) -> list[Problem]:
+        return [*self._of_instances(), *self._of_links(), *self._of_conflicts()]
+
+    def _of_instances(self) -> list[Problem]:
+        return [
+            Problem(f"rehab/{tag}", f"its instance on node {tag} is in rehab: {reason}")
+            for tag, reason in self._rehabs.items()
+        ]
+
+    def _of_links(self) -> list[Problem]:
+        found = []
+        for link in self._replication.outgoing:
+            if failure := link.lasting_failure:
+                to = link.destination
+                what = f"replication to node {to.name}" if to.is_internal else f"the external replication '{to.name}'"
+                found.append(Problem(f"link/{to.task_id or to.name}", f"{what} fails: {failure}"))
+        return found
+
+    def _of_conflicts(self) -> list[Problem]:
+        found = [
+            Problem(
+                f"merge-script/{collection}",
+                f"the script that merges conflicts of '{collection}' has failed: {failure}",
+                "Correct the script; it then runs on all open conflicts.",
+            )
+            for collection, failure in self._replication.resolver.failures.items()
+        ]
+        try:
+            count = self._database.conflict_count
+        except PynoriError:
+            return found  # a database that cannot be read reports itself
+        if count:
+            text = "1 document is" if count == 1 else f"{count:,} documents are"
+            advice = "Save or delete each of them, or configure a rule that resolves conflicts."
+            text += " in conflict: loads get 409, and queries leave them out"
+            found.append(Problem("conflicts", text, advice, severity=Severity.HINT))
+        return found

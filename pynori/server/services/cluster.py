@@ -1,0 +1,103 @@
+"""This node's place in its cluster: what is wrong with it, and the expiration of compare-exchange values."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Iterator
+from typing import Any
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from pynori import limits
+from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.state import ClusterState
+from pynori.errors import Forbidden, PynoriError, lacks_space
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.clock_watch import NOT_COMPARED, distance
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.server.base.service import Service
+
+NO_MAJORITY = (
+    "cluster: this node can reach no majority; documents are served, but databases, indexes, identities and "
+    "compare-exchange values cannot be changed"
+)
+SET_CLOCKS = "Synchronize the clocks, for example with NTP."
+
+
+class ClusterService(Service):
+    def __init__(self, state: ClusterState, clock: Clock, expiry_seconds: int) -> None:
+        self._state = state
+        self._clock = clock
+        self._clock_watch = state.gossip.clock_watch
+        self._expiry_seconds = expiry_seconds
+        self._claimed_ms = -math.inf  # when a cluster that this node does not know last took it for a member
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """As `ClusterState.accept`."""
+        try:
+            return self._state.accept(hello)
+        except Forbidden:
+            self._claimed_ms = self._clock.monotonic_ms()
+            raise
+
+    async def run(self) -> None:
+        """Remove the compare-exchange values that have expired, while this node leads."""
+        while True:
+            await asyncio.sleep(self._expiry_seconds)
+            if not self._clock_watch.doubt() and self._state.driver.is_leader:
+                try:
+                    await self._state.compare_exchange.expire()
+                except PynoriError as error:
+                    log.warn("cluster", f"expired compare-exchange values stay until the next sweep: {error}")
+
+    def is_ready(self) -> bool:
+        return not self._has_lost_its_state()
+
+    def problems(self) -> list[Problem]:
+        driver = self._state.driver
+        found = [Problem("majority", NO_MAJORITY, database=ALL_DATABASES)] if driver.is_cut_off else []
+        if driver.failure is not None:
+            advice = "Free disk space; the node then recovers." if lacks_space(driver.failure) else "Restart the node."
+            text = f"the cluster's state cannot be changed on this node: {driver.failure}"
+            found.append(Problem("cluster-state", text, advice, severity=Severity.CRITICAL))
+        if self._has_lost_its_state():
+            text = "a cluster counts this node as a member, but its data directory is empty"
+            advice = "Mount the node's disk, or remove the node from the cluster and add it again."
+            found.append(Problem("lost-state", text, advice, severity=Severity.CRITICAL))
+        failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
+        advice = "Start it, repair the network, or remove it from the cluster."
+        found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]
+        return found + self._clock_problems(failed)
+
+    def _has_lost_its_state(self) -> bool:
+        """The other nodes keep dialling the address of a member."""
+        is_claimed = self._clock.monotonic_ms() - self._claimed_ms < 3 * limits.PEER_RETRY_MS_MAX
+        return is_claimed and self._state.driver.is_alone and not self._state.tables["records"]
+
+    def _clock_problems(self, failed: list[str]) -> list[Problem]:
+        if (doubt := self._clock_watch.doubt()) not in ("", NOT_COMPARED):
+            text = f"{doubt}, so this node deletes nothing by time"
+            alone = (
+                f"Correct the clock. If it is right, wait {limits.CLOCK_JUMP_DISTRUST_MS // 60_000} minutes or restart."
+            )
+            return [
+                Problem("clock", text, alone if self._state.driver.is_alone else SET_CLOCKS, database=ALL_DATABASES)
+            ]
+        return [
+            Problem(f"clock/{tag}", f"the clock of node {tag} is {distance(ahead_ms)} that of this node", SET_CLOCKS)
+            for tag, ahead_ms in self._clock_watch.differences_ms().items()
+            if abs(ahead_ms) > limits.CLOCK_SKEW_MS_MAX and tag not in failed
+        ]
+
+    def families(self) -> Iterator[Metric]:
+        sentence = "1 while this node trusts its clock, and deletes by time; else 0."
+        yield GaugeMetricFamily("pynori_clock_trusted", sentence, value=int(not self._clock_watch.doubt()))
+        offsets = GaugeMetricFamily(
+            "pynori_clock_offset_seconds", "How far the clock of another node is ahead of this one.", labels=["node"]
+        )
+        for tag, ahead_ms in self._clock_watch.differences_ms().items():
+            offsets.add_metric([tag], ahead_ms / 1_000)
+        yield offsets
