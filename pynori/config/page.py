@@ -117,6 +117,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("QUERY_TEXT_PART_SIZE_BYTES_MAX", "a prefix, suffix or pattern of strings", "Compare it in a `filter`."),
         Limit("QUERY_DISTINCT_MAX", "distinct results", "Narrow the query."),
         Limit("QUERY_FACETS_MAX", "facets", "Run several queries."),
+        Limit("QUERY_CSV_COLUMNS_MAX", "columns of a CSV stream", "Choose columns with `select` or `field=`."),
         Limit("QUERY_FACET_VALUES_MAX", "terms of one facet", "Set a page size in the facet's options."),
         Limit("QUERY_SUGGEST_WORDS_MAX", "words that ask for suggestions", "Run several queries."),
         Limit("QUERY_SUGGEST_TERMS_MAX", "suggestions in one result", "Ask for a higher accuracy."),

@@ -130,6 +130,8 @@ class AutoMapFeeder:
 def _values_at(content: Any, path: str) -> list[Any]:
     """What lies at a path, through all arrays on the way. Unlike FieldPaths it leaves the last arrays whole."""
     found = [content]
+    if path in content:  # also a name with dots
+        return [content[path]]
     for step in path.replace("[]", "").split("."):
         while any(isinstance(each, list) for each in found):
             found = [item for each in found for item in (each if isinstance(each, list) else [each])]

@@ -102,12 +102,13 @@ class Input:
 
 def document_input(
     document: bytes, id: str | None, arguments: bytes = b"{}", beside: Sequence[bytes | None] = (),
-    paths: Sequence[str] = (), new_ids: NewIds | None = None,
+    paths: Sequence[str] = (), new_ids: NewIds | None = None, kept: bytes | None = None,
 ) -> Input:  # fmt: skip
     """The input for a program over one document (kinds patch and project).
 
     id: what `id(this)` gives when the metadata has no id. arguments: an object. The documents of further names are
     `beside`, or those whose ids stand at `paths` in the document. new_ids: for scripts that may store documents.
+    kept: an object of the fields that an index stores, which a projection reads as properties of the document.
     """
     fields = {"self": document, "id": encode(id), "args": arguments}
     if paths:
@@ -116,6 +117,8 @@ def document_input(
         fields["beside"] = b"[%b]" % b",".join(b"null" if other is None else other for other in beside)
     if new_ids is not None:
         fields["new_ids"] = encode(new_ids)
+    if kept is not None:
+        fields["kept"] = kept
     return Input(fields)
 
 

@@ -565,7 +565,21 @@ const kinds = {
 
 function prepared(input) {
   if (input.id !== null) call.ids.set(input.self, input.id);
+  if (input.kept !== undefined) overlay(input.self, input.kept);
   return input.self;
+}
+
+// A script reads the fields that an index stores in the place of the document's own. The document is written without them.
+function overlay(document, kept) {
+  const saved = [];
+  for (const [name, value] of Object.entries(kept)) {
+    const enumerable = hasOwn(document, name);
+    if (enumerable && document[name] !== value) saved.push([name, document[name], value]);
+    defineProperty(document, name, { value, enumerable, writable: true, configurable: true });
+  }
+  if (saved.length === 0 || 'toJSON' in document) return;
+  const own = () => Object.fromEntries(saved.filter(([name, , value]) => document[name] === value));
+  defineProperty(document, 'toJSON', { value: () => ({ ...document, ...own() }) });
 }
 
 // The documents beside the first: they came with the call, or paths within the first one lead to them.

@@ -2,7 +2,8 @@
 
 A part of a path that ends in `[]` enters an array, and the rest of the path gives an array of what each item has. A
 part `[n]` takes one item. What is missing is None; null is the text `null`. `[]` behind an object enters its entries,
-each with `Key` and `Value`. Where nothing is stored under a name, it may be computed (pynori/rql/members.py).
+each with `Key` and `Value`. Where nothing is stored under a name, it may be computed (pynori/rql/members.py). Where
+nothing is nested under a name, the dots after it may belong to the name of a property.
 """
 
 from __future__ import annotations
@@ -36,7 +37,11 @@ def cut(fields: RawObject, parts: Sequence[str]) -> bytes | None:
     found = fields.get(name)
     if found is None and parts[0] in fields:
         found, entered = fields[parts[0]], None
-    return None if found is None else _cut_value(bytes(found), entered, parts[1:])
+    text = b"" if found is None else bytes(found)
+    nested = _cut_value(text, entered, parts[1:]) if text else None
+    if len(parts) == 1 or (nested is not None and text.startswith(b"{")):
+        return nested
+    return cut(fields, (f"{parts[0]}.{parts[1]}", *parts[2:])) or nested
 
 
 def _cut_value(text: bytes, entered: int | str | None, rest: Sequence[str]) -> bytes | None:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from datetime import datetime
+from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori_core.index import ReadyQuery
@@ -15,17 +16,18 @@ from pynori_core.index import ReadyQuery
 from pynori.indexes.entries import BOOST
 from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_SHORT_MS
 from pynori.queries.json_text import METADATA, encode, quoted
+from pynori.queries.match.digits import written_integer
 from pynori.queries.match.fulltext import needs_every_word
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import keys_of
 from pynori.queries.match.simple import parts_of, shape_of
-from pynori.queries.match.written import written_as
+from pynori.queries.match.written import has_written_truths, long_number, written_as
 from pynori.queries.plan.grouping import grouped_path, order_of
 from pynori.queries.plan.planner import Access, plan, way
 from pynori.queries.request import ProjectionBehavior, QueryRequest
-from pynori.queries.results.names import names_of
+from pynori.queries.results.names import names_of, omits_missing, stored_names
 from pynori.queries.service import parsed, unranked_score
-from pynori.queries.values import Values
+from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Comparison, Expression, In, Literal, Or, Parameter, Path, Query, is_call, is_id
 from pynori.rql.members import computed_name
 
@@ -74,7 +76,7 @@ class ReadyPlan:
         state = None if index is None else (index.store, index.etag, score)
         if self._made is None or self._made[0] != state:
             page = _slot(query.skip), _slot(query.take), self.request.start, self.request.page_size
-            fields = _selected(query, index is not None and index.is_reduced, self._plan.access is Access.INDEX)
+            fields = _selected(query, index)
             score_json = None if score is None else encode(score)
             native = ReadyQuery(database.store, page, fields, score_json, QUERY_PIECES_SIZE_BYTES, encode)
             if self.included_paths:
@@ -105,10 +107,13 @@ class ReadyPlan:
                 native.rank_by(_search(where, names, view))
                 where, orders = None, ()
             choices = () if where is None else tuple(_alternatives(each, names) for each in parts_of(where))
+            equal = {each[0] for choice in choices for each in choice if len(each) < 4}
+            has_truths = any(has_written_truths(snapshot, field) for field in equal if isinstance(field, int))
+            written = partial(_written_as, has_truths)
             keys = keys_of(orders, names, snapshot)
             if keys is None or index.store is None:
                 raise NotReady
-            native.read_index(index.store, snapshot.txn_id, view.reduced, choices, keys, QUERY_SHORT_MS, written_as)
+            native.read_index(index.store, snapshot.txn_id, view.reduced, choices, keys, QUERY_SHORT_MS, written)
 
 
 def _require(condition: bool) -> None:
@@ -116,10 +121,19 @@ def _require(condition: bool) -> None:
         raise NotReady
 
 
+def _written_as(has_truths: bool, value: Scalar) -> list[Scalar]:
+    if isinstance(value, bool) and not has_truths:
+        return [value]
+    if long_number(value) is not None:
+        raise ValueError("the documents decide about a long number")
+    return written_as(value)
+
+
 def _slot(value: Expression | None) -> Slot:
     if isinstance(value, Parameter):
         return value.name
     if isinstance(value, Literal):
+        _require(written_integer(value) is None)
         return (value.value,)
     _require(value is None)
     return None
@@ -151,7 +165,7 @@ def _plain_field(path: Expression, names: IndexNames) -> int:
 def _included_paths(query: Query) -> list[str]:
     paths = [each.without(query.source.alias) for each in query.includes if isinstance(each, Path)]
     _require(len(paths) == len(query.includes))
-    _require(all(PLAIN_NAME.fullmatch(name) for path in paths for name in path.parts))
+    _require(all(PLAIN_NAME.fullmatch(name) for path in paths for name in path.names))
     return [each.text for each in paths]
 
 
@@ -165,28 +179,32 @@ def _search(call: Call, names: IndexNames, view: IndexView) -> tuple[int, int, S
     return field.number, analyzer, _slot(call.arguments[1]), needs_every_word(call)
 
 
-def _selected(query: Query, is_reduced: bool, may_be_stored: bool) -> tuple[Selected, ...] | None:
+def _selected(query: Query, index: OpenIndex | None) -> tuple[Selected, ...] | None:
     """The fields of `select`; None for whole results."""
     select = query.select
     if select is None:
         return None
     _require(select.script is None and not select.distinct)
+    is_reduced = index is not None and index.is_reduced
+    may_be_stored = index is not None and not index.is_auto
+    omits = index is not None and may_be_stored and omits_missing(query, index.stores)
     found: list[Selected] = []
     for name, each in zip(names_of(select.fields, query), select.fields, strict=True):
         path = grouped_path(each.expression, query) if query.group_by else None
         expression, (title,) = path or each.expression, _members(name)
         if is_id(expression) and not is_reduced:
-            found.append((title, (), _members(METADATA, "@id")))
+            found.append((title, (), _members(METADATA, "@id"), False))
             continue
         if not isinstance(expression, Path) or expression.parts == (query.source.alias,):
             raise NotReady
         path = expression.without(query.source.alias)
         if query.group_by:
-            found.append((title, _members(path.text), ()))
+            found.append((title, _members(path.text), (), False))
             continue
         _require("[" not in path.text and not any(map(computed_name, path.parts[1:])))
-        stored = _members(path.text, path.text.replace(".", "_")) if may_be_stored and not is_reduced else ()
-        found.append((title, stored, _members(*path.parts)))
+        _require(path.names == path.parts)
+        stored = _members(*stored_names(path)) if may_be_stored and not is_reduced else ()
+        found.append((title, stored, _members(*path.parts), omits or path is not expression))
     return tuple(found)
 
 

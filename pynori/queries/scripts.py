@@ -100,9 +100,12 @@ class QueryScripts:
     ) -> list[bytes]:
         """The JSON that the program gives for each row. further: JSON, one for each row. Raises JavaScriptError."""
         inputs = [
-            document_input(row.json or b"{}", row.id or None, arguments, [*self._loaded(row), *further[at : at + 1]])
+            document_input(
+                row.json or b"{}", row.id or None, arguments, [*self._loaded(row), *further[at : at + 1]],
+                kept=None if further else row.kept,
+            )
             for at, row in enumerate(rows)
-        ]
+        ]  # fmt: skip
         try:
             return self._call(program, inputs)
         except JavaScriptParseError as error:
@@ -150,14 +153,20 @@ class Expression:
         """
         if not rows:
             return []
-        if not further and any(row.kept for row in rows):
+        has_kept = any(row.kept for row in rows)
+        if self._plain is None or rows[0].is_group or (has_kept and self._takes_whole_document()):
+            return self._scripts.run(self._program, self._arguments, rows, further)
+        if has_kept:  # the script cannot tell them from the document's own
             words = frozenset(re.findall(r"\w+", " ".join(self._program.sources)))
             rows = [row.with_kept(words) for row in rows]
-        if self._plain is None or rows[0].is_group:
-            return self._scripts.run(self._program, self._arguments, rows, further)
         results = self._plain.run([row.json or b"{}" for row in rows])
         if all(results):
             return results
         left = [row for row, result in zip(rows, results, strict=True) if not result]
         made = iter(self._scripts.run(self._program, self._arguments, left))
         return [result or next(made) for result in results]
+
+    def _takes_whole_document(self) -> bool:
+        """Whether the script may do more with the document than to read properties by their names."""
+        pattern = rf"(?<![\w$])(?:this|{re.escape(self._program.names[0])})(?![\w$]|\s*\??\.\s*\w)"
+        return re.search(pattern, " ".join(self._program.sources)) is not None

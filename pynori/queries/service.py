@@ -18,7 +18,7 @@ from pynori.errors import InvalidQuery
 from pynori.js.scripts import Scripts
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
-from pynori.queries.match.indexed import IndexedQuery, IndexView
+from pynori.queries.match.indexed import IndexedQuery, IndexView, is_intersection
 from pynori.queries.match.without_index import without_index
 from pynori.queries.plan.planner import Access, Plan, plan, selects_by_terms, way
 from pynori.queries.request import ProjectionBehavior, QueryRequest
@@ -26,12 +26,13 @@ from pynori.queries.results.by_terms import RawEntries, through_terms
 from pynori.queries.results.execution import Execution, Facts, etag_number
 from pynori.queries.results.filtering import Filter
 from pynori.queries.results.highlights import Highlightings, highlightings_of
+from pynori.queries.results.names import omits_missing
 from pynori.queries.results.projection import Projector, Sources, projector_of
 from pynori.queries.running import RunningQueries, RunningQuery
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.timings import Timings, span, timings_of
 from pynori.queries.values import Values
-from pynori.rql.ast import Query
+from pynori.rql.ast import Path, Query
 from pynori.rql.parser import parse
 from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import gil
@@ -47,6 +48,7 @@ if TYPE_CHECKING:
 _EACH_TIME: Final = re.compile(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
 _EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
 _all_but_parameters = attrgetter(*(each.name for each in fields(QueryRequest) if each.name != "parameters"))
+INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # they would come after all results
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
 
 
@@ -85,6 +87,12 @@ class Prepared:
         self.values = values
         seed = etag_seed(database, index, request, sorters, moved, _moment_in(request.text, values))
         self.result_etag = xxh3_64_of(encode(request.parameters), seed) >> 1  # as ReadyQuery.run makes it
+
+    @property
+    def is_volatile(self) -> bool:
+        """Whether the result may change although no document does: with the time, or with compare-exchange values."""
+        text = self.request.text
+        return bool(_moment_in(text, self.values)) or "cmpxchg" in text.lower()
 
     @property
     def finds_groups(self) -> bool:
@@ -131,13 +139,15 @@ class Prepared:
         scripts = QueryScripts(query, parameters, documents, self._scripts, self._sorters, value_of, self._database.id)
         distinct = query.select is not None and query.select.distinct
         kept = view is not None and not view.auto and request.projection not in FROM_DOCUMENTS
-        sources = Sources(self.values, scripts.runner, kept, request.projection, distinct)
+        omits = kept and self._index is not None and omits_missing(query, self._index.stores)
+        sources = Sources(self.values, scripts.runner, kept, request.projection, distinct, omits)
         projector: Projector | None = None
         highlights: Highlightings | None = None
         if view is None:
             found = without_index(self.plan, documents, self.plan.matched_page)
         else:
-            once = query.select is None and not request.skip_duplicate_checking
+            is_of_documents = query.select is None or is_intersection(query)
+            once = is_of_documents and not request.skip_duplicate_checking and request.debug != "entries"
             reading = IndexedQuery(
                 self.plan, view, documents, self.values, scripts.find, once=once, keeps=kept, sort=scripts.sort
             )
@@ -204,6 +214,11 @@ def parsed(request: QueryRequest) -> Query:
         raise InvalidQuery(
             "update is allowed only in a patch by query, so nothing was changed. Use PATCH /databases/{db}/queries."
         )
+    if request.streams and any(isinstance(each, Path) or each.name in INCLUDED_APART for each in query.includes):
+        raise InvalidQuery(
+            "Includes are not supported by this type of query: a stream has only results. "
+            "Use load and select, or run the query without streaming."
+        )
     return query
 
 
@@ -231,6 +246,6 @@ async def prepare(
     if planned.access in (Access.INDEX, Access.AUTO_INDEX):
         with span(timings, "Wait"):
             index = await open_index(indexes, planned, request.wait_ms)
-    moved = raft_index if "cmpxchg" in request.text or "timeseries" in request.text.lower() else 0
+    moved = raft_index if any(word in request.text.lower() for word in ("cmpxchg", "timeseries")) else 0
     sorters = indexes.sorters()
     return Prepared(database, planned, request, values, index, scripts, clock, timings, moved, sorters, running)

@@ -6,9 +6,11 @@ An object stands for its JSON, as in an index. Only the options of functions sta
 
 from __future__ import annotations
 
+import calendar
+import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 import msgspec
@@ -18,6 +20,10 @@ from pynori.rql.ast import Call, Expression, Literal, Parameter, Path
 from pynori.rql.functions import Role, refused
 
 Scalar = None | bool | int | float | str
+_UNITS: Final = ("y|years?", "mo|months?", "d|days?", "h|hours?", "m|min|minutes?", "s|sec|seconds?")
+_OFFSET: Final = re.compile(
+    r"\s*+([+-]?)\s*+" + "".join(rf"(?:(\d{{1,10}})\s*+(?:{unit})\s*+)?" for unit in _UNITS), re.IGNORECASE | re.ASCII
+)
 
 
 @dataclass(frozen=True, slots=True)
@@ -93,7 +99,9 @@ class Values:
         return answer(self, call)
 
     def _now(self, call: Call) -> str:
-        return _wire_text(self.now)
+        if not call.arguments:
+            return _wire_text(self.now)
+        return _wire_text(_shifted(self.now, self.text(call.arguments[0], "the offset of now()")))
 
     def _today(self, call: Call) -> str:
         return _wire_text(self.now.replace(hour=0, minute=0, second=0, microsecond=0))
@@ -119,5 +127,26 @@ def check_scalar(value: Any) -> Scalar:
     raise InvalidQuery("a field cannot be compared with an array. Use `in` to compare it with several values.")
 
 
+def _shifted(now: datetime, offset: str) -> datetime:
+    """The timestamp at an offset such as `-1d12h`, rounded down to the smallest unit that the offset names."""
+    match = _OFFSET.fullmatch(offset)
+    if match is None or (match.lastindex or 0) < 2:
+        raise InvalidQuery(
+            f"the offset of now() must be like '-7d' or '+1y6mo' (y, mo, d, h, m, s in order), got {offset!r:.80}"
+        )
+    sign = -1 if match[1] == "-" else 1
+    years, months, days, hours, minutes, seconds = (sign * int(each or 0) for each in match.groups()[1:])
+    now = now.astimezone(UTC)
+    year, month = divmod((now.year + years) * 12 + now.month - 1 + months, 12)
+    try:
+        time = now.replace(year, month + 1, min(now.day, calendar.monthrange(year, month + 1)[1]))
+        time += timedelta(days=days, hours=hours, minutes=minutes, seconds=seconds)
+    except (ValueError, OverflowError):
+        raise InvalidQuery(f"now({offset!r:.80}) is outside the years 1 to 9999") from None
+    kept = (match.lastindex or 0) - 1
+    year, month, day, hour, minute, second = (*time.timetuple()[:kept], *(1, 1, 1, 0, 0, 0)[kept:])
+    return datetime(year, month, day, hour, minute, second, tzinfo=UTC)
+
+
 def _wire_text(moment: datetime) -> str:
-    return moment.astimezone(UTC).strftime("%Y-%m-%dT%H:%M:%S.%f") + "0Z"
+    return moment.astimezone(UTC).replace(tzinfo=None).isoformat(timespec="microseconds") + "0Z"

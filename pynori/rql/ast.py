@@ -26,22 +26,34 @@ class Path:
     parts: the names between the dots; an array is entered by a part that ends in `[]` or `[n]`.
     quoted: the whole path was one quoted text. (Where a value may stand too, as in `select` and in arguments, a quoted
     text is a Literal; `as_path` reads it as a field.)
+    written: the names as the query has them, where one in quotes may have dots; empty when they are the parts.
     """
 
     parts: tuple[str, ...]
     quoted: bool = False
     position: int = field(default=0, compare=False)
+    written: tuple[str, ...] = field(default=(), compare=False)
 
     @property
     def text(self) -> str:
         """The parts with dots between them: the name of an index's field."""
         return ".".join(self.parts)
 
+    @property
+    def names(self) -> tuple[str, ...]:
+        """The properties that it means first: a name in quotes keeps its dots."""
+        return (self.text,) if self.quoted else self.written or self.parts
+
+    @property
+    def auto_name(self) -> str:
+        """Its field in an automatic index. In quotes, a property with a dot in its name goes before a nested one."""
+        return self.text if self.names == self.parts or self.parts[0] == "@metadata" else f"'{self.text}'"
+
     def without(self, alias: str | None) -> Path:
         """This path without the alias of its source: `o.city` is `city` when `o` is the alias."""
         if alias is None or len(self.parts) < 2 or self.parts[0] != alias:
             return self
-        return Path(self.parts[1:], self.quoted, self.position)
+        return Path(self.parts[1:], self.quoted, self.position, self.written[1:] if alias in self.written[:1] else ())
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,6 +62,7 @@ class Literal:
 
     value: bool | int | float | str | None
     position: int = field(default=0, compare=False)
+    digits: str = field(default="", compare=False)  # of a number that is read as a float, as they were written
 
     def __eq__(self, other: object) -> bool:
         # 1, 1.0 and true are three different literals.

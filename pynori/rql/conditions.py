@@ -194,7 +194,9 @@ class ConditionParser(TokenReader):
             return Literal(tokens.unquote(token_text), start)
         if kind == NUMBER:
             self.index += 1
-            return Literal(self._number(token_text, start), start)
+            digits = token_text.replace("_", "")
+            number = self._number(digits, start)
+            return Literal(number, start, digits if isinstance(number, float) else "")
         raise self.failed("a value, a field or a function")
 
     def _number(self, token_text: str, position: int) -> int | float:
@@ -214,9 +216,10 @@ class ConditionParser(TokenReader):
         if kind == NAME:
             if token_text.lower() in RESERVED and not self._reads_as_name():
                 raise self.failed("a field")
-            parts = split_path(token_text)
+            parts = written = split_path(token_text)
         elif kind == STRING and len(token_text) > 2:
-            parts = split_path(tokens.unquote(token_text))
+            written = (tokens.unquote(token_text),)
+            parts = split_path(written[0])
             if not self.next_is("."):
                 self.index += 1
                 return Path(parts, True, start)
@@ -225,13 +228,14 @@ class ConditionParser(TokenReader):
         self.index += 1
         while self.take("."):
             kind, token_text, _ = self.tokens[self.index]
-            if kind not in (NAME, STRING) or (kind == STRING and len(token_text) <= 2):
+            if kind not in (NAME, STRING, NUMBER) or token_text in ("''", '""') or token_text[0] == "-":
                 raise self.failed("a name")
-            parts += split_path(tokens.unquote(token_text) if kind == STRING else token_text)
+            names = (tokens.unquote(token_text),) if kind == STRING else split_path(token_text)
+            parts, written = parts + split_path(".".join(names)), written + names
             self.index += 1
         if "" in parts:
             raise InvalidQuery.at(self.text, start, "a path with an empty name", "a name between the dots")
-        return Path(parts, False, start)
+        return Path(parts, False, start, () if written == parts else written)
 
     def _reads_as_name(self) -> bool:
         """Whether the keyword here is a name. What follows it decides."""

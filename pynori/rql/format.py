@@ -102,7 +102,7 @@ def _operand(node: Expression, in_brackets: tuple[type, ...]) -> str:
 def _path(node: Path) -> str:
     if node.quoted:
         return quoted(node.text)
-    return ".".join(part if BARE_NAME.fullmatch(part) else quoted(part) for part in node.parts)
+    return ".".join(part if BARE_NAME.fullmatch(part) else quoted(part) for part in node.names)
 
 
 def _literal(node: Literal) -> str:
@@ -112,7 +112,7 @@ def _literal(node: Literal) -> str:
         return "null"
     if isinstance(node.value, bool):
         return "true" if node.value else "false"
-    return repr(node.value)
+    return node.digits or repr(node.value)
 
 
 def _name(name: str) -> str:

@@ -137,7 +137,7 @@ _ROWS: Final = (
     Function("spatial.circle", (Role.SHAPE,), (Argument.VALUE, Argument.VALUE, Argument.VALUE, Argument.OTHER),
              "a radius, a latitude, a longitude, and optionally units", optional=1),
     # Values
-    Function("now", (Role.VALUE, Role.SELECT)),
+    Function("now", (Role.VALUE, Role.SELECT), (Argument.VALUE,), "an optional offset like '-7d'", optional=1),
     Function("today", (Role.VALUE, Role.SELECT)),
     Function("cmpxchg", (Role.VALUE, Role.SELECT, Role.INCLUDE), (Argument.VALUE,), "a key"),
     Function("id", (Role.FIELD, Role.ORDER, Role.SELECT), (Argument.OTHER,), "an optional alias", optional=1),
@@ -195,6 +195,9 @@ def is_a(call: Call, role: Role) -> bool:
 
 def refused(name: str, role: Role, declared: Iterable[str] = ()) -> InvalidQuery:
     """The error for a call in a wrong place. It names the function that was perhaps meant."""
+    if role is Role.SELECT and name in names_of(Role.GROUP_FIELD):
+        advice = " The number of matches is TotalResults (count() in Python)." if name == "count" else ""
+        return InvalidQuery(f"{name}() in select needs a group by clause.{advice}")
     known = {each.lower(): each for each in (*names_of(role), *declared)}
     near = difflib.get_close_matches(name.lower(), known, 1)
     return InvalidQuery(f"{name}() is not {role.value}" + (f"; did you mean {known[near[0]]}()?" if near else ""))

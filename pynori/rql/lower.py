@@ -37,6 +37,7 @@ from pynori.rql.members import LENGTH, computed_name
 
 OPERATORS: Final = {"=": "==", "<": "<", "<=": "<=", ">": ">", ">=": ">="}
 # `name`, `name[]`, `name[0]`, `name[][]`: a property, and how its array is entered.
+DOTTED_DEPTH_MAX: Final = 3  # levels in which a filter looks for a name with dots that is not quoted
 _PART: Final = re.compile(r"(?P<name>.*?)(?P<items>(?:\[\d*\])*)\Z", re.DOTALL)
 NULL: Final = tree.Literal(None)
 Constant = None | bool | int | float | str
@@ -115,8 +116,10 @@ class Lowering:
         path = as_path(node.left)
         if node.operator != "=" or path is None or self._is_grouped or len(path.without(self._alias).parts) < 2:
             return compared
-        holder = self._at(Path(path.parts[:-1]))
-        return tree.Or(compared, tree.And(tree.Compare("==", value, NULL), tree.Compare("==", holder, NULL)))
+        lacks_holder: Node = tree.Compare("==", self._at(Path(path.parts[:-1])), NULL)
+        for dotted in self._dotted(path):
+            lacks_holder = tree.And(lacks_holder, tree.Not(tree.Call("exists", (dotted,))))
+        return tree.Or(compared, tree.And(tree.Compare("==", value, NULL), lacks_holder))
 
     def _any(self, field: Node, condition: Node) -> Node:
         """A test whether the condition holds for one of the field's values, which it calls `item`."""
@@ -160,9 +163,29 @@ class Lowering:
         if path is None:
             raise InvalidQuery(f"expected a field at position {getattr(node, 'position', 0)}")
         if not self._is_grouped:
-            return self._stored_or_computed(path)
+            return self._nested_or_dotted(path)
         whole = tree.Member(tree.Variable(tree.INPUT), path.without(self._alias).text)
         return tree.Conditional(tree.Call("exists", (whole,)), whole, self._stored_or_computed(path))
+
+    def _nested_or_dotted(self, path: Path) -> Node:
+        """As in an automatic index, a name with dots counts where it is quoted, or nothing is nested under it."""
+        found = self._stored_or_computed(path)
+        for dotted in self._dotted(path):
+            wins: Node = tree.Call("exists", (dotted,))
+            if path.names == path.parts:
+                wins = tree.And(wins, tree.Not(tree.Call("exists", (self._at(path),))))
+            found = tree.Conditional(wins, dotted, found)
+        return found
+
+    def _dotted(self, path: Path) -> list[Node]:
+        """The path read with dots in its names: those in quotes, or else the names at its end as one."""
+        if path.names != path.parts and not path.quoted:
+            return [self._at(Path(path.names))]
+        first = int(path.parts[0] == self._alias or path.parts[0] in self._loads)
+        if "[" in path.parts[-1]:
+            return []
+        starts = [at for at in range(first, len(path.parts) - 1) if "[" not in ".".join(path.parts[at:])]
+        return [self._at(Path((*path.parts[:at], ".".join(path.parts[at:])))) for at in starts[:DOTTED_DEPTH_MAX]]
 
     def _stored_or_computed(self, path: Path) -> Node:
         name = computed_name(path.parts[-1])

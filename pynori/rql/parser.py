@@ -24,6 +24,7 @@ from pynori.rql.ast import (
     Order,
     OrderKind,
     Parameter,
+    Path,
     Query,
     Script,
     Select,
@@ -175,6 +176,8 @@ class Parser(ExpressionParser):
         if self.word() == "index" and self._name_follows():
             self.index += 1
             kind = SourceKind.INDEX
+        if self.word() in ("where", "select"):  # the name is missing; `from Order` and `from Group` are usual
+            raise self.failed("the name of a collection or an index (in quotes, if it is a keyword)")
         name = self.name("the name of a collection or an index")
         while kind is SourceKind.INDEX and self.at("/"):
             self.index += 1
@@ -229,13 +232,21 @@ class Parser(ExpressionParser):
         keys = []
         while True:
             start = self.position()
-            expression = self.field_or_call()
+            expression = self._group_key()
             if isinstance(expression, Call) and not is_a(expression, Role.GROUP_KEY):
                 raise self.failed_at(expression, "a field or array(field)")
             keys.append(GroupKey(expression, self.alias(), start))
             if not self.take(","):
                 break
         self.clauses["group"] = tuple(keys)
+
+    def _group_key(self) -> Path | Call:
+        """LINQ writes `group by 1` for one group of everything. It names a field, which documents lack."""
+        kind, token_text, start = self.tokens[self.index]
+        if kind != NUMBER or not token_text.isdecimal():
+            return self.field_or_call()
+        self.index += 1
+        return Path((token_text,), True, start)
 
     def order_clause(self) -> None:
         """`order by a desc, b as long, score(), nulls last`."""

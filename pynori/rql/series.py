@@ -28,7 +28,7 @@ _UNITS: Final = {
     "y": "year", "yr": "year", "year": "year",
 }  # fmt: skip
 _DURATION = re.compile(r"\s*(\d{1,9})\s*([^\W\d_]+)\s*")
-_INTERPOLATIONS: Final = ("linear", "nearest", "last", "next")
+_INTERPOLATIONS: Final = ("linear", "nearest", "last", "next", "none")
 
 
 def duration(text: str, position: int = 0) -> Duration | None:
@@ -116,10 +116,10 @@ class TimeSeriesParser:
             parser.expect("(")
             mode = parser.word()
             if mode not in _INTERPOLATIONS:
-                raise parser.failed("'linear', 'nearest', 'last' or 'next'")
+                raise parser.failed("'linear', 'nearest', 'last', 'next' or 'none'")
             parser.index += 1
             parser.expect(")")
-            self.found["interpolation"] = mode
+            self.found["interpolation"] = None if mode == "none" else mode
 
     def _group_key(self, first: bool) -> Expression:
         parser = self.parser

@@ -27,14 +27,15 @@ END: Final = "end"
 
 # Characters repeat possessively, groups do not: Python before 3.11.5 matches possessive groups wrongly.
 _NAME = r"(?:@[\w\-@]++|[^\W\d][\w\-@]*+)(?:\[\d*+\])*"
+_KEY = r"\d[\w\-@]*+(?:\[\d*+\])*"  # after a dot a name may begin with a digit
 _BLANKS = r"(?:\s++|//[^\n]*+|/\*(?:[^*]++|\*(?!/))*\*/)*"
 _TOKEN = re.compile(
-    rf"{_BLANKS}(?:(?P<{NAME}>{_NAME}(?:\.{_NAME})*)"
+    rf"{_BLANKS}(?:(?P<{NAME}>{_NAME}(?:\.(?:{_NAME}|{_KEY}))*)"
     rf"|(?P<{PARAMETER}>\$\w++)"
     rf"|(?P<{PUNCTUATION}>[(){{}}\[\],.*]|/(?![/*]))"
     rf"|(?P<{OPERATOR}>==?|!=|<>|<=|>=|<|>|&&|\|\|)"
     rf"|(?P<{STRING}>'(?:[^'\\]++|\\.|'')*'|\"(?:[^\"\\]++|\\.|\"\")*\")"
-    rf"|(?P<{NUMBER}>-?+\d++(?:\.\d++)?(?:[eE][+\-]?+\d++(?!\w))?)"
+    rf"|(?P<{NUMBER}>-?+\d[\d_]*+(?:\.\d++)?(?:[eE][+\-]?+\d++(?!\w))?)"
     rf"|(?P<{END}>\Z))",
     re.DOTALL,
 )

@@ -71,6 +71,10 @@ class SpatialOptions:
 
     def _read_object(self, value: Mapping[str, Any]) -> Shape | None:
         keys = {str(key).lower(): each for key, each in value.items()}
+        if keys.get("type") == "Feature" and "geometry" in keys:
+            return self._read(keys["geometry"])
+        if keys.get("type") == "FeatureCollection" and "features" in keys:
+            return self._read(keys["features"])
         if "type" in keys and ("coordinates" in keys or "geometries" in keys):
             return self.shape(geojson_text(keys))
         latitude = next((keys[name] for name in _LATITUDE if name in keys), None)

@@ -22,6 +22,10 @@ Item = TypeVar("Item")
 _TOKEN: Final = re.compile(r"\s*(?:([A-Za-z]+)|([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)|([(),=]))")
 _NUMBER: Final = r"([-+]?(?:\d+\.?\d*|\.\d+)(?:[eE][-+]?\d+)?)"
 _BARE: Final = re.compile(rf"\s*{_NUMBER}(?:\s*,\s*|\s+){_NUMBER}(?:\s+{_NUMBER}\s+{_NUMBER})?\s*$")
+# RFC 5870: latitude, longitude, perhaps an altitude, and parameters such as the uncertainty.
+_GEO_URI: Final = re.compile(
+    rf"\s*geo:\s*{_NUMBER}\s*,\s*{_NUMBER}(?:\s*,\s*{_NUMBER})?\s*(?:;crs=wgs84)?(?:;(?!crs=)[^;]*)*", re.IGNORECASE
+)
 _COORDINATES_MAX: Final = 4
 
 
@@ -29,6 +33,8 @@ def parse(text: str, *, geographic: bool = True, units: Units = Units.KILOMETERS
     """The shape of a text. units: of a circle's radius on the sphere. Raises InvalidArgument, with the place."""
     if len(text) > WKT_SIZE_MAX:
         raise InvalidArgument(f"the WKT string is longer than WKT_SIZE_MAX ({WKT_SIZE_MAX})")
+    if (uri := _GEO_URI.fullmatch(text)) is not None:
+        return shapes.point(float(uri[2]), float(uri[1]), geographic=geographic)
     bare = _BARE.match(text)
     if bare is not None:
         return _bare(text, [float(each) for each in bare.groups() if each is not None], geographic)

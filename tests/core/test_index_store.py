@@ -266,7 +266,7 @@ def test_abort_and_failed_puts() -> None:
             assert snapshot.documents(snapshot.all()) == ["y"]
             with pytest.raises(ValueError, match="no field"):
                 snapshot.equal(7, 1)
-            with pytest.raises(ValueError, match="one kind"):
+            with pytest.raises(ValueError, match="same type"):
                 snapshot.range(field, 1, "a")
         with pytest.raises(Closed):
             snapshot.all()

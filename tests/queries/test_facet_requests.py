@@ -146,7 +146,7 @@ def test_what_is_refused(text: str, message: str) -> None:
 def test_facets_are_bounded() -> None:
     """A query asks for a bounded number of facets."""
     with pytest.raises(LimitExceeded, match="QUERY_FACETS_MAX"):
-        facets("from X select " + ", ".join(["facet(a)"] * (QUERY_FACETS_MAX + 1)))
+        facets("from X select " + ", ".join(f"facet(a{number})" for number in range(QUERY_FACETS_MAX + 1)))
 
 
 def test_term_texts() -> None:

@@ -32,7 +32,7 @@ def answer_of(desk: Any, clauses: str) -> Any:
 
 
 def values_of(desk: Any, clauses: str) -> list[Any]:
-    return [each["v"] for each in answer_of(desk, clauses)["Results"]]
+    return [each.get("v") for each in answer_of(desk, clauses)["Results"]]
 
 
 @pytest.mark.parametrize(

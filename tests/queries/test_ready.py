@@ -250,7 +250,7 @@ def test_long_answers_and_fanned_out_indexes_take_the_general_way(desk, monkeypa
 
 def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
     async def test(desk):
-        door, ages = desk.api.door, [1, 22, 333, 1, 4444, 22, 10**60]
+        door, ages = desk.api.door, [1, 22, 333, 1, 4444, 22, 10**18]
         for age in ages:
             await desk.put(f"users/{age}", "Users", Age=age, Text="x" * min(age, 5000))
         await desk.ask(BY_AGE, p={"age": 1})

@@ -102,6 +102,7 @@ ORDER_BY_TEXT: Final[int]  # every value by its text
 ORDER_BY_DIGITS: Final[int]  # the same, but runs of digits as numbers
 ORDER_BY_ID: Final[int]  # the id of the document instead of the field
 ORDER_NULLS_HIGH: Final[int]  # null and no value stand above all values
+ORDER_ONLY_NUMBERS: Final[int]  # what is neither a number nor a span counts as no value
 
 ORDER_KEYS_MAX: Final[int]  # of one call
 # (field, descending), perhaps with such flags.
@@ -157,7 +158,8 @@ def best_of(
 Slot = str | tuple[Scalar] | None
 Slotted = tuple[object, ...]  # a condition with slots for its values
 # A field of a result: its name, its names among what is stored, its path in the JSON; each name as `"name":`.
-Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...]]
+# Last: whether it is left out where it is missing.
+Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...], bool]
 
 @final
 class ReadyQuery:

@@ -103,7 +103,7 @@ cdef int bound_range(uint32_t flags, object low, object high, bint include_low, 
     elif isinstance(low, str) or isinstance(high, str):
         bound_written(flags, test)
     if not range_of(bound_plain, flags, low, high, include_low, include_high, plain):
-        raise ValueError("the bounds of a range are of one kind")
+        raise ValueError("the bounds of a range must have the same type")
     return 0
 
 

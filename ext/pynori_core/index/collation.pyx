@@ -4,6 +4,7 @@ from pynori_core.base cimport compare_bytes
 from pynori_core.documents cimport ID_SIZE_MAX, identifier_key
 
 ORDER_BY_TEXT, ORDER_BY_DIGITS, ORDER_BY_ID, ORDER_NULLS_HIGH = BY_TEXT, BY_DIGITS, BY_ID, NULLS_HIGH
+ORDER_ONLY_NUMBERS = ONLY_NUMBERS
 
 
 cdef int collate(int collation, const uint8_t* left, size_t left_size, const uint8_t* right,
@@ -12,7 +13,7 @@ cdef int collate(int collation, const uint8_t* left, size_t left_size, const uin
     if left == NULL or right == NULL:
         order = <int>(left != NULL) - <int>(right != NULL)
         return -order if collation & NULLS_HIGH else order
-    if collation & ~NULLS_HIGH:
+    if collation & (BY_TEXT | BY_DIGITS | BY_ID):
         return collate_texts(collation, left, left_size, right, right_size)
     return compare_bytes(left, left_size, right, right_size)
 

@@ -3,9 +3,11 @@
 from libc.stdint cimport uint16_t
 from libc.string cimport memset
 
-from pynori_core.base cimport E_BUSY, E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, output_append
+from pynori_core.base cimport (
+    E_BUSY, E_CORRUPT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, OK, error_set, output_append, output_init, output_release,
+)
 from pynori_core.documents cimport item_decode, kind_traits, snapshot_indexes
-from pynori_core.encoding cimport FIELD_STRING, blittable_root
+from pynori_core.encoding cimport FIELD_OBJECT, FIELD_STRING, blittable_root, json_write
 from pynori_core.expressions cimport set_blittable
 from pynori_core.trees cimport RowScan, scan_next, scan_start
 
@@ -54,6 +56,8 @@ cdef int feed_emit(void* context, uint32_t field, const FieldValue* value) noexc
     if field == 0 or field >= feed.trees.fields.count:
         return E_INVALID
     flags = feed.trees.fields.records[field].flags
+    if flags & FIELD_TEXT and value.kind == FIELD_OBJECT:
+        return feed_object(feed, field, value)
     if flags & FIELD_TEXT and value.kind == FIELD_STRING:
         if feed.analyzers[field] == NULL:
             return E_BUSY
@@ -71,6 +75,19 @@ cdef int feed_emit(void* context, uint32_t field, const FieldValue* value) noexc
     if size == 0:
         return OK                  # missing, or an array within arrays that is not taken apart
     return batch_term(feed.batch, field, term, size)
+
+
+cdef int feed_object(Feed* feed, uint32_t field, const FieldValue* value) noexcept nogil:
+    """The words of an object are those of its JSON."""
+    cdef FieldValue text = value[0]
+    cdef Output json
+    cdef int code
+    output_init(&json, 0)
+    json_write(&json, &value.blittable)
+    text.kind, text.text, text.size = FIELD_STRING, json.data, json.size
+    code = json.failure if json.failure != OK else feed_emit(feed, field, &text)
+    output_release(&json)
+    return code
 
 
 cdef int feed_end_entry(void* context) noexcept nogil:

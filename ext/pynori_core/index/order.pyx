@@ -166,6 +166,8 @@ cdef inline void entry_key(const FieldView* field, Sorted* each, uint32_t index,
     cdef size_t size = 0
     cdef bint first = True
     while field_term(field, &here, &term, &size):
+        if key.collation & ONLY_NUMBERS and term[0] != TERM_NUMBER and term[0] != TERM_SPAN:
+            continue
         if term[0] == TERM_NULL or not key.collation & (BY_TEXT | BY_DIGITS):
             size = tie_size(term, size, last_key and not key.collation)
         if size == 0:

@@ -2,6 +2,9 @@
 
 A step names a stored property. Where there is none, it may name one that C# gives to such a value, and the evaluator of
 expressions computes it. Arrays on the way give their items. `[]` behind an object gives its entries.
+
+The name of a property may have dots: `ship.city` also reaches `{"ship.city": ...}`. Where a document has both, the
+nested property counts, unless the whole path is in single quotes.
 """
 
 from libc.stddef cimport size_t
@@ -16,7 +19,7 @@ cdef enum:
     COMPUTED_BYTES_MAX = 268435456     # of what the paths of one document compute; more fails the document
 
 cdef struct PathStep:
-    const uint8_t* name                # NULL: each item of an array
+    const uint8_t* name                # within the bytes of the whole path; NULL: each item of an array
     size_t size
     int property                       # PropertyKind: what the name means where nothing is stored under it
     bint counts_entries                # of an object; an item in `Lines[].Count` just lacks its Count
@@ -24,13 +27,16 @@ cdef struct PathStep:
 cdef struct FieldPath:
     uint32_t field
     int kind                           # private: what is special about it
+    bint is_quoted                     # longer names go first
     uint32_t step_count
     PathStep steps[16]
 
 # Reads the steps of a path; `names` keeps their bytes alive. ValueError for what is no path.
 cdef int path_parse(FieldPath* path, str text, list names) except -1
-# What a step with a name gives of a value; missing when it gives nothing. `out` is not `value`.
-cdef int path_step(Work* work, const PathStep* step, const FieldValue* value, FieldValue* out) noexcept nogil
+# Takes a step with a name, or several of those before `end`, and moves `step` on. `out`, which is not `value`, is
+# missing when they give nothing.
+cdef int path_step(Work* work, const FieldPath* path, uint32_t* step, uint32_t end, const FieldValue* value,
+                   FieldValue* out) noexcept nogil
 # Gives a sink the values at the steps from `step` on.
 cdef int path_walk(Work* work, const FieldPath* path, uint32_t step, const FieldValue* value,
                    const FieldSink* sink) noexcept nogil

@@ -10,8 +10,8 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport FORM_NONE, TIMESTAMP_TEXT_SIZE, StoredDocument, timestamp_format
 from pynori_core.encoding cimport (
-    FIELD_ARRAY, FIELD_DOUBLE, FIELD_FALSE, FIELD_INTEGER, FIELD_MISSING, FIELD_OBJECT, FIELD_STRING, FIELD_TRUE,
-    blittable_get, blittable_root, json_write, json_write_double, json_write_string,
+    BLITTABLE_OBJECT, FIELD_ARRAY, FIELD_DOUBLE, FIELD_FALSE, FIELD_INTEGER, FIELD_MISSING, FIELD_OBJECT, FIELD_STRING,
+    FIELD_TRUE, blittable_get, blittable_root, json_write, json_write_double, json_write_string,
 )
 from pynori_core.expressions cimport (
     PROPERTY_HAS_VALUE, PROPERTY_ID, PROPERTY_KEY, PROPERTY_LENGTH, PROPERTY_NONE, PROPERTY_VALUE, VALUE_ENTRY,
@@ -74,7 +74,11 @@ cdef class FieldPaths(FeedProgram):
 
 
 cdef int path_parse(FieldPath* path, str text, list names) except -1:
-    cdef bytes name
+    cdef bytes whole
+    cdef size_t offset = 0
+    path.is_quoted = "." in text and text[0] == "'" == text[len(text) - 1]
+    if path.is_quoted:
+        text = text[1:len(text) - 1]
     if text in ("id()", "@metadata.@id"):
         path.kind = PATH_ID
         return 0
@@ -82,16 +86,19 @@ cdef int path_parse(FieldPath* path, str text, list names) except -1:
         path.kind = PATH_LAST_MODIFIED
         return 0
     path.kind = PATH_PROPERTY
+    whole = text.encode()
+    names.append(whole)
     for part in text.split("."):
         each = 0
         while part.endswith("[]"):
             part = part[:len(part) - 2]
             each += 1
         if not part:
-            raise ValueError(f"the path {text!r} has an empty step")
-        name = part.encode()
-        names.append(name)
-        step_push(path, text, name, len(name), property_of(part) if path.step_count else PROPERTY_NONE)
+            raise ValueError(f"the path {text!r} has an empty name")
+        size = len(part.encode())
+        step_push(path, text, <const char*>whole + offset, size,
+                  property_of(part) if path.step_count else PROPERTY_NONE)
+        offset += size + 2 * each + 1
         for _ in range(each):
             step_push(path, text, NULL, 0, PROPERTY_NONE)
     return 0
@@ -104,7 +111,7 @@ cdef int property_of(str name) except -1:
 
 cdef int step_push(FieldPath* path, str text, const char* name, size_t size, int property) except -1:
     if path.step_count == PATH_STEPS_MAX:
-        raise ValueError(f"the path {text!r} has more than {PATH_STEPS_MAX} steps")
+        raise ValueError(f"the path {text!r} has more than {PATH_STEPS_MAX} levels")
     path.steps[path.step_count].name = <const uint8_t*>name
     path.steps[path.step_count].size = size
     path.steps[path.step_count].property = property
@@ -169,23 +176,58 @@ cdef int path_walk(Work* work, const FieldPath* path, uint32_t step, const Field
             step == path.step_count or path.steps[step].property not in (PROPERTY_KEY, PROPERTY_VALUE)):
         return path_walk(work, path, step, &list_items(value)[1], sink)
     if step < path.step_count:
-        code = path_step(work, &path.steps[step], value, &found)
-        return code if code != OK else path_walk(work, path, step + 1, &found, sink)
+        code = path_step(work, path, &step, path.step_count, value, &found)
+        return code if code != OK else path_walk(work, path, step, &found, sink)
     if value.kind <= FIELD_OBJECT:
         return sink.emit(sink.context, path.field, value)
     code = value_plain(work, value, &found)
     return code if code != OK else sink.emit(sink.context, path.field, &found)
 
 
-cdef int path_step(Work* work, const PathStep* step, const FieldValue* value, FieldValue* out) noexcept nogil:
+cdef int path_step(Work* work, const FieldPath* path, uint32_t* step, uint32_t end, const FieldValue* value,
+                   FieldValue* out) noexcept nogil:
+    cdef const PathStep* own = &path.steps[step[0]]
+    cdef uint32_t named = step[0] + 1
+    cdef uint32_t reached
     cdef BlittableValue stored
-    if value.kind == FIELD_OBJECT and blittable_get(&value.blittable, <const char*>step.name, step.size, &stored) == OK:
-        set_blittable(out, &stored)
-    elif step.property == PROPERTY_NONE or (value.kind == FIELD_OBJECT and not step.counts_entries):
+    if value.kind == FIELD_OBJECT:
+        while named < end and path.steps[named].name != NULL:
+            named += 1
+        reached = path_stored(path, step[0], named, &value.blittable, &stored)
+        if reached > step[0]:
+            step[0] = reached
+            set_blittable(out, &stored)
+            return OK
+    step[0] += 1
+    if own.property == PROPERTY_NONE or (value.kind == FIELD_OBJECT and not own.counts_entries):
         set_missing(out)
-    else:
-        return value_property(work, step.property, value, out)
-    return OK
+        return OK
+    return value_property(work, own.property, value, out)
+
+
+cdef uint32_t path_stored(const FieldPath* path, uint32_t step, uint32_t end, const BlittableValue* holder,
+                          BlittableValue* out) noexcept nogil:
+    """The step before `end` up to which stored names lead through objects, the furthest one, and its value."""
+    cdef const uint8_t* name = path.steps[step].name
+    cdef BlittableValue found, inner
+    cdef uint32_t furthest = step
+    cdef uint32_t index, last, reached
+    for index in range(end - step):
+        last = end - 1 - index if path.is_quoted else step + index
+        if blittable_get(holder, <const char*>name, <size_t>(path.steps[last].name - name) + path.steps[last].size,
+                         &found) != OK:
+            continue
+        reached = last + 1
+        if reached < end and found.type == BLITTABLE_OBJECT:
+            reached = path_stored(path, reached, end, &found, &inner)
+            if reached > last + 1:
+                found = inner
+        if reached > furthest:
+            furthest = reached
+            out[0] = found
+        if furthest == end:
+            break
+    return furthest
 
 
 cdef int path_items(Work* work, const FieldPath* path, uint32_t step, const FieldValue* value,

@@ -49,16 +49,28 @@ cdef Text member_of(Text json, bytes name) noexcept:
     return Text(NULL, 0)
 
 
+cdef bint has_dotted_name(Text json, tuple path) except -1:
+    """Whether a string of the JSON begins with a name of the path and a dot."""
+    cdef bytes text = json.data[:json.size]
+    cdef bytes name
+    for name in path:
+        if name[:len(name) - 2] + b"." in text:
+            return True
+    return False
+
+
 cdef int selection_write(tuple fields, Text json, Text stored, bint is_group, Output* output) except -1:
     """A projection, with its metadata last. Raises LookupError where a field needs more than cutting.
 
-    A field is (its name, its names among what is stored, its path in the JSON), each name as `"name":`.
+    A field is (its name, its names among what is stored, its path in the JSON, whether it is left out where it is
+    missing), each name as `"name":`.
     """
     cdef tuple names, path
     cdef bytes title, name
     cdef Text value
+    cdef bint is_optional
     output_byte(output, c'{')
-    for title, names, path in fields:
+    for title, names, path, is_optional in fields:
         value.size = 0
         for name in names:
             value = value if value.size else member_of(stored, name)
@@ -70,6 +82,10 @@ cdef int selection_write(tuple fields, Text json, Text stored, bint is_group, Ou
                 if value.size and value.data[0] == c'[':
                     raise LookupError("the path leads through an array")
                 value = member_of(value, name)
+            if value.size == 0 and len(path) > 1 and has_dotted_name(json, path):
+                raise LookupError("a name may have a dot")
+            if value.size == 0 and is_optional:
+                continue
         append_bytes(output, title)
         output_append(output, value.data if value.size else <const uint8_t*>b"null", value.size or 4)
         output_byte(output, c',')

@@ -3,6 +3,7 @@
 A *slot* is the name of a parameter, or a tuple of one constant. Whatever is unusual about a value raises.
 """
 
+from cpython.long cimport PyLong_AsLongLong
 from libc.stdint cimport uint64_t
 
 cdef enum:
@@ -13,7 +14,7 @@ cdef enum:
 cdef list choice_in(tuple shapes, dict parameters, written_as):
     """A choice of `choices_page`. Its shapes have slots for values, and (field, slot, True) for the values of `in`.
 
-    written_as: gives all values that a text stands for.
+    written_as: gives all values that a text or a truth stands for.
     """
     cdef list choice = []
     cdef tuple each
@@ -37,7 +38,7 @@ cdef list choice_in(tuple shapes, dict parameters, written_as):
 cdef int equals_add(list choice, field, value, written_as) except -1:
     if len(choice) >= ALTERNATIVES_MAX:
         raise ValueError("a long list")
-    if type(value) is str and may_spell_other_kind(value):
+    if type(value) is bool or (type(value) is str and may_spell_other_kind(value)):
         for each in written_as(value):
             choice.append((field, each))
     else:
@@ -52,6 +53,8 @@ cdef inline object given_in(slot, dict parameters):
 cdef object single_value(value):
     if isinstance(value, (list, dict)):
         raise TypeError("no single value")
+    if type(value) is int:
+        PyLong_AsLongLong(value)       # raises for a greater one, which is compared by its digits
     return value
 
 

@@ -75,7 +75,7 @@ cdef class IndexWriter:
         cdef uint32_t number = 0
         self.live()
         if not 1 <= size <= FIELD_NAME_SIZE_MAX:
-            raise ValueError(f"the name of a field has 1 to {FIELD_NAME_SIZE_MAX} bytes")
+            raise ValueError(f"a field name must have 1 to {FIELD_NAME_SIZE_MAX} bytes")
         if name in self.numbers:
             number = self.numbers[name]
             if self.trees.fields.records[number].flags & FIELD_OPTIONS != flags:
@@ -175,7 +175,7 @@ cdef class IndexWriter:
         cdef Py_ssize_t size
         cdef const char* id = PyUnicode_AsUTF8AndSize(document_id, &size)
         if not 1 <= size <= ID_SIZE_MAX:
-            raise ValueError(f"a document id has 1 to {ID_SIZE_MAX} bytes")
+            raise ValueError(f"a document id must have 1 to {ID_SIZE_MAX} bytes")
         return self.checked(batch_document(&self.batch, <const uint8_t*>id, <size_t>size))
 
     cdef int put_entry(self, object entry, object stored) except -1:

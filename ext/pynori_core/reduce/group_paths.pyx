@@ -103,8 +103,8 @@ cdef int values_collect(GroupFeed* feed, const FieldPath* path, uint32_t step, u
         return value_push(feed, &found)
     if value.kind == FIELD_ARRAY and not (step + 1 == path.step_count and path.steps[step].property == PROPERTY_LENGTH):
         return items_collect(feed, path, step, end, value, repeats)
-    code = path_step(work_of(feed), &path.steps[step], value, &found)
-    return code if code != OK else values_collect(feed, path, step + 1, end, &found, repeats)
+    code = path_step(work_of(feed), path, &step, end, value, &found)
+    return code if code != OK else values_collect(feed, path, step, end, &found, repeats)
 
 
 cdef int items_collect(GroupFeed* feed, const FieldPath* path, uint32_t step, uint32_t end, const FieldValue* value,

@@ -97,7 +97,7 @@ cdef class VectorSpace:
         cdef bytearray vector = bytearray(self.vector_size)
         cdef size_t index, count = len(floats) // 4
         if (count * self.layout.bits + 7) // 8 != self.vector_size:
-            raise ValueError("the vector has another length")
+            raise ValueError("the vector has the wrong number of dimensions")
         for index in range(count):
             if not isfinite(number_at(32, floats, index)):
                 raise ValueError("the numbers of a vector must be finite, and fit into 32 bits")
@@ -140,7 +140,7 @@ cdef class VectorSpace:
 
 cdef const uint8_t* vector_of(const Layout* layout, bytes vector) except NULL:
     if <size_t>len(vector) != layout.vector_size:
-        raise ValueError("the vector has another length")
+        raise ValueError("the vector has the wrong number of dimensions")
     return vector
 
 

@@ -70,6 +70,8 @@ def frames_of(
 
     period: None: all are in one frame. offset_ms: from UTC, of the clock by which frames begin. key_of: gives the key
     of a tag; without it all have the key None. keeps: the folds keep their values.
+
+    An entry that covers a period of its own cannot be divided. The end of a frame within it moves to its end.
     """
     frame: Frame | None = None
     for chunk in chunks:
@@ -78,8 +80,10 @@ def frames_of(
             if frame is None or chunk.times[begin] >= frame.end:
                 if frame is not None:
                     yield frame
-                frame = frame_at(chunk.times[begin], period, offset_ms)
+                frame = _frame_after(frame, chunk, begin, period, offset_ms)
             end = bisect_left(chunk.times, frame.end, begin)
+            if chunk.period is not None:
+                frame.end = max(frame.end, chunk.period.frame(chunk.times[end - 1])[1])
             if key_of is None:
                 frame.add(None, folds_of(chunk, begin, end, keeps))
             else:
@@ -91,6 +95,20 @@ def frames_of(
             begin = end
     if frame is not None:
         yield frame
+
+
+def _frame_after(before: Frame | None, chunk: Chunk, position: int, period: Period | None, offset_ms: int) -> Frame:
+    """The frame that begins with the entry at a position."""
+    time = chunk.times[position]
+    frame = frame_at(time, period, offset_ms)
+    if chunk.period is not None and period is not None:
+        if chunk.period.frame(time)[1] > frame.end:
+            frame.start = time
+        elif (covered := chunk.period.frame(frame.start))[0] < frame.start:
+            frame.start = min(time, covered[1])  # what is before that counts in an earlier frame, or not at all
+    if before is not None:
+        frame.start = max(frame.start, before.end)
+    return frame
 
 
 def frame_at(time: int, period: Period | None, offset_ms: int) -> Frame:

@@ -10,7 +10,7 @@ import msgspec
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.series.reads import ALL, Series, series_of
-from pynori.documents.series.times import Period, Range
+from pynori.documents.series.times import MILLISECONDS, MONTHS, Period, Range
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.text.filters import lower
@@ -27,17 +27,18 @@ class Include:
 
     @classmethod
     def last(cls, name: str, amount: object, unit: object = None) -> Include:
-        """unit: `Second` or `Month`; None: the amount counts entries. Raises InvalidArgument."""
+        """unit: such as `Second`, `day` or `Month`; None: the amount counts entries. Raises InvalidArgument."""
         text = str(amount)
         if not (text.isascii() and text.isdigit() and len(text) < len(str(ALL)) and int(text) > 0):
             raise InvalidArgument(f"the include of time series '{name}' needs a number above 0, got {text[:40]!r}")
         count = int(text)
         if unit is None:
             return cls(name, count)
-        period = {"second": Period(count * 1_000), "month": Period(months=count)}.get(str(unit).lower())
-        if period is None:
-            raise InvalidArgument(f"the include of time series '{name}' needs Second or Month, not {str(unit)[:40]!r}")
-        return cls(name, period)
+        if (known := str(unit).lower()) not in MILLISECONDS | MONTHS:
+            raise InvalidArgument(
+                f"the include of time series '{name}' needs a unit like seconds, days or months, got {str(unit)[:40]!r}"
+            )
+        return cls(name, Period.of(count, known))
 
     def range_in(self, series: Series) -> Range | None:
         """None: it counts from the end of a series that has no entries."""
@@ -64,7 +65,7 @@ def included_series(snapshot: DocumentSnapshot, wanted: Iterable[tuple[str, Incl
             if left < 0:
                 limit = f"SERIES_RESULTS_MAX ({SERIES_RESULTS_MAX})"
                 raise LimitExceeded(f"with time series '{series.name}' of '{id}', the includes exceed {limit}")
-            entries = b",".join(msgspec.json.encode(each.shown())[1:-1] for each in series.chunks(part.low, part.high))
+            entries = b",".join(msgspec.json.encode(each.shown())[1:-1] for each in series.tagged(part.low, part.high))
             shown = msgspec.json.encode({**part.ends(), "Entries": msgspec.Raw(b"[%b]" % entries)})
             name = spellings.setdefault((id, lower(series.name)), series.name)
             by_name.setdefault(name, []).append(msgspec.Raw(shown))

@@ -10,12 +10,19 @@ from itertools import repeat
 from typing import Any, Final, NamedTuple
 
 import msgspec
-from pynori_core.documents import DocumentSnapshot, StreamItem, format_ticks, measure_series, read_series
+from pynori_core.documents import (
+    DocumentSnapshot,
+    StreamItem,
+    format_database_id,
+    format_ticks,
+    measure_series,
+    read_series,
+)
 
 from pynori.documents.kinds import Kind
-from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR
+from pynori.documents.series.commands import APPEND, NOTE_EXPIRY, ROLLUP_SEPARATOR, is_incremental
 from pynori.documents.series.rows import Header, RowName
-from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, time_text
+from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, time_text
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_NAME_SIZE_BYTES_MAX
 from pynori.runtime.scheduling import jobs
 from pynori.text.filters import lower
@@ -49,10 +56,12 @@ class Chunk:
     columns: list[array[float]]
     tags: list[str | None]
     is_rollup: bool
+    period: Period | None = None  # that each entry of a rollup covers, where a query knows it
 
     def select(self, positions: Sequence[int]) -> Chunk:
         columns = [array("d", map(column.__getitem__, positions)) for column in self.columns]
-        return Chunk([self.times[at] for at in positions], columns, [self.tags[at] for at in positions], self.is_rollup)
+        times, tags = [self.times[at] for at in positions], [self.tags[at] for at in positions]
+        return Chunk(times, columns, tags, self.is_rollup, self.period)
 
     def values(self) -> list[tuple[Any, ...]]:
         """The values of each entry, as JSON can hold them."""
@@ -101,6 +110,15 @@ class Series:
             if len(tags) < SERIES_CHUNK_ENTRIES:
                 return
             low = read[-1] + 1
+
+    def tagged(self, low: int = 0, high: int = TIME_MAX) -> Iterator[Chunk]:
+        """As `chunks`, for RavenDB's clients: entries of an incremental series get the tags that they have there."""
+        lanes = [RowName.of(each.name).lane for each in self.tails()] if is_incremental(self.name) else []
+        for chunk in self.chunks(low, high):
+            if lanes:
+                added, taken = (f"TC:{kind}-{format_database_id(min(lanes))}" for kind in ("INC", "DEC"))
+                chunk.tags = [taken if value < 0 else added for value in chunk.columns[0]]
+            yield chunk
 
     def extent(self, low: int = 0, high: int = TIME_MAX, count: int = ALL) -> Extent:
         """Of the first `count` entries of a range."""

@@ -15,8 +15,9 @@ from pynori.documents.series.aggregation import Fold, frames_of
 from pynori.documents.series.commands import ROLLUP_WIDTH, Entry, SeriesChange
 from pynori.documents.series.configuration import Policy
 from pynori.documents.series.reads import Chunk, Series
-from pynori.documents.series.times import TIME_MAX
+from pynori.documents.series.times import TIME_MAX, Period
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_VALUES_MAX
+from pynori.text.filters import lower
 
 
 @dataclass(frozen=True, slots=True)
@@ -117,10 +118,29 @@ class Levels:
             level, high = older, low - 1
         return [(self.series(level), 0, high), *reversed(parts)]
 
+    def period_of(self, series: Series) -> Period | None:
+        """What one entry of a level covers; None for the raw series."""
+        periods = {lower(each.series_name(self.raw.name)): each.aggregation_time.period for each in self.chain[1:]}
+        return periods.get(lower(series.name))
 
-def chunks_of(parts: list[tuple[Series, int, int]], low: int, high: int) -> Iterator[Chunk]:
+    def rollup_at(self, parts: list[tuple[Series, int, int]], time: int) -> tuple[int, int] | None:
+        """The frame of the rollup entry that stands in for a time; None where none does."""
+        for series, low, high in parts:
+            if low <= time <= high and (period := self.period_of(series)) is not None:
+                start, end = period.frame(time)
+                return None if series.first(start, start) is None else (start, end)
+        return None
+
+
+def chunks_of(
+    parts: list[tuple[Series, int, int]], low: int, high: int, levels: Levels | None = None
+) -> Iterator[Chunk]:
+    """The entries of a range, as a query sees them. levels: tell the periods of rollups."""
     for series, first, last in parts:
-        yield from series.chunks(max(low, first), min(high, last))
+        period = None if levels is None else levels.period_of(series)
+        for chunk in series.tagged(max(low, first), min(high, last)):
+            chunk.period = period
+            yield chunk
 
 
 def _rolled(folds: list[Fold]) -> tuple[float, ...]:

@@ -16,6 +16,11 @@ TICKS_PER_MS: Final = 10_000
 DAY_MS: Final = 86_400_000
 TIME_MAX: Final = date.max.toordinal() * DAY_MS - 1
 UNIX_EPOCH: Final = (date(1970, 1, 1).toordinal() - 1) * DAY_MS
+MILLISECONDS: Final = {
+    "millisecond": 1, "second": 1_000, "minute": 60_000, "hour": 3_600_000, "day": DAY_MS, "week": 7 * DAY_MS,
+}  # fmt: skip
+MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
+_YEAR_OR_MONTH: Final = re.compile(r"\d{4}(?:-\d\d)?")
 _BELOW_MS: Final = re.compile(r"\.\d{3}(\d{1,4})")
 
 
@@ -27,6 +32,12 @@ def time_of(text: object) -> int:
     except ValueError:
         pass
     raise InvalidArgument(f"expected a timestamp like 2026-12-31T23:59:59.999Z, got {str(text)[:40]!r}")
+
+
+def bound_of(text: object) -> int:
+    """As `time_of`, for the end of a range or a condition, where a year or a month stands for its beginning."""
+    is_short = isinstance(text, str) and _YEAR_OR_MONTH.fullmatch(text)
+    return time_of(f"{text}-01-01"[:10] if is_short else text)
 
 
 def time_text(time: int, offset_ms: int | None = None) -> str:
@@ -80,7 +91,7 @@ def _ticks_of(text: object, open_end: int) -> int:
     if text is None or text == "":
         return open_end * TICKS_PER_MS
     below = _BELOW_MS.search(str(text))
-    return time_of(text) * TICKS_PER_MS + (0 if below is None else int(below[1].ljust(4, "0")))
+    return bound_of(text) * TICKS_PER_MS + (0 if below is None else int(below[1].ljust(4, "0")))
 
 
 @dataclass(frozen=True, slots=True)
@@ -89,6 +100,11 @@ class Period:
 
     milliseconds: int = 0
     months: int = 0
+
+    @classmethod
+    def of(cls, count: int, unit: str) -> Period:
+        """unit: a key of MILLISECONDS or of MONTHS."""
+        return cls(count * MILLISECONDS.get(unit, 0), count * MONTHS.get(unit, 0))
 
     def frame(self, time: int) -> tuple[int, int]:
         """The start of the frame that a time lies in, and that of the next one."""

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Iterator, Mapping
+from contextlib import closing
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 import msgspec
 
-from pynori.errors import IndexDoesNotExist, InvalidArgument, OperationCanceled
+from pynori.errors import (
+    IndexDoesNotExist,
+    InvalidArgument,
+    InvalidQuery,
+    JavaScriptError,
+    LimitExceeded,
+    OperationCanceled,
+)
 from pynori.http.core.request import Request
 from pynori.http.core.response import (
     JSON,
@@ -18,6 +26,7 @@ from pynori.http.core.response import (
     Reply,
     Response,
     StreamResponse,
+    encode_json,
     etag_field,
     json_response,
 )
@@ -27,12 +36,16 @@ from pynori.http.handlers.batches import Waits
 from pynori.queries import by_query
 from pynori.queries.plan.planner import explanation
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
+from pynori.queries.results import tables
 from pynori.queries.results.execution import Execution
 from pynori.queries.running import as_json
 from pynori.queries.service import Prepared, parsed, prepare
 from pynori.queries.threads import gather, threaded
 from pynori.runtime.clock import wire_time
 from pynori.runtime.durations import timespan_ms
+
+NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
+CSV: Final = b"text/csv; charset=utf-8"
 
 
 def post(request: Request) -> Reply:
@@ -107,7 +120,7 @@ async def answer(request: Request, asked: QueryRequest) -> Answer:
     prepared = await prepared_for(request, asked)
     if asked.debug == "explain":
         return json_response({"Results": explanation(prepared.plan)})
-    fields = etag_field(str(prepared.result_etag))
+    fields = etag_field(str(prepared.result_etag)) + (NO_CACHE if prepared.is_volatile else b"")
     if request.has_cached(str(prepared.result_etag)):
         return Response(304, fields=fields)
 
@@ -237,14 +250,46 @@ def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, k
 async def stream(request: Request, asked: QueryRequest) -> Answer:
     """The answer of /streams/queries."""
     form = request.text("format", "json").lower()
-    if form not in ("json", "jsonl"):
-        raise InvalidArgument(f"Query string value 'format' must be json or jsonl, but was '{form[:40]}'.")
+    if form not in ("json", "jsonl", "csv"):
+        raise InvalidArgument(f"the query parameter 'format' must be json, jsonl or csv, got '{form[:40]}'")
+    if form == "csv":
+        return await stream_table(request, replace(asked, streams=True, time_series_names=True))
     threads = request.server.query_threads
     prepared = await prepared_for(request, replace(asked, streams=True))
     execution = await threads.run(prepared.begin, prepared.job)
     pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
+    # Node's client and the scans of Pynori 0.1.0 overlook an error at the end, so their connection is cut.
+    is_node = request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici"))
+    if (execution.query.select or execution.query.filter) and not is_node:
+        pieces = with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
     chunks = threaded(threads, pieces, execution.close, prepared.job)
     return StreamResponse(chunks, JSON_LINES if form == "jsonl" else JSON)
+
+
+def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Iterator[bytes]:
+    """The pieces of a stream, and after them the error of a result that could not be made."""
+    try:
+        yield from pieces
+    except (InvalidQuery, JavaScriptError, LimitExceeded) as error:
+        known = as_pynori_error(error, url)
+        yield ending % encode_json(f"{known.wire_name}: {known.message}")
+
+
+async def stream_table(request: Request, asked: QueryRequest) -> Answer:
+    """The results as CSV. Unless the URL names the columns, the query runs once before, to find them all."""
+    threads, named = request.server.query_threads, request.texts("field")
+    prepared = await prepared_for(request, asked)
+
+    def all_columns() -> list[str]:
+        with closing(prepared.begin()) as first:
+            return tables.columns_of(tables.rows_of(first.results(), first.series_names), not first.series_names)
+
+    columns = named or await threads.run(all_columns, prepared.job)
+    execution = await threads.run(prepared.begin, prepared.job)
+    rows = tables.rows_of(execution.results(), execution.series_names)
+    lines = tables.lines_of((tables.chosen(each, named) for each in rows), columns)
+    fields = b'Content-Disposition: attachment; filename="results.csv"\r\n'
+    return StreamResponse(threaded(threads, lines, execution.close, prepared.job), CSV, fields)
 
 
 def running(request: Request) -> Response:

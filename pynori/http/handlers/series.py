@@ -78,7 +78,7 @@ async def stream(request: Request) -> Answer:
         series = Series(snapshot, id, name)
         yield b'{"Results":['
         if exists(series):
-            yield from entry_pieces(chunk.shown(offset_ms) for chunk in series.chunks(part.low, part.high))
+            yield from entry_pieces(chunk.shown(offset_ms) for chunk in series.tagged(part.low, part.high))
         yield b"]}"
 
     return await answer(request, pieces)

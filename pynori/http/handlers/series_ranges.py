@@ -80,7 +80,7 @@ class Pager:
             return _with_shares(series, chunk) if self._with_shares and is_incremental(series.name) else chunk.shown()
 
         yield encode_json(head)[:-1] + b',"Entries":['
-        yield from entry_pieces(map(shown, series.chunks(low, high)))
+        yield from entry_pieces(map(shown, series.tagged(low, high)))
         yield b'],"Includes":{' if ids else b"]"
         for place, found in enumerate(filter(None, map(series.snapshot.get, ids))):
             yield b"%b%b:%b" % (b"," if place else b"", encode_json(found.id), found.json)

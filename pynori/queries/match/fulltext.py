@@ -93,6 +93,8 @@ class FullText:
 
     def weigh(self, match: Callable[[], Matches], factor: float) -> Matches:
         """Match a condition so that its entries count `factor` times, whether or not it is about words."""
+        if factor == 0 and self._factor != 0:
+            self._constants.append((NOTHING, 0.0, -1))  # results have a score, though nothing adds to it
         before = len(self._constants), len(self.likes), {number: dict(each) for number, each in self._tokens.items()}
         with self.boosted(factor):
             found = match()
@@ -333,6 +335,8 @@ class FullText:
             return NOTHING
         if not field.text:
             raise InvalidQuery(f"proximity() needs a field that is indexed for full-text search, got '{field.name}'")
+        if any(not quoted and "*" in _ESCAPED.sub("", piece) for text in texts for piece, quoted in pieces_of(text)):
+            raise InvalidQuery("proximity() takes whole words, got a pattern with '*'")
         terms = self._analyzer(field.name).terms(" ".join(texts).replace('"', " "))
         noted = self._note(search)
         noted += [term for term, _ in terms]

@@ -51,6 +51,15 @@ class OpenIndex:
         """Whether its settings ask for a score in every result."""
         return self._index.settings.always_scores and not self.is_reduced
 
+    def stores(self, field: str) -> bool:
+        """Whether it is a static index that stores a field."""
+        index, declared = self._index, self._index.declared_fields
+        return not index.is_auto and (declared is None or field in declared) and index.options_of(field).is_stored
+
+    @property
+    def is_auto(self) -> bool:
+        return self._index.is_auto
+
     def view(self) -> IndexView:
         """Open a snapshot of it. From any thread."""
         index = self._index

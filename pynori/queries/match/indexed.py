@@ -16,6 +16,7 @@ from pynori_core.index import Ordered, page_of
 
 from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
 from pynori.queries import memory
+from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
@@ -29,7 +30,7 @@ from pynori.queries.match.vectors import Vectors
 from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Order, is_call
+from pynori.rql.ast import Call, Order, Query, is_call
 from pynori.spatial.options import SpatialOptions
 
 if TYPE_CHECKING:
@@ -59,6 +60,11 @@ class IndexView:
     is_stale: bool = False
     embedder: Embedder | None = None
     vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # as in Vectors
+
+
+def is_intersection(query: Query) -> bool:
+    """Whether the condition is `intersect()`, which finds documents, not entries."""
+    return query.where is not None and is_call(query.where, "intersect")
 
 
 class IndexedQuery:
@@ -108,7 +114,8 @@ class IndexedQuery:
     def matcher(self) -> Matcher:
         index = self.view.snapshot
         vectors = Vectors(index, self.names, self.values, self.words, self.view.embedder, self.view.vector_defaults)
-        return Matcher(index, self.names, self.values, self.words, self._places, self._patterns, vectors)
+        digits = None if self.view.reduced else Digits(index, self.documents, self.values)
+        return Matcher(index, self.names, self.values, self.words, self._places, self._patterns, vectors, digits)
 
     @cached_property
     def orderer(self) -> Orderer:
@@ -133,7 +140,8 @@ class IndexedQuery:
         if found is not None:
             return found
         matches = self.matcher.where(query.where)
-        if self._is_fanned_out:
+        # RavenDB's clients count by `limit 0`, and expect the number of entries.
+        if self._is_fanned_out and (page.limited != 0 or is_intersection(query)):
             ordered = index.distinct_documents(self.orderer.page(matches, orders, 0, len(matches)))
             return self._found(len(ordered), ordered[page.skip : page.skip + page.take])
         ids = self.orderer.page(matches, orders, page.skip, page.take)
@@ -154,7 +162,7 @@ class IndexedQuery:
         """As `found`, where one native call is enough."""
         if self._is_fanned_out:
             return None
-        conditions = conditions_of(self.plan.query.where, self.names, self.values)
+        conditions = conditions_of(self.plan.query.where, self.names, self.values, self.view.snapshot)
         keys = keys_of(orders, self.names, self.view.snapshot) if conditions is not None else None
         if conditions is None or keys is None:
             return None

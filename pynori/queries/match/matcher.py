@@ -15,6 +15,7 @@ from pynori_core.index import Matches
 from pynori.errors import InvalidQuery
 from pynori.queries import memory
 from pynori.queries.match import fulltext, ids
+from pynori.queries.match.digits import Digits, long_numbers
 from pynori.queries.match.entries import NOTHING
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
@@ -33,6 +34,7 @@ from pynori.rql.ast import (
     Literal,
     Not,
     Or,
+    Path,
     is_call,
     is_id,
 )
@@ -54,8 +56,10 @@ class Matcher:
 
     def __init__(
         self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText, places: Places,
-        patterns: RegularExpressions, vectors: Vectors,
+        patterns: RegularExpressions, vectors: Vectors, digits: Digits | None = None,
     ) -> None:  # fmt: skip
+        """digits: None where entries stand for no documents."""
+        self._digits = digits
         self._snapshot = snapshot
         self._names = names
         self._values = values
@@ -72,8 +76,8 @@ class Matcher:
 
     def match(self, node: Expression, within: Matches | None, exact: bool) -> Matches:
         """Entries of `within` (None: of all) that fulfil the condition. exact: letters' case matters."""
-        if isinstance(node, Comparison):
-            return self._comparison(node, within, exact)
+        if isinstance(node, Comparison | Between | In):
+            return self._terms(node, within, exact)
         if isinstance(node, And):
             return self._and(node, within, exact)
         if isinstance(node, Or):
@@ -81,10 +85,6 @@ class Matcher:
         if isinstance(node, Not):
             with self._words.refused():
                 return self._everything(within).minus(self.match(node.operand, within, exact))
-        if isinstance(node, Between):
-            return self._between(node, within, exact)
-        if isinstance(node, In):
-            return self._in(node, within, exact)
         if isinstance(node, Call):
             return self._call(node, within, exact)
         if isinstance(node, Literal) and isinstance(node.value, bool):
@@ -186,6 +186,20 @@ class Matcher:
 
     def _field(self, expression: Expression, exact: bool) -> IndexField | None:
         return self._names.find_of(expression, exact=exact)
+
+    def _terms(self, node: Comparison | Between | In, within: Matches | None, exact: bool) -> Matches:
+        if isinstance(node, Comparison):
+            left, found = node.left, self._comparison(node, within, exact)
+        elif isinstance(node, Between):
+            left, found = node.value, self._between(node, within, exact)
+        else:
+            left, found = node.value, self._in(node, within, exact)
+        if self._digits is None or not isinstance(left, Path) or not (numbers := long_numbers(node, self._values)):
+            return found
+        field = self._field(left, exact)
+        if field is None or field.text:
+            return found
+        return self._digits.corrected(found, node, numbers, field.number, left.without(self._names.alias), within)
 
     def _comparison(self, node: Comparison, within: Matches | None, exact: bool) -> Matches:
         value = self._values.scalar(node.right)

@@ -42,12 +42,12 @@ class LikeOptions:
     word_length_max: 0 for any. document_share_max: in percent; None: no limit. fields: all when empty.
     """
 
-    term_frequency_min: int = 2
+    term_frequency_min: int = 1
     terms_max: int = 25
     tokens_max: int = 5_000
     word_length_min: int = 0
     word_length_max: int = 0
-    document_frequency_min: int = 5
+    document_frequency_min: int = 1
     document_frequency_max: int = 2**31 - 1
     document_share_max: int | None = None
     boost: bool = False
@@ -61,12 +61,12 @@ def read_options(value: Any) -> LikeOptions:
     options = Options(value, "moreLikeThis()")
     share = options.get("MaximumDocumentFrequencyPercentage")
     return LikeOptions(
-        options.count("MinimumTermFrequency", 2),
+        options.count("MinimumTermFrequency", 1),
         min(options.count("MaximumQueryTerms", 25), QUERY_LIKE_TERMS_MAX),
         min(options.count("MaximumNumberOfTokensParsed", 5_000), QUERY_LIKE_TOKENS_MAX),
         options.count("MinimumWordLength", 0),
         options.count("MaximumWordLength", 0),
-        options.count("MinimumDocumentFrequency", 5),
+        options.count("MinimumDocumentFrequency", 1),
         options.count("MaximumDocumentFrequency", 2**31 - 1),
         None if share is None else int(options.number("MaximumDocumentFrequencyPercentage", 100, 0, 100)),
         options.flag("Boost", False),

@@ -29,7 +29,7 @@ class IndexNames:
         self, snapshot: IndexSnapshot, query: Query, *, auto: bool, declared: Collection[str] | None = None
     ) -> None:
         self._query = query
-        self._alias = query.source.alias
+        self.alias = query.source.alias
         self._auto = auto
         self._fields = {field.name: field for field in snapshot.fields()}
         self._lowered: dict[str, IndexField] | None = None  # by their names in lower case, once one is asked for so
@@ -49,13 +49,14 @@ class IndexNames:
     def find_vectors(self, expression: Expression) -> IndexField | None:
         """The field that the first argument of vector.search() means."""
         if self._auto:
-            return self.find(Path((vector_name(expression, self._alias),)))
+            return self.find(Path((vector_name(expression, self.alias),)))
         # Clients wrap the name of a field in its type; the definition has decided that already.
         return self.find(vector_path(expression))
 
     def find(self, path: Path, *, exact: bool = False, search: bool = False) -> IndexField | None:
         """The field, or None when no entry has it. Raises InvalidQuery when the index cannot have it."""
-        text = path.without(self._alias).text
+        path = path.without(self.alias)
+        text = path.auto_name if self._auto and path.auto_name in (self._declared or ()) else path.text
         if self._auto and (exact or search):
             kept = self._fields.get(f"{'exact' if exact else 'search'}({text})")
             if kept is not None:

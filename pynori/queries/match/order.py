@@ -19,6 +19,7 @@ from pynori_core.index import (
     ORDER_BY_TEXT,
     ORDER_KEYS_MAX,
     ORDER_NULLS_HIGH,
+    ORDER_ONLY_NUMBERS,
     Matches,
 )
 from pynori_core.scoring import fill_randomly, order_by_columns, scale_column
@@ -194,6 +195,8 @@ def _key_of(order: Order, names: IndexNames, snapshot: IndexSnapshot) -> SortKey
         return None
     if order.kind is OrderKind.STRING and _has_numbers(snapshot, field.number):
         collation |= ORDER_BY_TEXT
+    if order.kind in (OrderKind.LONG, OrderKind.DOUBLE) and _is_mixed(snapshot, field.number):
+        collation |= ORDER_ONLY_NUMBERS
     if order.nulls == ("first" if order.descending else "last"):
         collation |= ORDER_NULLS_HIGH
     return field.number, order.descending, collation
@@ -202,6 +205,15 @@ def _key_of(order: Order, names: IndexNames, snapshot: IndexSnapshot) -> SortKey
 def _has_numbers(snapshot: IndexSnapshot, field: int) -> bool:
     """Whether a field has numbers, spans of time or truths: their terms are not in the order of their texts."""
     return any(snapshot.count_estimate(field, *ends, limit=1) for ends in ((0, None), (None, 0), (False, True)))
+
+
+def _is_mixed(snapshot: IndexSnapshot, field: int) -> bool:
+    """Whether a field has numbers beside strings or booleans. Terms ascend by kind, so two of them tell."""
+    above = snapshot.terms(field, after=math.inf, limit=1)
+    if not above and not snapshot.count_estimate(field, False, True, limit=1):
+        return False
+    first = snapshot.terms(field, after=True, limit=1)
+    return bool(first) and isinstance(first[0][0], int | float)
 
 
 def is_field(order: Order) -> bool:

@@ -12,13 +12,14 @@ from typing import TYPE_CHECKING
 from pynori_core.index import CONDITIONS_MAX
 
 from pynori.indexes.entries import BOOST
+from pynori.queries.match.digits import long_numbers
 from pynori.queries.match.matcher import RANGES, bounds_of
-from pynori.queries.match.written import written_as
+from pynori.queries.match.written import has_written_truths, written_as
 from pynori.queries.values import Values
 from pynori.rql.ast import And, Between, Comparison, Expression, Path
 
 if TYPE_CHECKING:
-    from pynori_core.index import Condition
+    from pynori_core.index import Condition, IndexSnapshot
 
     from pynori.queries.match.names import IndexNames
 
@@ -26,14 +27,16 @@ if TYPE_CHECKING:
 Shape = tuple[int, Expression] | tuple[int, Expression | None, Expression | None, bool, bool]
 
 
-def conditions_of(where: Expression | None, names: IndexNames, values: Values) -> list[Condition] | None:
+def conditions_of(
+    where: Expression | None, names: IndexNames, values: Values, snapshot: IndexSnapshot
+) -> list[Condition] | None:
     """The conditions of a `where`; None when one of them is of another kind, or counts for the score."""
     if where is None or len(nodes := parts_of(where)) > CONDITIONS_MAX:
         return None
     shapes = [shape for node in nodes if (shape := shape_of(node, names))]
     if len(shapes) != len(nodes):
         return None
-    found = [each for pair in zip(nodes, shapes, strict=True) if (each := _condition(*pair, values))]
+    found = [each for pair in zip(nodes, shapes, strict=True) if (each := _condition(*pair, values, snapshot))]
     return found if len(found) == len(shapes) else None
 
 
@@ -59,10 +62,13 @@ def shape_of(node: Expression, names: IndexNames) -> Shape | None:
     return (field.number, None, node.right, True, node.operator == "<=") if node.operator in RANGES else None
 
 
-def _condition(node: Expression, shape: Shape, values: Values) -> Condition | None:
+def _condition(node: Expression, shape: Shape, values: Values, snapshot: IndexSnapshot) -> Condition | None:
+    if isinstance(node, Comparison | Between) and long_numbers(node, values):
+        return None
     if len(shape) == 2:
         value = values.scalar(shape[1])
-        return None if len(written_as(value)) > 1 else (shape[0], value)
+        has_others = has_written_truths(snapshot, shape[0]) if isinstance(value, bool) else len(written_as(value)) > 1
+        return None if has_others else (shape[0], value)
     if isinstance(node, Between):
         low, high = bounds_of(node, values) or (None, None)
     else:

@@ -3,25 +3,47 @@
 from __future__ import annotations
 
 import re
-from typing import Final
+from decimal import Decimal
+from typing import TYPE_CHECKING, Final
 
 from pynori.errors import LimitExceeded
+from pynori.indexes.entries import INTEGER_MAX, INTEGER_MIN
 from pynori.limits import QUERY_TEXT_PART_SIZE_BYTES_MAX
 from pynori.queries.values import Scalar
 from pynori.text.filters import lower
 
+if TYPE_CHECKING:
+    from pynori_core.index import IndexSnapshot
+
+_DOUBLE_DIGITS: Final = 15  # that every double keeps
 _NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
 _TRUTHS: Final[dict[str, bool]] = {"true": True, "false": False}
 
 
 def written_as(value: Scalar) -> list[Scalar]:
-    """Every value that is written like this one, itself first: of '9' also 9, of 'true' also true."""
+    """Every value that is written like this one, itself first: 9 for '9', true for 'true', and 'true' for true."""
+    if isinstance(value, bool):
+        return [value, "true" if value else "false"]
     if not isinstance(value, str):
         return [value]
     if _NUMBER.fullmatch(value):
         return [value, float(value) if any(each in value for each in ".eE") else int(value)]
     truth = _TRUTHS.get(value.lower())
     return [value] if truth is None else [value, truth]
+
+
+def has_written_truths(snapshot: IndexSnapshot, field: int) -> bool:
+    """Whether a field has the strings 'true' or 'false'. Without them, true and false stand for themselves alone."""
+    return any(snapshot.count_of(field, text) for text in _TRUTHS)
+
+
+def long_number(value: object) -> Decimal | None:
+    """The number of an integer or a string whose digits an index may have rounded; None for any other value."""
+    if isinstance(value, str) and len(value) > _DOUBLE_DIGITS and _NUMBER.fullmatch(value) and "e" not in value.lower():
+        if "." in value:
+            return Decimal(value)
+        value = int(value)
+    return Decimal(value) if isinstance(value, int) and not INTEGER_MIN <= value <= INTEGER_MAX else None
 
 
 def fitting_part(text: str) -> str:

@@ -34,7 +34,7 @@ PLACE_PATHS: Final = {"spatial.point": 2, "spatial.wkt": 1}
 
 def requirements_of(query: Query, collection: str | None) -> AutoIndexDefinition:
     """What the query needs of an index of its collection. Raises InvalidQuery."""
-    collector = _Collector(query.source.alias)
+    collector = _Collector(query.source.alias, bool(query.group_by))
     named = with_group_fields(query)
     if named.where is not None:
         collector.condition(named.where, exact=False)
@@ -71,8 +71,9 @@ def reasons_of(definition: AutoIndexDefinition) -> tuple[str, ...]:
 class _Collector:
     """Gathers the fields of one query."""
 
-    def __init__(self, alias: str | None) -> None:
+    def __init__(self, alias: str | None, is_grouped: bool) -> None:
         self.alias = alias
+        self.is_grouped = is_grouped
         self.fields: list[AutoField] = []
 
     def condition(self, node: Expression, *, exact: bool) -> None:
@@ -114,7 +115,7 @@ class _Collector:
             elif kind is Argument.VECTORS:
                 self.fields.append(AutoField(vector_name(argument, self.alias), plain=False))
             elif kind is Argument.FACET:
-                self.facet(argument)
+                self.facet((as_path(argument) or argument) if index == 0 else argument)
             elif kind is Argument.SOURCE:
                 raise InvalidQuery(f"{call.name}() needs a static index. Name one with `from index`.")
 
@@ -129,7 +130,8 @@ class _Collector:
         path = as_path(expression)
         if path is None:
             raise InvalidQuery(f"expected a field at position {getattr(expression, 'position', 0)}")
-        name = path.without(self.alias).text
+        path = path.without(self.alias)
+        name = path.text if self.is_grouped else path.auto_name
         self.fields.append(AutoField(name, plain and not exact, search, exact, highlighting, suggestions))
 
     def place(self, expression: Expression) -> None:

@@ -411,14 +411,12 @@ class Execution:
         """The answer of /streams/queries as one JSON object."""
         yield encode(self.stream_facts())[:-1] + b',"Results":['
         yield from self._joined()
-        included = self._includes.write(self._snapshot)
-        first = next(included, b"")
-        if not first and not self._includes.paths:
-            yield b"]}"  # the .NET client takes nothing behind the results
-            return
-        yield b'],"Includes":{' + first
-        yield from included
-        yield b"}}"
+        yield b"]}"
+
+    @property
+    def series_names(self) -> list[str]:
+        """The members of a result that hold time series, when the request asks for their names."""
+        return list(self.facts.more.get("TimeSeriesFields", ()))
 
 
 def etag_number(*parts: object) -> int:

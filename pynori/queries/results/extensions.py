@@ -22,6 +22,7 @@ from pynori.queries.match.rows import Row
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Path, Query, included, split_path
 from pynori.rql.functions import misused
+from pynori.rql.series import duration
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -153,5 +154,7 @@ def _include_of(call: Call, values: Values) -> tuple[Path | None, Include]:
         case [low, high]:
             return owner, Include(name, Range.parse(values.of(low), values.of(high)))
         case [Call(function, arguments)] if function.lower() == "last" and len(arguments) in (1, 2):
-            return owner, Include.last(name, *map(values.of, arguments))
+            amount, *units = map(values.of, arguments)
+            spelt = duration(f"1 {units[0]}") if units else None
+            return owner, Include.last(name, amount, *([spelt.unit] if spelt else units))
     raise misused(call)

@@ -110,16 +110,24 @@ class Facet:
 def facets_of(query: Query, values: Values, load: Load) -> list[Facet]:
     """The facets that a query selects. Raises InvalidQuery."""
     assert query.select is not None
+    if query.filter is not None:
+        raise InvalidQuery("Facet query does not support a filter clause. Move the condition to where.")
     found: list[Facet] = []
+    names: set[str] = set()
     for selected in query.select.fields:
         call = selected.expression
         if not is_call(call, "facet"):
             raise InvalidQuery("a query that selects facets can select nothing else")
         first = call.arguments[0] if call.arguments else None
         if first is not None and is_id(first):
-            found += _of_setup(_setup_id(call, values), load)
+            found += _of_setup(_setup_id(call, values), load, values)
         else:
             found.append(_of_call(call, selected.alias, query.source.alias, values))
+            if (name := found[-1].name) in names and name != ALL_RESULTS:
+                raise InvalidQuery(
+                    f"Duplicate alias '{name}' detected: two facets have this name. Rename one with `as`."
+                )
+            names.add(name)
     if len(found) > QUERY_FACETS_MAX:
         raise LimitExceeded(f"a query takes at most {QUERY_FACETS_MAX} facets (QUERY_FACETS_MAX), got {len(found)}")
     return found
@@ -200,12 +208,16 @@ def range_text(condition: Expression, values: Values, alias: str | None = None) 
         return " and ".join(range_text(each, values, alias) for each in condition.operands)
     if isinstance(condition, Comparison):
         name = _path_of(condition.left).without(alias).text
-        return f"{name} {condition.operator} {_value_text(values.scalar(condition.right))}"
+        return f"{name} {condition.operator} {_end_text(condition.right, values)}"
     if isinstance(condition, Between):
         name = _path_of(condition.value).without(alias).text
-        low, high = _value_text(values.scalar(condition.low)), _value_text(values.scalar(condition.high))
+        low, high = _end_text(condition.low, values), _end_text(condition.high, values)
         return f"{name} between {low} and {high}"
     raise InvalidQuery("a facet range must be comparisons joined by `and`")
+
+
+def _end_text(end: Expression, values: Values) -> str:
+    return end.digits if isinstance(end, Literal) and end.digits else _value_text(values.scalar(end))
 
 
 def _value_text(value: Scalar) -> str:
@@ -237,7 +249,7 @@ def _setup_id(call: Call, values: Values) -> str:
     return values.text(inner.arguments[0], "the id of a facet setup")
 
 
-def _of_setup(id: str, load: Load) -> list[Facet]:
+def _of_setup(id: str, load: Load, values: Values) -> list[Facet]:
     """The facets of a set-up document: `{Facets: [...], RangeFacets: [...]}`."""
     document = load(id)
     if document is None:
@@ -253,7 +265,7 @@ def _of_setup(id: str, load: Load) -> list[Facet]:
         facets.append(Facet(own_name, path, (), _setup_aggregates(part), _setup_options(part)))
     for each in _objects(setup.get("RangeFacets"), what):
         part = Options(each, what)
-        ranges = tuple(_setup_range(text) for text in part.texts("Ranges"))
+        ranges = tuple(_setup_range(text, values) for text in part.texts("Ranges"))
         own_name = part.text("DisplayFieldName") or _own_name(None, ranges, None)
         facets.append(Facet(own_name, None, ranges, _setup_aggregates(part), _setup_options(part)))
     return facets
@@ -272,14 +284,13 @@ def _setup_options(part: Options) -> FacetOptions:
     return FacetOptions() if value is None else read_options(value)
 
 
-def _setup_range(text: str) -> FacetRange:
+def _setup_range(text: str, values: Values) -> FacetRange:
     """A range as set-ups write it: a condition with its values in place."""
     query = parse(f"from @all_docs where {text}")
     check_calls(query)
     condition = query.where
     assert condition is not None
-    _fields(condition)
-    return FacetRange(condition, text)
+    return FacetRange(condition, range_text(condition, values))
 
 
 def _setup_aggregates(part: Options) -> tuple[Aggregates, ...]:

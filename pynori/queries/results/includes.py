@@ -92,12 +92,15 @@ class Includes:
         if self._are_whole:
             self._results.add(lower(row.id))
         for path in self.paths:
-            for id in self._at(row, result, path.parts):
+            dotted = self._at(row, result, path.names) if path.names != path.parts else []
+            for id in dotted or self._at(row, result, path.parts):
                 self._ids.setdefault(lower(id), id)
         memory.hold((len(self._results) + len(self._ids) - before) * memory.VALUE_SIZE_BYTES)
         self._check()
 
     def _at(self, row: Row, result: bytes, parts: tuple[str, ...]) -> list[str]:
+        if parts == ("id()",):
+            return [row.id] if row.id else []
         if len(parts) > 1 and parts[0] in row.loaded:
             loaded = row.loaded[parts[0]]
             documents = loaded if isinstance(loaded, list) else [] if loaded is None else [loaded]

@@ -6,13 +6,13 @@ names of one result differ, since a client would see only one of them.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import COUNT_FIELD
 from pynori.queries.json_text import encode, split_part
 from pynori.queries.plan.grouping import AGGREGATIONS, aggregation_of, grouped_path, is_whole_key
-from pynori.rql.ast import Call, Literal, Parameter, Path, Query, SelectField, declared_functions, is_id
+from pynori.rql.ast import Call, Literal, Parameter, Path, Query, SelectField, as_path, declared_functions, is_id
 
 
 def names_of(fields: Sequence[SelectField], query: Query) -> list[str]:
@@ -60,3 +60,18 @@ def _group_name(call: Call, query: Query) -> str:
         return aggregation_of(call, query).path or COUNT_FIELD
     path = grouped_path(call, query)
     return call.name if path is None else path.text
+
+
+def stored_names(path: Path) -> tuple[str, str]:
+    """The names under which an index may store the field at a path."""
+    return path.text, path.text.replace("[]", "").replace(".", "_")
+
+
+def omits_missing(query: Query, stores: Callable[[str], bool]) -> bool:
+    """Whether a projection from a static index leaves out the fields that a document lacks, instead of giving null.
+
+    As in RavenDB, it does beside anything that the index holds: the id, or a field that it `stores`.
+    """
+    selected = [] if query.select is None else [each.expression for each in query.select.fields]
+    paths = [path.without(query.source.alias) for path in map(as_path, selected) if path is not None]
+    return any(map(is_id, selected)) or any(stores(name) for path in paths for name in stored_names(path))

@@ -29,7 +29,7 @@ from pynori.queries.match.rows import Row
 from pynori.queries.plan.grouping import grouped_path, is_whole_key, key_names, script_sums
 from pynori.queries.request import ProjectionBehavior
 from pynori.queries.results.extensions import counter_getter
-from pynori.queries.results.names import names_of
+from pynori.queries.results.names import names_of, stored_names
 from pynori.queries.values import Values
 from pynori.rql.ast import (
     Call,
@@ -113,6 +113,7 @@ class Sources:
     behavior: ProjectionBehavior = ProjectionBehavior.DEFAULT
     # All distinct results get the same metadata, so that equal results are equal texts.
     distinct: bool = False
+    omits_missing: bool = False  # every field that a document lacks is left out; else only those with the alias
 
     def metadata(self, row: Row) -> bytes:
         """The metadata of a projection: `@projection`, and its document's own."""
@@ -166,14 +167,20 @@ def script_text(expression: Expression, query: Query) -> str:
     if isinstance(expression, Path) and not expression.quoted:
         names = (*THIS.parts, query.source.alias, *(load.alias for load in query.loads))
         if expression.parts[0] in names:
-            return expression.text
+            return expression.parts[0] + _accessors(expression.names[1:])
         is_whole = query.group_by and (len(expression.parts) == 1 or expression.text in key_names(query))
-        return field_script(expression.text) if is_whole else f"this.{expression.text}"
+        return field_script(expression.text) if is_whole else "this" + _accessors(expression.names)
     if isinstance(expression, Parameter):
         return "$" + expression.name
     if isinstance(expression, Literal | Path):
         return encode(expression.value if isinstance(expression, Literal) else expression.text).decode()
     raise InvalidQuery("a declared function takes fields, values and calls as arguments")
+
+
+def _accessors(names: Sequence[str]) -> str:
+    return "".join(
+        f".{name}" if name.partition("[")[0].isidentifier() else f"[{quoted(name).decode()}]" for name in names
+    )
 
 
 # ---------------------------------------------------------------- whole documents
@@ -309,23 +316,37 @@ class Fields:
         if parts == (self._alias,):
             return lambda row: row.json
         own = path.without(self._alias)
-        if not self._sources.kept:
-            return lambda row: cut(row.fields, own.parts) or NULL
-        return self._kept_getter(own, self._sources.behavior)
+        get = self._document_getter(own, None if self._sources.omits_missing or own is not path else NULL)
+        return self._kept_getter(own, get) if self._sources.kept else get
 
-    def _kept_getter(self, path: Path, behavior: ProjectionBehavior) -> Getter:
-        """Gives the field that the index stores, else the document's, unless the query wants the index alone."""
-        joined = path.text.replace("[]", "").replace(".", "_")
+    def _document_getter(self, path: Path, missing: bytes | None) -> Getter:
+        names, parts = path.names, path.parts
+        is_required = self._sources.behavior is ProjectionBehavior.FROM_DOCUMENT_OR_THROW
+        if names == parts and not is_required:
+            return lambda row: cut(row.fields, parts) or missing
 
         def get(row: Row) -> bytes | None:
-            value = row.kept_field(path.text) or row.kept_field(joined)
+            found = cut(row.fields, names) or cut(row.fields, parts)
+            if found is None and is_required:
+                raise InvalidQuery(
+                    f"Could not extract field '{path.text}' from document '{row.id}', because document does not "
+                    "contain such a field."
+                )
+            return found or missing
+
+        return get
+
+    def _kept_getter(self, path: Path, of_document: Getter) -> Getter:
+        """Gives the field that the index stores, else the document's, unless the query wants the index alone."""
+        (name, joined), behavior = stored_names(path), self._sources.behavior
+
+        def get(row: Row) -> bytes | None:
+            value = row.kept_field(name) or row.kept_field(joined)
             if value is not None:
                 return value
             if behavior is ProjectionBehavior.FROM_INDEX_OR_THROW:
                 raise InvalidQuery(f"the field '{path.text}' is not stored in the index")
-            if behavior is ProjectionBehavior.FROM_INDEX:
-                return None
-            return cut(row.fields, path.parts) or NULL
+            return None if behavior is ProjectionBehavior.FROM_INDEX else of_document(row)
 
         return get
 
@@ -370,12 +391,13 @@ GETTERS: Final[dict[str, Callable[[Fields, Call], Getter]]] = {
 
 
 def loaded_field(row: Row, parts: Sequence[str]) -> bytes | None:
-    """A field of a loaded document, None when it has none; an array of fields for an array of documents."""
+    """A field of a loaded document; None when it has none. Several documents give one flat array."""
     found = row.loaded.get(parts[0])
     if found is None:
         return None
     if isinstance(found, list):
-        return b"[" + b",".join(cut(each, parts[1:]) or NULL for each in found) + b"]"
+        texts = (cut(each, parts[1:]) or b"[]" for each in found)
+        return b"[%b]" % b",".join(filter(None, (each[1:-1] if each[0] == OPEN_BRACKET else each for each in texts)))
     return cut(found, parts[1:])
 
 

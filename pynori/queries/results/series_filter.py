@@ -7,12 +7,13 @@ from __future__ import annotations
 
 import math
 import operator
+import re
 from collections.abc import Callable, Mapping, Sequence
 from functools import lru_cache
 from typing import Any, Final
 
 from pynori.documents.series.reads import Chunk, Series
-from pynori.documents.series.times import time_of
+from pynori.documents.series.times import bound_of, offset_of
 from pynori.errors import InvalidQuery
 from pynori.limits import SERIES_CHUNK_ENTRIES
 from pynori.queries.json_text import decode, split_part
@@ -22,6 +23,7 @@ from pynori.runtime.scheduling import jobs
 
 Column = Callable[[Chunk], Sequence[Any]]  # something of each entry
 
+OWN_OFFSET: Final = re.compile(r":\d\d(?:\.\d+)?[+-]\d\d(?::?\d\d)?$")
 NUMBERS: Final = (int, float)
 ORDERS: Final = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
 
@@ -36,6 +38,7 @@ class EntryScope:
         self._query = query
         self._values = values
         self._bound = bound
+        self._offset_ms = 0 if query.offset is None else offset_of(values.of(query.offset))
         self._named = [each.lower() for each in named]
 
         @lru_cache(SERIES_CHUNK_ENTRIES)
@@ -100,10 +103,14 @@ class EntryScope:
         given = [self.constant(each) for each in node.options]
         options = [one for each in given for one in (each if isinstance(each, list) else [each])]
         if self._word(node.value) == "timestamp":
-            options = list(map(time_of, options))
+            options = list(map(self._time_of, options))
         known = {each for each in options if not isinstance(each, list | dict)}
         column = self._column(node.value)
         return lambda chunk: [not isinstance(each, list | dict) and each in known for each in column(chunk)]
+
+    def _time_of(self, text: object) -> int:
+        """A condition sees the local times that results show, unless its timestamp has an offset of its own."""
+        return bound_of(text) - (0 if OWN_OFFSET.search(str(text)) else self._offset_ms)
 
     def _word(self, node: Expression) -> str:
         return node.without(self._query.alias).text.lower() if isinstance(node, Path) and not node.quoted else ""
@@ -115,7 +122,7 @@ class EntryScope:
             return lambda chunk: chunk.times
         if (of_tag := self.of_tag(node)) is not None:
             if is_time:
-                return lambda chunk: [each and time_of(each) for each in map(of_tag, chunk.tags)]
+                return lambda chunk: [each and self._time_of(each) for each in map(of_tag, chunk.tags)]
             return lambda chunk: list(map(of_tag, chunk.tags))
         if not (isinstance(node, Path) and node.parts[0] in self._bound):
             name, index = split_part(word)
@@ -127,7 +134,7 @@ class EntryScope:
                 return _value_column(self._named.index(word))
         value = self.constant(node)
         if is_time and value is not None:
-            value = time_of(value)
+            value = self._time_of(value)
         return lambda chunk: [value] * len(chunk.tags)
 
 

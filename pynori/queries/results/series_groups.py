@@ -86,7 +86,7 @@ def interpolated(groups: Iterable[Group], mode: str, period: Period, offset_ms: 
         before = latest.get(after.key, after)
         time = before.end
         while time < after.start:
-            frame = frame_at(time, period, offset_ms)
+            end = min(frame_at(time, period, offset_ms).end, after.start)
             share = (time - before.start) / (after.start - before.start)
             if mode == "linear":
                 numbers = {
@@ -96,7 +96,7 @@ def interpolated(groups: Iterable[Group], mode: str, period: Period, offset_ms: 
                 numbers["Count"] = list(map(int, numbers["Count"]))
             else:
                 numbers = (before if mode == "last" or (mode == "nearest" and share <= 0.5) else after).numbers
-            yield Group(time, frame.end, after.key, numbers)
-            time = frame.end
+            yield Group(time, end, after.key, numbers)
+            time = end
         latest[after.key] = after
         yield after

@@ -6,7 +6,7 @@ from array import array
 from collections.abc import Callable, Hashable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from itertools import compress
-from typing import Any, Final
+from typing import Any
 
 import msgspec
 from pynori_core.documents import DocumentSnapshot
@@ -16,7 +16,7 @@ from pynori.documents.series.commands import ROLLUP_SEPARATOR, ROLLUP_WIDTH
 from pynori.documents.series.configuration import CollectionPolicies, Configuration
 from pynori.documents.series.reads import Chunk, Series, shown_number
 from pynori.documents.series.rollups import Levels, chunks_of
-from pynori.documents.series.times import DAY_MS, TIME_MAX, Period, Range, offset_of, time_of, time_text
+from pynori.documents.series.times import TICKS_PER_MS, TIME_MAX, Period, Range, offset_of, time_of, time_text
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.queries.json_text import METADATA, encode
@@ -26,11 +26,6 @@ from pynori.queries.values import Values
 from pynori.rql.ast import Duration, Expression, Parameter, Path, TimeSeriesQuery
 from pynori.rql.series import duration
 from pynori.runtime.scheduling import jobs
-
-MILLISECONDS: Final = {
-    "millisecond": 1, "second": 1_000, "minute": 60_000, "hour": 3_600_000, "day": DAY_MS, "week": 7 * DAY_MS,
-}  # fmt: skip
-MONTHS: Final = {"month": 1, "quarter": 3, "year": 12}
 
 
 @dataclass(frozen=True, slots=True)
@@ -73,7 +68,7 @@ class SeriesQuery:
         given = node if isinstance(node, Duration) else duration(self._values.text(node, "the period of a time series"))
         if given is None:
             raise InvalidQuery(f"expected a period like 1h, 7 days or 1 month, got {str(self._values.of(node))[:40]!r}")
-        return Period(given.count * MILLISECONDS.get(given.unit, 0), given.count * MONTHS.get(given.unit, 0))
+        return Period.of(given.count, given.unit)
 
     def run(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> SeriesResult:
         """id: of the document whose series is meant when the query names no other. bound: as in EntryScope."""
@@ -87,7 +82,11 @@ class SeriesQuery:
         policies = self._configuration.policies_of(head.collection) if is_raw else CollectionPolicies()
         levels = Levels(series, policies.chain, 0 if policies.disabled else self._now)  # at 0 nothing is due to expire
         part = self._range(levels, scope)
-        chunks = self._prepared(chunks_of(levels.parts(part.low), part.low, part.high), scope)
+        parts, low, high = levels.parts(part.low), part.low, part.high
+        if self._aggregations:
+            part, low, high = _with_whole_rollups(part, levels, parts)
+        periods = levels if is_raw else self._levels_above(series, head.collection)
+        chunks = self._prepared(chunks_of(parts, low, high, periods), scope)
         entries = results = 0
         pieces = []
         for count, shown in self._groups(chunks, scope, part) if self._aggregations else self._entries(chunks):
@@ -99,6 +98,11 @@ class SeriesQuery:
                 )
             pieces.append(encode(shown)[1:-1])
         return SeriesResult(entries, b"[%b]" % b",".join(pieces), names)
+
+    def _levels_above(self, rollup: Series, collection: str) -> Levels:
+        """The levels of the series of which a query names a rollup."""
+        raw = replace(rollup, name=rollup.name.partition(ROLLUP_SEPARATOR)[0])
+        return Levels(raw, self._configuration.policies_of(collection).chain, self._now)
 
     def _source(self, snapshot: DocumentSnapshot, id: str, bound: Mapping[str, Any]) -> Series:
         source = self._query.source
@@ -128,6 +132,8 @@ class SeriesQuery:
             if query.edge == "first":
                 return Range.between(first, period.shift(first, 1))
             last = min(series.last() or first, high)
+            if self._aggregations and (covered := levels.period_of(series)) is not None:
+                last = covered.frame(last)[1]
             return Range.between(period.shift(last, -1), last)
         return Range()
 
@@ -166,8 +172,28 @@ class SeriesQuery:
             return None
         of_tag = scope.of_tag(self._key)
         if of_tag is None:
-            raise InvalidQuery("a time series can be grouped only by a period, Tag, or a field of `load Tag as name`")
+            raise InvalidQuery(
+                "a time series can be grouped only by a period, by Tag, or by a field of `load Tag as name`"
+            )
         return lambda tag: encode(of_tag(tag))
+
+
+def _with_whole_rollups(part: Range, levels: Levels, parts: list[tuple[Series, int, int]]) -> tuple[Range, int, int]:
+    """The range that an aggregation covers, and the first and last time to read for it.
+
+    It grows to hold each rollup entry that it reaches into. One that begins only at its last instant stays out.
+    """
+    low, high = part.low, part.high
+    if low > high:
+        return part, low, high
+    if (frame := levels.rollup_at(parts, low)) is not None and frame[0] < low:
+        part, low = replace(part, low_ticks=frame[0] * TICKS_PER_MS), frame[0]
+    if (frame := levels.rollup_at(parts, high)) is not None:
+        if low < frame[0] == high:
+            high -= 1
+        elif high < frame[1] - 1:
+            part = replace(part, high_ticks=frame[1] * TICKS_PER_MS)
+    return part, low, high
 
 
 def _scaled(chunk: Chunk, factor: float) -> Chunk:

@@ -1,0 +1,116 @@
+"""Results as CSV, for `format=csv` of a stream: a row for each result, and a column for each path to a value.
+
+The form is RavenDB's: a byte order mark, `@id` first, the metadata last, arrays as JSON, strings in quotes. A result
+with one time series gives a row for each entry. A string that a spreadsheet would run as a formula gets an apostrophe
+before it.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+import msgspec
+
+from pynori.errors import LimitExceeded
+from pynori.limits import QUERY_CSV_COLUMNS_MAX
+from pynori.queries.json_text import METADATA, decode, encode, fields_of
+from pynori.runtime.scheduling import jobs
+
+Cells = dict[str, bytes]  # the JSON of each value by its column
+BYTE_ORDER_MARK: Final = b"\xef\xbb\xbf"
+ID: Final = "@id"
+LEFT_OUT: Final = frozenset((ID, "@change-vector", "@last-modified", "@flags", "@index-score"))  # of the metadata
+FORMULA_STARTS: Final = ("=", "+", "-", "@", "\t", "\r")
+WORDS: Final = {b"true": "True", b"false": "False", b"null": ""}
+_OWN_COLUMN: Final = re.compile(r"@id|@metadata\.@?[\w.-]+")  # no formula, and importers look for this spelling
+_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+def rows_of(results: Iterable[bytes], series: Sequence[str]) -> Iterator[Cells]:
+    """The rows of results. series: the names of the members that hold time series."""
+    for result in jobs.checked(results):
+        cells = _cells_of(result)
+        if len(series) != 1:
+            yield cells
+            continue
+        for entry in jobs.checked(_items(cells.pop(series[0], b"[]"))):
+            own = fields_of(bytes(entry)).items()
+            yield cells | {f"{series[0]}.{name}" if name in cells else name: bytes(value) for name, value in own}
+
+
+def _cells_of(result: bytes) -> Cells:
+    if not result.startswith(b"{"):
+        return {"Value": result}
+    fields = fields_of(result)
+    held = bytes(fields.pop(METADATA, b""))
+    metadata = fields_of(held) if held.startswith(b"{") else {}
+    cells = {ID: bytes(metadata[ID])} if ID in metadata else {}
+    for name, value in fields.items():
+        _add(cells, name, bytes(value))
+    for name in ("@projection",) if "@projection" in metadata else metadata:
+        if name not in LEFT_OUT:
+            _add(cells, f"{METADATA}.{name}", bytes(metadata[name]))
+    return cells
+
+
+def _add(cells: Cells, column: str, value: bytes) -> None:
+    if not value.startswith(b"{"):
+        cells[column] = value
+        return
+    for name, inner in fields_of(value).items():
+        _add(cells, f"{column}.{name}", bytes(inner))
+
+
+def columns_of(rows: Iterable[Cells], metadata_last: bool) -> list[str]:
+    """The columns that any row has. One that is only null where other rows have an object is left out."""
+    has_values: dict[str, bool] = {}
+    for cells in rows:
+        for name, value in cells.items():
+            has_values[name] = has_values.get(name, False) or value != b"null"
+        if len(has_values) > QUERY_CSV_COLUMNS_MAX:
+            raise LimitExceeded(
+                f"a CSV stream can have at most {QUERY_CSV_COLUMNS_MAX} columns (QUERY_CSV_COLUMNS_MAX)"
+            )
+    objects = {name[:at] for name in has_values for at, letter in enumerate(name) if letter == "."}
+    names = [name for name, is_used in has_values.items() if is_used or name not in objects]
+    return sorted(names, key=lambda name: (name != ID, metadata_last and name.startswith(METADATA)))
+
+
+def lines_of(rows: Iterable[Cells], columns: Sequence[str]) -> Iterator[bytes]:
+    """The heading, and a line for each row."""
+    yield BYTE_ORDER_MARK
+    if not columns:
+        return
+    yield _line(name if _OWN_COLUMN.fullmatch(name) else _quoted(_as_text(name)) for name in columns)
+    for cells in rows:
+        yield _line(_cell(cells.get(name, b"null")) for name in columns)
+
+
+def chosen(cells: Cells, columns: Sequence[str]) -> Cells:
+    """The cells, and those of the columns that name an object, as its JSON."""
+    for column in columns:
+        if column not in cells:
+            below = {name[len(column) + 1 :]: value for name, value in cells.items() if name.startswith(column + ".")}
+            if below:
+                cells[column] = encode({name: msgspec.Raw(value) for name, value in below.items()})
+    return cells
+
+
+def _line(cells: Iterable[str]) -> bytes:
+    return (",".join(cells) or '""').encode() + b"\r\n"
+
+
+def _cell(json: bytes) -> str:
+    if json.startswith(b'"'):
+        return _quoted(_as_text(decode(json)), always=True)
+    return WORDS[json] if json in WORDS else _quoted(json.decode())
+
+
+def _as_text(text: str) -> str:
+    return f"'{text}" if text.lstrip(" \n").startswith(FORMULA_STARTS) else text
+
+
+def _quoted(text: str, always: bool = False) -> str:
+    return '"' + text.replace('"', '""') + '"' if always or any(each in text for each in ',;"\r\n') else text
