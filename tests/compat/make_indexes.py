@@ -21,6 +21,7 @@ from pynori_core.storage import Env
 
 from pynori.config import Settings
 from pynori.http.connection.listener import listen
+from pynori.indexes.folders import FORMAT
 from pynori.runtime.net.address import Address
 from pynori.server.server import Server
 from tests.http.conftest import Api
@@ -142,7 +143,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as place:
         folder = Path(place) / "data"
         files, truth = uvloop.run(build(folder))
-        target = HERE / str(format_of(folder))
+        target = HERE / f"{format_of(folder)}.{FORMAT}"
     target.mkdir(parents=True)
     with tarfile.open(target / "data.tar.xz", "w:xz") as archive:
         for name, content in files.items():

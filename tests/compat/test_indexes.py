@@ -17,9 +17,9 @@ from pynori.cli import check
 from pynori.indexes.definition import REPLACEMENT_PREFIX
 from tests.compat.make_indexes import HERE, QUESTIONS, results, running, states
 
-VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name.isdigit())
+VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
 MOVE_S = 30
-OUTDATED = ["1"]  # their terms were others
+OUTDATED = ["1", "2", "3", "4"]  # their terms were others
 
 
 @pytest.fixture(params=VERSIONS)
