@@ -13,41 +13,44 @@ from pynori.http.routes import ROUTES
 HEAD = """\
 # HTTP
 
-This page is made from the table of routes (`python -m pynori.http.api > docs/http.md`).
+This page is generated from the table of routes (`python -m pynori.http.api > docs/http.md`).
 
 Paths and shapes are those of RavenDB's HTTP API, so that its clients work unchanged. `/`, `/studio`, `/health`,
-`/livez`, `/readyz`, `/metrics`, `/debug/routes` and [import](import.md#over-http) are Pynori's own. Paths and keys of
-query strings ignore letter case.
+`/livez`, `/readyz`, `/metrics`, `/debug/routes` and [import](import.md#over-http) are Pynori's own. Paths and query
+string keys are case-insensitive. [Clients](clients.md#what-is-missing) lists the missing parts of that API.
 
-- *needs* is the permission that the server asks for. Without TLS every caller holds all permissions. With TLS every
+- *needs* is the required permission. Without TLS every caller has all permissions. With TLS every
   route needs a known certificate, and a few need [more for some requests](security.md#permissions).
-- *body* says whether a route takes a body: `whole`, at most 128 MB, or `stream`, of any size.
+- *body* says whether a route accepts a body: `whole`, at most 128 MB, or `stream`, of any size.
 
 ## Compression
 
 A request body may have `Content-Encoding: zstd` or `gzip`; the size limit applies to the decompressed body. The server
-uses the coding that `Accept-Encoding` prefers for streamed answers, and for other answers between 4 KB and 1 MB.
-A read of one document by id may come uncompressed at any size. `Http.UseResponseCompression=false` turns off the
-compression of answers.
+compresses streamed responses, and other responses between 4 KB and 1 MB, with the encoding that `Accept-Encoding`
+prefers. A single document that is read by id may be sent uncompressed at any size. `Http.UseResponseCompression=false`
+turns response compression off.
 
 ## Errors
 
-An error is an object of `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients look at
-its last part. The header field `Pynori-Error` has the `code` of its class in `pynori.errors`.
+An error is a JSON object with `Url`, `Type`, `Message` and `Error`. `Type` is the name of a .NET exception: clients use
+its last part. The header `Pynori-Error` has the `code` of its class in `pynori.errors`.
 
 | status | last part of `Type` | meaning |
 | --- | --- | --- |
-| 400 | `RouteNotFoundException` | there is no such path; clients read 404 as "null" |
+| 400 | `RouteNotFoundException` | the path does not exist, or its feature is not supported |
 | 403 | `AuthorizationException` | the caller lacks the permission |
-| 404 | | there is no such document or value |
-| 409 | `ConcurrencyException` | another version of the document is there |
-| 410 | `DatabaseNotRelevantException` | the database lies on other nodes |
-| 415 | `NotSupportedException` | the body has another `Content-Encoding` than zstd or gzip |
-| 500 | `UnknownOutcomeException` | a sync failed: all of the write is durable, or nothing. Read before you repeat it |
-| 503 | `DatabaseDoesNotExistException` | there is no such database |
+| 404 | | the document or value does not exist |
+| 409 | `ConcurrencyException` | a different version of the document is stored |
+| 410 | `DatabaseNotRelevantException` | the database is on other nodes |
+| 412 | `ConcurrencyException` | `If-Match` or `If-None-Match` with `*` or a list does not hold |
+| 415 | `NotSupportedException` | the `Content-Encoding` of the body is not zstd or gzip |
+| 500 | `RavenTimeoutException` | the save is stored, but its wait for replicas or indexes has ended. Do not retry it |
+| 500 | `TimeoutException` | the write was not confirmed, and may be stored. Read before you retry it |
+| 500 | `UnknownOutcomeException` | an fsync failed: all of the write is durable, or none. Read before you retry it |
+| 503 | `DatabaseDoesNotExistException` | the database does not exist |
 | 503 | `DatabaseLoadFailureException` | the database is closed: nothing was written |
-| 503 | other | a queue is full: nothing was written. Repeat the request after `Retry-After` |
-| 507 | `DiskFullException` | the disk is full: nothing was written. Reads and deletions go on |
+| 503 | other | a queue is full (backpressure): nothing was written. Retry after `Retry-After` |
+| 507 | `DiskFullException` | the disk is full: nothing was written. Reads and deletions still work |
 
 """
 DATABASE = "/databases/{db}/"
@@ -57,7 +60,7 @@ def describe(routes: Sequence[Route]) -> str:
     """The page for these routes: one table row each, in the order of the table."""
     of_databases = [route for route in routes if route.path.startswith(DATABASE)]
     of_servers = [route for route in routes if route not in of_databases]
-    return HEAD + table("Routes of a server", of_servers) + "\n" + table("Routes of a database", of_databases)
+    return HEAD + table("Server routes", of_servers) + "\n" + table("Database routes", of_databases)
 
 
 def table(title: str, routes: Sequence[Route]) -> str:

@@ -70,20 +70,20 @@ def test_wrong_definitions(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     for change, cause in (
         ({"Name": " "}, "'Name' must"),
         ({"SecurityClearance": None}, "one of ValidUser"),
-        ({"securityclearance": "ClusterAdmin"}, "twice"),
-        ({"Permissions": {"own": "Read", "OWN": "Admin"}}, "twice"),
+        ({"securityclearance": "ClusterAdmin"}, "only once"),
+        ({"Permissions": {"own": "Read", "OWN": "Admin"}}, "only once"),
         ({"Permissions": {"own": "Write"}}, "one of Read, ReadWrite, Admin"),
         ({"Permissions": {"*": "Read"}}, "not permitted"),
         ({"Permissions": ["own"]}, "an object of texts"),
         ({"TwoFactorAuthenticationKey": "ABC"}, "a second factor"),
         ({"Certificate": "AAAA"}, "Unable to load"),
-        ({"Certificate": two}, "no chain"),
+        ({"Certificate": two}, "got unrelated ones"),
         ({"Certificate": make("a", for_clients=False).certificate.base64}, "client authentication"),
         ({"Certificate": make("a", not_after=datetime(2020, 1, 1, tzinfo=UTC)).certificate.base64}, "expired on 2020"),
     ):
         assert cause in node.root.call("PUT", CERTIFICATES, good | change, 400)["Message"]
     repeated = json.dumps(good)[:-1].encode() + b', "\\u004eame": "wrong"}'
-    assert "twice" in node.root.call("PUT", CERTIFICATES, repeated, 400)["Message"]
+    assert "only once" in node.root.call("PUT", CERTIFICATES, repeated, 400)["Message"]
     for change in ({"NotAfter": "31.1.2090"}, {"NotAfter": "2020-01-01"}, {"Password": "a\0"}):
         assert next(iter(change)) in node.root.call("POST", CERTIFICATES, good | change, 400)["Message"]
     assert "no certificate" in node.root.call("POST", f"{CERTIFICATES}/edit", good, 400)["Message"]
@@ -150,7 +150,7 @@ def test_a_holder_cannot_extend_its_own_certificate(node: Node) -> None:
         issue("self", None, key=first.key, not_after=first.certificate.not_after + timedelta(days)) for days in (9, -9)
     )
     for each in (longer, shorter):
-        assert "its holder has signed" in Client(node, each).refusal()
+        assert "self-signed renewal" in Client(node, each).refusal()
     node.user(credential=longer, own="Read").call("GET", READ)
     Client(node, first).call("GET", READ)
     node.user(credential=shorter, own="Read").call("GET", READ)

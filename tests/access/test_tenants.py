@@ -199,7 +199,7 @@ def test_names_and_settings_reach_no_file(certificates, tmp_path: Path, dead_url
             node.root.call("POST", f"/admin/databases/{action}", {"DatabaseNames": ["own"]})
         Client(node, tenant.credential).refusal("GET", "/metrics")
         by_text = {"Query": "from Notes where vector.search(embedding.text(Place), 'own')"}
-        assert b"need a model" in tenant.send("POST", f"{OWN}/queries", by_text).read()
+        assert b"requires an embedding model" in tenant.send("POST", f"{OWN}/queries", by_text).read()
         for name in (str(outside), "../../../../outside.csv", "../../made.csv"):
             tenant.call("POST", f"{OWN}/import?collection=Words&name={name}", b"word\nsent\n")
             tenant.call("PUT", f"{OWN}/attachments?id=a&name={name}", b"sent", 201)

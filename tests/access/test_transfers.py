@@ -130,7 +130,7 @@ def test_an_encrypted_database(certificates, tmp_path: Path) -> None:
         node.create("own", Encrypted=True)
         tenant = node.user(own="Admin")
         clear = {"LocalSettings": {"FolderPath": "own"}, "BackupEncryptionSettings": {"EncryptionMode": "None"}}
-        assert "in the clear" in tenant.refusal("POST", f"{OWN}/admin/backup", clear)
+        assert "unencrypted backup" in tenant.refusal("POST", f"{OWN}/admin/backup", clear)
         assert key not in json.dumps(tenant.call("GET", f"{OWN}/admin/record"))
     logged = json.dumps(audit_lines(tmp_path / "data" / "Audit"))
     assert "POST /admin/secrets" in logged and key not in logged

@@ -86,7 +86,7 @@ def test_extract_makes_a_document_as_parsing_would() -> None:
     assert bytes(taken.extract(document=True)) == blittable_bytes(inner, document=True)
     assert bytes(taken.extract()) == blittable_bytes(inner)
     assert taken.extract(document=True)["@metadata"].to_python() == {"@collection": "C"}
-    with pytest.raises(JsonError, match="@metadata is no object"):
+    with pytest.raises(JsonError, match="@metadata must be an object"):
         batch["Commands"][1]["Document"].extract(document=True)
 
 
@@ -288,7 +288,7 @@ def test_sharing_cannot_multiply_work() -> None:
         position = here
     root = (len(data) - position) << 4 | 11
     data += len(data).to_bytes(4, "little") + root.to_bytes(4, "little")
-    with pytest.raises(CorruptError, match="upon each other"):
+    with pytest.raises(CorruptError, match="overlap"):
         validate(data)
 
 
@@ -303,7 +303,7 @@ def test_names_cannot_multiply_work() -> None:
     data = b"\xb1" + bytes([0]) + len(names).to_bytes(2, "little") + b"\1\0" * count
     root = (len(data) - 1) << 4 | 10
     data += names + shape + len(data).to_bytes(4, "little") + root.to_bytes(4, "little")
-    with pytest.raises(CorruptError, match="names and shapes lie upon each other"):
+    with pytest.raises(CorruptError, match="names and shapes overlap"):
         validate(data)
 
 

@@ -248,7 +248,7 @@ def test_refusals_name_their_cause(shelf, monkeypatch) -> None:
         ):  # fmt: skip
             assert words in (await api.json("PUT", target, body, status))["Message"]
         lazy = await api.json("POST", f"{DB}/multi_get", {"Requests": [{"Url": f"{DB}/attachments"}]})
-        assert "cannot hold" in lazy["Results"][0]["Result"]["Message"]
+        assert "cannot contain" in lazy["Results"][0]["Result"]["Message"]
 
     shelf(steps)
 

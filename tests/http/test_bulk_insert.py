@@ -131,7 +131,7 @@ def test_heartbeats_and_blanks(run, open_api) -> None:
         (b'[{"Type":"Counters","Id":"x"}]', "'Counters'"),
         (b'[{"Type":"AttachmentPUT","Id":"x","Name":"n"}abc]', "'ContentLength'"),
         (b'[{"Type":"AttachmentPUT","Id":"x","Name":"n","ContentLength":9}abc]', "end of an attachment"),
-        (b'[{"Type":"PUT","Id":"x","Document":{"a":1},}]', "not an array of commands"),
+        (b'[{"Type":"PUT","Id":"x","Document":{"a":1},}]', "must be an array of commands"),
         (command("x", 1), "expected an array"),
         (b"[" + command("x", 1) + command("y", 1) + b"]", "comma"),
         (b"[," + command("x", 1) + b"]", "comma"),

@@ -299,7 +299,7 @@ def test_zstd_bodies(run, open_door) -> None:
                 (packed + b"no zstd at all", 400, b"not a zstd stream"),
                 (wide.compress(b"x") + wide.flush(), 400, b"too much memory"),
                 (zstd.compress(b"") * (ZSTD_FRAMES_MAX + 1), 400, b"ZSTD_FRAMES_MAX"),
-                (large, 413, b"larger than this route"),
+                (large, 413, b"of this route must have at most"),
             ):
                 (answer,) = await door.ask(post("/echo", body, coding))
                 assert answer.status == status and words in answer.body
@@ -355,7 +355,7 @@ def test_gzip_bombs(run, open_door) -> None:
             bomb = gzip.compress(bytes(64 * KIB * KIB))
             (refused,) = await door.ask(post("/echo", bomb, b"Content-Encoding: gzip\r\n"))
             assert refused.status == 413
-            assert "larger than this route" in json.loads(refused.body)["Message"]
+            assert "of this route must have at most" in json.loads(refused.body)["Message"]
             (counted,) = await door.ask(post("/count", bomb, b"Content-Encoding: gzip\r\n"))
             assert counted.body == b"%d" % (64 * KIB * KIB)
 

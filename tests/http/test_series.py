@@ -119,7 +119,7 @@ def test_batches_and_bulk_inserts(with_room) -> None:
         await api.json("POST", f"{DB}/bulk_insert", b"[%b%b]" % (bulk % b'[-1,2,6,7,"t"]', bulk % b"[0,1,5]"), 201)
         assert firsts((await api.json("GET", f"{DB}/timeseries?docId=new&name=C"))["Entries"]) == [6, 5, 2, 8]
         refused = await api.json("POST", f"{DB}/bulk_insert", b"[%b]" % (bulk % b"[0,1,5],[0,2,5]"), 400)
-        assert "entry 2 is not" in refused["Message"]
+        assert "entry 2 must be" in refused["Message"]
 
 
 def test_wrong_writes_are_named(with_room) -> None:

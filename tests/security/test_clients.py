@@ -43,7 +43,7 @@ def test_our_client(pynori_url: str, certificates: Certificates) -> None:
     ):
         with pytest.raises(error, match=words):
             pynori.open(pynori_url, **keywords)
-    with pytest.raises(errors.NodesNotReachable, match="begin its address with https"):
+    with pytest.raises(errors.NodesNotReachable, match="Use an https address"):
         pynori.open(pynori_url.replace("https", "http"))
 
 

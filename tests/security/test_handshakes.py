@@ -56,7 +56,7 @@ def test_plain_http_and_early_refusals_get_their_answers(certificates: Certifica
             writer.write(b"PUT / HTTP/1.1\r\n" + bytes(1_000_000))
             answer = await reader.read()
             writer.close()
-            assert answer.startswith(b"HTTP/1.1 400") and b"begin its address with https" in answer
+            assert answer.startswith(b"HTTP/1.1 400") and b"Use an https address" in answer
             assert (await node.call("POST", "/databases/none/bulk_insert", bytes(8_000_000)))[0] == 503
             assert b"pynori_tls_handshakes_failed_total 1.0" in (await node.call("GET", "/metrics"))[1]
 

@@ -59,7 +59,7 @@ cdef bint builder_grow(Builder* builder, size_t extra) noexcept nogil:
         wanted = BLITTABLE_BYTES_MAX + BUILDER_SLACK_BYTES
     grown = realloc(builder.data, wanted)
     if grown == NULL:
-        builder_fail(builder, E_NO_MEMORY, "no memory for a document")
+        builder_fail(builder, E_NO_MEMORY, "out of memory for a document")
         return False
     builder.data = <uint8_t*>grown
     builder.capacity = wanted
@@ -75,7 +75,7 @@ cdef bint builder_grow_slots(Builder* builder) noexcept nogil:
         return False
     grown = realloc(builder.slots, wanted * sizeof(BuilderSlot))
     if grown == NULL:
-        builder_fail(builder, E_NO_MEMORY, "no memory for a document")
+        builder_fail(builder, E_NO_MEMORY, "out of memory for a document")
         return False
     builder.slots = <BuilderSlot*>grown
     builder.slot_capacity = wanted
@@ -317,7 +317,7 @@ cdef void builder_name(Builder* builder, const char* name, size_t size) noexcept
     if builder.failure:
         return
     if builder.depth == 0 or not builder.frames[builder.depth].is_object or builder.name_given:
-        builder_fail(builder, E_INVALID, "a name where none belongs")
+        builder_fail(builder, E_INVALID, "a name outside an object")
         return
     if builder_place_name(builder, <const uint8_t*>name, size):
         builder.name_given = True
@@ -353,7 +353,7 @@ cdef void builder_double(Builder* builder, double value) noexcept nogil:
     if not ready(builder):
         return
     if not isfinite(value):
-        builder_fail(builder, E_INVALID, "infinity and NaN are no JSON numbers")
+        builder_fail(builder, E_INVALID, "infinity and NaN are not JSON numbers")
         return
     if builder_reserve(builder, 8):
         memcpy(&bits, &value, 8)
@@ -432,7 +432,7 @@ cdef void copy_object(Builder* builder, const BlittableValue* value, int filter_
             builder_name(builder, <const char*>name, name_size)
             if filter_level == 2 and name_size == 9 and name_equal(name, <const uint8_t*>"@metadata", 9):
                 if child.type != BLITTABLE_OBJECT:
-                    builder_fail(builder, E_JSON, "@metadata is no object")
+                    builder_fail(builder, E_JSON, "@metadata must be an object")
                     return
                 copy_object(builder, &child, 1)
             else:

@@ -358,7 +358,7 @@ cdef class Document(Value):
         """
         made = wrap_root(parse_bytes(text, (2 if document else 0) | (4 if unique_names else 0)))
         if not isinstance(made, Document):
-            raise TypeError("the root of this JSON text is no object; parse_json reads any value")
+            raise TypeError("the root of this JSON must be an object. Use parse_json for other values.")
         return made
 
     @staticmethod
@@ -369,7 +369,7 @@ cdef class Document(Value):
         """
         made = wrap_root(built_bytes(value))
         if not isinstance(made, Document):
-            raise TypeError("a document is made from a dict")
+            raise TypeError("a document must be made from a dict")
         return made
 
     @staticmethod
@@ -377,7 +377,7 @@ cdef class Document(Value):
         """Take blittable bytes whose root is an object, after a check. Raises: CorruptError."""
         made = wrap_root(checked_bytes(data))
         if not isinstance(made, Document):
-            raise TypeError("the root of this document is no object")
+            raise TypeError("the root of this document must be an object")
         return made
 
     def extract(self, *, bint document=False):
@@ -491,7 +491,7 @@ cdef object wrap_root(bytes data):
 cdef object document_wrap(const uint8_t* data, size_t size, object owner):
     cdef BlittableValue root
     if blittable_root(data, size, &root) != OK:
-        raise ValueError("these bytes are no blittable document")
+        raise ValueError("these bytes are not a binary document")
     return value_object(&root, owner)
 
 

@@ -141,7 +141,7 @@ cdef int64_t unescape_unicode(Reader* reader, const uint8_t* here, uint32_t* cod
     if reader.end - here >= 12 and here[6] == c'\\' and here[7] == c'u':
         second = hex4(here + 8)
     if second < 0xDC00 or second > 0xDFFF:
-        reject(reader, here, "a high surrogate without the low one behind it")
+        reject(reader, here, "a high surrogate without the low one after it")
         return -1
     code[0] = 0x10000 + ((<uint32_t>unit - 0xD800) << 10) + (<uint32_t>second - 0xDC00)
     return 12
@@ -597,7 +597,7 @@ cdef int report_great(const Reader* reader, ErrorDetail* error) noexcept nogil:
     cdef char path[FIELD_PATH_MAX]
     cdef size_t size = field_path(reader.builder, path, FIELD_PATH_MAX)
     cdef bint is_long = reader.great_size > NUMBER_SHOWN_MAX
-    error_set(error, E_INVALID, "the number %.*s%s in the field '%.*s' is beyond 1.7976931348623157e308, the greatest",
+    error_set(error, E_INVALID, "the number %.*s%s in the field '%.*s' is beyond 1.7976931348623157e308, the maximum",
               <int>(NUMBER_SHOWN_MAX if is_long else reader.great_size), <const char*>reader.wrong,
               <const char*>("..." if is_long else ""), <int>size, path)
     return E_INVALID

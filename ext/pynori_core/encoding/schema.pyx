@@ -28,7 +28,7 @@ cdef bint fail(Schema* schema, int code, const char* text) noexcept nogil:
 
 
 cdef bint no_memory(Schema* schema) noexcept nogil:
-    return fail(schema, E_NO_MEMORY, "no memory for a document")
+    return fail(schema, E_NO_MEMORY, "out of memory for a document")
 
 
 cdef bint reserve(Schema* schema, size_t extra) noexcept nogil:

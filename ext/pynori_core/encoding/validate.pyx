@@ -71,7 +71,7 @@ cdef void forget(uint8_t* seen, uint32_t offset) noexcept nogil:
 
 cdef bint spend_schema(Check* check, uint32_t offset, uint64_t size) noexcept nogil:
     if size > check.schema_left:
-        return breach(check, offset, "names and shapes lie upon each other")
+        return breach(check, offset, "names and shapes overlap")
     check.schema_left -= <uint32_t>size
     return True
 
@@ -79,7 +79,7 @@ cdef bint spend_schema(Check* check, uint32_t offset, uint64_t size) noexcept no
 cdef bint spend(Check* check, uint32_t offset, uint64_t size) noexcept nogil:
     """Count the bytes of one value; every byte may be counted once only."""
     if size > check.left:
-        return breach(check, offset, "values lie upon each other")
+        return breach(check, offset, "values overlap")
     check.left -= <uint32_t>size
     return True
 
@@ -91,11 +91,11 @@ cdef bint check_text(Check* check, uint32_t offset, uint32_t limit, uint64_t siz
     if not check_varint(check, &here, limit, &size):
         return False
     if size > size_max or size > limit - here:
-        return breach(check, offset, "a text runs beyond its bounds")
+        return breach(check, offset, "a string runs beyond its bounds")
     if is_number:
         return check_number(check, here, <uint32_t>size)
     if utf8_valid(check.data + here, size) != size:
-        return breach(check, offset, "a text is not UTF-8")
+        return breach(check, offset, "a string is not UTF-8")
     return True
 
 
@@ -115,12 +115,12 @@ cdef bint check_number(Check* check, uint32_t start, uint32_t size) noexcept nog
     digits = here
     here = skip_digits(check, here, end)
     if here == digits or (check.data[digits] == c'0' and here - digits > 1):
-        return breach(check, start, "a number's text is no number")
+        return breach(check, start, "a number's text is not a number")
     if here < end and check.data[here] == c'.':
         digits = here + 1
         here = skip_digits(check, digits, end)
         if here == digits:
-            return breach(check, start, "a number's text is no number")
+            return breach(check, start, "a number's text is not a number")
     if here < end and (check.data[here] | 0x20) == c'e':
         here += 1
         if here < end and (check.data[here] == c'+' or check.data[here] == c'-'):
@@ -128,8 +128,8 @@ cdef bint check_number(Check* check, uint32_t start, uint32_t size) noexcept nog
         digits = here
         here = skip_digits(check, digits, end)
         if here == digits:
-            return breach(check, start, "a number's text is no number")
-    return True if here == end else breach(check, start, "a number's text is no number")
+            return breach(check, start, "a number's text is not a number")
+    return True if here == end else breach(check, start, "a number's text is not a number")
 
 
 cdef bint check_decimal(Check* check, uint32_t offset, uint32_t limit) noexcept nogil:
@@ -150,7 +150,7 @@ cdef bint check_double(Check* check, uint32_t offset, uint32_t limit) noexcept n
     if limit - offset < 8:
         return breach(check, offset, "a double runs beyond its bounds")
     if (load64(check.data + offset) >> 52 & 0x7FF) == 0x7FF:
-        return breach(check, offset, "a double is infinite or no number")
+        return breach(check, offset, "a double is infinite or NaN")
     return True
 
 
@@ -182,7 +182,7 @@ cdef bint check_name(Check* check, uint32_t offset, uint32_t limit, uint8_t fing
     cdef uint32_t here = offset
     cdef uint64_t size
     if offset >= limit or offset < check.schema:
-        return breach(check, limit, "a name lies outside the bytes before its shape")
+        return breach(check, limit, "a name is outside the bytes before its shape")
     if not check_varint(check, &here, limit, &size):
         return False
     if size > limit - here:
@@ -219,7 +219,7 @@ cdef bint check_shape(Check* check, uint32_t offset, uint32_t* count) noexcept n
     for i in range(count[0]):
         name = shape_name(check, here, count[0], width, i)
         if name > check.size or not check_name(check, check.schema + name, offset, check.data[here + i]):
-            return breach(check, offset, "a name lies outside the bytes before its shape")
+            return breach(check, offset, "a name is outside the bytes before its shape")
     for i in range(count[0]):
         forget(check.names_here, check.schema + shape_name(check, here, count[0], width, i))
     return True
@@ -249,7 +249,7 @@ cdef int check_names(Check* check) noexcept nogil:
     cdef int code = OK
     cdef uint32_t i
     if names == NULL:
-        error_set(check.error, E_NO_MEMORY, "no memory to check a document")
+        error_set(check.error, E_NO_MEMORY, "out of memory while checking a document")
         return E_NO_MEMORY
     while found < check.names:
         if check.names_seen[offset >> 3] >> (offset & 7) & 1:
@@ -261,7 +261,7 @@ cdef int check_names(Check* check) noexcept nogil:
     qsort(names, found, sizeof(Name), compare_names)
     for i in range(1, found):
         if compare_names(&names[i - 1], &names[i]) == 0:
-            breach(check, names[i].text - check.data, "a name is there twice")
+            breach(check, names[i].text - check.data, "a name occurs twice")
             code = E_CORRUPT
             break
     free(names)
@@ -277,7 +277,7 @@ cdef bint check_object(Check* check, uint32_t offset, uint32_t limit, int depth)
         return breach(check, offset, "an object's head is broken")
     shape = load32(check.data + offset + 1) if head_size == 5 else load16(check.data + offset + 1)
     if shape >= check.schema_end - check.schema:
-        return breach(check, offset, "an object's shape lies outside the schema")
+        return breach(check, offset, "an object's shape is outside the schema")
     if not check_shape(check, check.schema + shape, &count):
         return False
     return check_slots(check, offset, head_size, limit, count, flags & BLITTABLE_OBJECT_WIDE, depth)
@@ -324,7 +324,7 @@ cdef bint check_slot(Check* check, uint32_t slot, uint32_t start, int depth) noe
     if distance == 0:
         return True if kind >= BLITTABLE_STRING else breach(check, start, "a number is empty")
     if distance >= start:
-        return breach(check, start, "a value lies outside the bytes before its container")
+        return breach(check, start, "a value is outside the bytes before its container")
     offset = start - distance
     if kind < BLITTABLE_OBJECT:
         return check_scalar(check, kind, offset, start)
@@ -348,14 +348,14 @@ cdef int blittable_validate(const uint8_t* data, size_t size, ErrorDetail* error
     check.schema = load32(data + size - 8)
     check.schema_end = <uint32_t>size - 8
     if check.schema < 1 or check.schema > check.schema_end:
-        breach(&check, size - 8, "the schema lies outside the document")
+        breach(&check, size - 8, "the schema is outside the document")
         return E_CORRUPT
     check.left = check.schema
     check.schema_left = check.schema_end - check.schema
     check.names = 0
     check.names_seen = <uint8_t*>calloc(3, size // 8 + 1)
     if check.names_seen == NULL:
-        error_set(error, E_NO_MEMORY, "no memory to check a document")
+        error_set(error, E_NO_MEMORY, "out of memory while checking a document")
         return E_NO_MEMORY
     check.shapes_seen = check.names_seen + size // 8 + 1
     check.names_here = check.shapes_seen + size // 8 + 1

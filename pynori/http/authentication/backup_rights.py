@@ -24,9 +24,9 @@ async def admit_backup(request: Request, configuration: Configuration, record: M
     """record: None for all databases. Raises: Forbidden, BadRequest."""
     places, is_encrypted = request.server.backups.places, bool(record and records.is_encrypted(record))
     if record is None or not await asyncio.to_thread(places.is_own, configuration, record["DatabaseName"]):
-        request.require(Permission.OPERATOR, "a backup outside of the database's folder in Backup.LocalRootPath")
+        request.require(Permission.OPERATOR, "a backup outside the database's folder in Backup.LocalRootPath")
     if is_encrypted and configuration.encryption == "None":
-        request.require(Permission.OPERATOR, "a backup of an encrypted database in the clear")
+        request.require(Permission.OPERATOR, "an unencrypted backup of an encrypted database")
     if configuration.key is not None:
         require_extra("security", "An encrypted backup")
     check_key(configuration, is_encrypted)

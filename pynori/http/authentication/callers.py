@@ -15,7 +15,7 @@ from pynori.server.server import Server
 NODE = Rights("Server Certificate", "ClusterNode")
 WELL_KNOWN = Rights("Well Known Admin Certificate", "ClusterAdmin")
 NO_CERTIFICATE = (
-    "This server requires client certificate for authentication, but the client has shown none. Give the client a "
+    "This server requires client certificate for authentication, but the client sent none. Give the client a "
     "registered certificate. For a browser, import its .pfx file, then open a new private window"
 )
 UNKNOWN = (
@@ -23,12 +23,11 @@ UNKNOWN = (
     "the setting Security.WellKnownCertificates.Admin"
 )
 UNPROVEN = (
-    "has the key of a registered one, but the server cannot verify that both have the same issuer. An operator can "
-    "register it with PUT /admin/certificates"
+    "has the key of a registered certificate, but the server cannot verify that both have the same issuer. "
+    "An operator can register it with PUT /admin/certificates"
 )
 SELF_SIGNED = (
-    "is a renewal that its holder has signed, so nobody vouches for its dates. An operator can register it with PUT "
-    "/admin/certificates"
+    "is a self-signed renewal, so its dates cannot be trusted. An operator can register it with PUT /admin/certificates"
 )
 
 
@@ -39,7 +38,7 @@ def identify(server: Server, der: bytes | None) -> Caller:
     try:
         certificate = client_certificate(der)
     except InvalidArgument as error:
-        raise Forbidden(f"The client certificate cannot be used: {error}") from None
+        raise Forbidden(f"the client certificate cannot be used: {error}") from None
     rights = rights_of(server, certificate)
     databases = {name.lower(): ACCESSES[access] for name, access in rights.permissions.items()}
     return Caller(
@@ -94,4 +93,4 @@ def _check_renewal(server: Server, certificate: Certificate, registration: Regis
 
 
 def _refusal(certificate: Certificate, reason: str) -> Forbidden:
-    return Forbidden(f"The client certificate with the thumbprint {certificate.thumbprint} {reason}")
+    return Forbidden(f"the client certificate with the thumbprint {certificate.thumbprint} {reason}")

@@ -69,9 +69,11 @@ def given_end(definition: dict[str, Any], now: datetime) -> datetime | None:
         end = datetime.fromisoformat(text)
         end = end.astimezone(UTC) if end.tzinfo else end.replace(tzinfo=UTC)
     except (ValueError, OverflowError):
-        raise InvalidArgument(f"'NotAfter' must be a time like 2030-01-31T12:00:00Z, but is '{text[:40]}'") from None
+        raise InvalidArgument(
+            f"'NotAfter' must be a timestamp such as 2030-01-31T12:00:00Z, got '{text[:40]}'"
+        ) from None
     if end <= now:
-        raise InvalidArgument(f"'NotAfter' must lie in the future, but is '{text}'")
+        raise InvalidArgument(f"'NotAfter' must be in the future, got '{text}'")
     return end
 
 
@@ -96,12 +98,12 @@ def _one_of(words: Collection[str], given: str | None, what: str) -> str:
     for word in words:
         if word.lower() == (given or "").strip().lower():
             return word
-    raise InvalidArgument(f"{what} must be one of {', '.join(words)}")
+    raise InvalidArgument(f"{what} must be one of {', '.join(words)}, got '{(given or '')[:40]}'")
 
 
 def _refuse_repeated(pairs: list[tuple[str, Any]]) -> None:
     seen = set()
     for name, _ in pairs:
         if (key := one_spelling(name).lower()) in seen:
-            raise InvalidArgument(f"the body names '{name[:60]}' twice")
+            raise InvalidArgument(f"the body must name '{name[:60]}' only once")
         seen.add(key)

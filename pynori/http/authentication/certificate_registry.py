@@ -18,8 +18,8 @@ from pynori.security.credentials import Credential
 from pynori.security.issuing import issue, rsa_key
 
 FIXED = (
-    "the certificate is a node's, or Security.WellKnownCertificates.Admin names it: it is a cluster admin whatever is "
-    "registered"
+    "the certificate belongs to a node or is in Security.WellKnownCertificates.Admin, so it is a cluster "
+    "admin and cannot be registered"
 )
 
 
@@ -74,7 +74,9 @@ class Registry:
         except InvalidArgument as error:
             raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
         if {each.subject for each in chain if each != given} - {each.issuer for each in (given, *chain)}:
-            raise InvalidArgument("'Certificate' holds several certificates that are no chain; register each by itself")
+            raise InvalidArgument(
+                "'Certificate' must be one certificate or a chain, got unrelated ones. Register each separately."
+            )
         if not given.serves_clients:
             raise InvalidArgument("the certificate lacks the extended key usage 'client authentication'")
         if given.not_after < (now := self._server.clock.now()):
@@ -116,4 +118,4 @@ class Registry:
             raise InvalidArgument(FIXED)
         caller = self._request.caller
         if left < caller.server and identity_of(certificate) == caller.id:
-            raise InvalidArgument("a certificate cannot delete, disable or demote itself; use another one")
+            raise InvalidArgument("a certificate cannot delete, disable or demote itself. Use another certificate.")

@@ -77,7 +77,7 @@ class Copying(AttachmentCommand):
 
     def extension(self) -> ExtensionCommand:
         if not self.destination_id:
-            raise InvalidArgument(f"the {self.kind} command for '{self.id}' has no 'DestinationId'")
+            raise InvalidArgument(f"the {self.kind} command for '{self.id}' must have 'DestinationId'")
         source = self.needed_id(), self.name
         return copy_attachment(*source, self.destination_id, self.destination_name, self.change_vector)
 

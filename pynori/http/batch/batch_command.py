@@ -70,16 +70,16 @@ class BatchCommand(msgspec.Struct, tag_field="Type", rename="pascal"):
 
     def needed_id(self) -> str:
         if not self.id:
-            raise InvalidArgument(f"a {self.kind} command has no 'Id'")
+            raise InvalidArgument(f"a {self.kind} command must have an 'Id'")
         return self.id
 
     def add(self, batch: Batch) -> None:
         """Add the command to a batch as it is. Raises: BadRequest."""
-        raise BadRequest(f"this request takes no command of type '{self.kind}'")
+        raise BadRequest(f"a command of type '{self.kind}' is not allowed in this request")
 
     def steps(self) -> Sequence[Step]:
         """The commands that the database prepares for this one. Raises: BadRequest."""
-        raise BadRequest(f"this request takes no command of type '{self.kind}'")
+        raise BadRequest(f"a command of type '{self.kind}' is not allowed in this request")
 
     def propose(self, proposal: Proposal) -> None:
         """Add the command to what the cluster has to agree on. Raises: BadRequest."""

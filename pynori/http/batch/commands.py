@@ -49,7 +49,7 @@ class Put(BatchCommand, tag="PUT"):
         """The document as it was sent."""
         found = bytes_of(self.document)
         if not found:
-            raise InvalidArgument(f"the PUT command for '{self.id}' has no 'Document'")
+            raise InvalidArgument(f"the PUT command for '{self.id}' must have 'Document'")
         return found
 
     def add(self, batch: Batch) -> None:
@@ -92,7 +92,7 @@ class Delete(BatchCommand, tag="DELETE"):
     def single_id(self) -> str:
         """The id of the one document that is meant. Raises: BadRequest where none can be deleted by prefix."""
         if self.id_prefixed:
-            raise BadRequest("this request takes no DELETE command with 'IdPrefixed'")
+            raise BadRequest("a DELETE command with 'IdPrefixed' is not allowed in this request")
         return self.needed_id()
 
     def propose(self, proposal: Proposal) -> None:
@@ -141,7 +141,7 @@ class Scripted(Patching):
     def scripts(self) -> tuple[PatchScript, PatchScript | None]:
         """The script, and the one for a document that does not exist."""
         if self.patch is None:
-            raise InvalidArgument(f"the {self.kind} command for '{self.id}' has no 'Patch'")
+            raise InvalidArgument(f"the {self.kind} command for '{self.id}' must have 'Patch'")
         return self.patch.as_script(), None if self.patch_if_missing is None else self.patch_if_missing.as_script()
 
 
@@ -264,9 +264,9 @@ def check_kinds(commands: Sequence[Named]) -> None:
     """Refuse the first kind that is not in the table by its name. Raises: UnknownCommand, BadRequest."""
     for each in commands:
         if each.kind is None:
-            raise BadRequest("a command has no 'Type'")
+            raise BadRequest("a command must have a 'Type'")
         if str(each.kind) not in KINDS:
-            raise UnknownCommand(f"the server does not know the command type '{str(each.kind)[:40]}'")
+            raise UnknownCommand(f"unknown command type '{str(each.kind)[:40]}'")
 
 
 class Metadata(msgspec.Struct):

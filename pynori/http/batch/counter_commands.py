@@ -75,12 +75,12 @@ class ChangeCounters(Extending, tag="Counters"):
 
     def sent(self) -> DocumentOperations:
         if self.counters is None:
-            raise InvalidArgument(f"the Counters command for '{self.id}' has no 'Counters'")
+            raise InvalidArgument(f"the Counters command for '{self.id}' must have 'Counters'")
         return self.counters
 
     def extension(self) -> ExtensionCommand:
         if self.sent().listing_count():  # nothing would bound the answer of the batch
-            raise InvalidArgument("a Counters command takes no 'GetAll'; send it to /counters")
+            raise InvalidArgument("'GetAll' is not allowed in a Counters command. Send it to /counters.")
         return self.sent().command()
 
     def tally_count(self) -> int:

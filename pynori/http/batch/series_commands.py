@@ -108,7 +108,7 @@ class InsertSeries(SeriesCommand, tag="TimeSeriesBulkInsert", kw_only=True):
         for row in _appends_of(given.appends, _decode_rows, change):
             has_tag = len(row) > 2 and row[1] == len(row) - 3 and (row[-1] is None or isinstance(row[-1], str))
             if not (has_tag or (len(row) > 1 and row[1] == len(row) - 2)) or not isinstance(row[0], (int, float)):
-                raise change.refused(f"entry {len(entries) + 1} is not [time, number of values, values..., tag]")
+                raise change.refused(f"entry {len(entries) + 1} must be [time, number of values, values..., tag]")
             time = int(row[0]) // per_ms + origin
             entries.append(Entry(time, row[2:-1], row[-1]) if has_tag else Entry(time, row[2:]))
         return change.append(entries).command()

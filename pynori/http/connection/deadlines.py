@@ -62,10 +62,10 @@ def check_body(connection: Connection, limits: ListenerLimits, now: float, silen
         # A stream may pause, as a bulk insert does while its client computes; it may not fall silent.
         if silent:
             name = f"IDLE_TIMEOUT_MS ({limits.idle_timeout_ms})"
-            connection.reject(RequestTimeout(f"the request body was silent for {name}"))
+            connection.reject(RequestTimeout(f"no part of the request body arrived within {name}"))
     elif elapsed > limits.header_timeout_ms / 1_000:
         if connection.window_size < elapsed * BODY_RATE_BYTES_PER_SECOND_MIN:
             name = f"BODY_RATE_BYTES_PER_SECOND_MIN ({BODY_RATE_BYTES_PER_SECOND_MIN})"
-            connection.reject(RequestTimeout(f"the request body came slower than {name}"))
+            connection.reject(RequestTimeout(f"the request body arrived more slowly than {name}"))
         connection.window_at = now
         connection.window_size = 0

@@ -49,7 +49,7 @@ from pynori.server.server import Server
 if TYPE_CHECKING:
     from pynori.http.connection.authentication import Door
 
-NOT_TLS = "This server speaks only TLS: begin its address with https, and show a client certificate"
+NOT_TLS = "this server requires TLS. Use an https address and a client certificate."
 OVERLOADED = (
     status_line(503) + b"Retry-After: 1\r\nConnection: close\r\nContent-Length: 0\r\n"
     b"Raven-Server-Version: %b\r\n\r\n" % SERVER_VERSION.encode("ascii")
@@ -188,7 +188,7 @@ class Listener:
 
     def _too_many(self) -> bytes:
         count = self.limits.connections_max
-        return self._last_answer(Overloaded(f"the server has CONNECTIONS_MAX ({count}) open connections"))
+        return self._last_answer(Overloaded(f"the server has reached CONNECTIONS_MAX ({count}) open connections"))
 
     def _last_answer(self, error: PynoriError) -> bytes:
         refusal = error_response(error, "")
@@ -324,7 +324,7 @@ class Listener:
 async def listen(server: Server, address: Address, limits: ListenerLimits | None = None) -> Listener:
     """Serve the API of `server` at an address. Raises: as `sockets.listen`."""
     if server.secured and not address.is_secure:
-        raise ValueError(f"{address} has no TLS, and the server has a certificate")
+        raise ValueError(f"a server with a certificate must listen on https, got {address}")
     limits = limits or ListenerLimits()
     size_bytes = limits.budget_bytes or budget_bytes(server.settings) // BUDGET_PARTS
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))

@@ -19,7 +19,7 @@ DETAILS = ("/health", "/metrics")  # they name databases
 class _ProbeListener(Listener):
     def __init__(self, main: Listener) -> None:
         paths = QUICK + DETAILS if main.server.settings.health_details else QUICK
-        router = Router([route for route in ROUTES if route.path in paths])
+        router = Router([route for route in ROUTES if route.path in paths], is_whole_api=False)
         bounds = ListenerLimits(limits.PROBE_CONNECTIONS_MAX, idle_timeout_ms=limits.HEADER_TIMEOUT_MS)
         super().__init__(main.server, router, bounds)
         self._main = main

@@ -669,7 +669,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         if self.closing:
             return False
         if stream is not None:
-            stream.fail(BodyBroken("the request body ended before its announced end"))
+            stream.fail(BodyBroken("the request body ended before its declared length"))
         self.last_request = True
         if isinstance(self.current, Request) and self.current.route.operation in LONG_READS:
             self.listener.loop.call_later(LEFT_CLIENT_WAIT_MS / 1_000, self.look_for_peer, self.current, True)
@@ -689,7 +689,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         self.closing = True
         self.listener.lost(self)
         if self.request is not None and self.request.stream is not None:
-            self.request.stream.fail(BodyBroken("the connection was lost before the request's end"))
+            self.request.stream.fail(BodyBroken("the connection was lost before the end of the request"))
         if self.drained is not None and not self.drained.done():
             self.drained.set_result(None)
         if self.task is not None:

@@ -25,7 +25,7 @@ QUERY_KEYS = frozenset((
     "node", "nodetag", "tag", "url", "mentor", "watcher", "replicationfactor", "disable", "enabled", "value",
     "dry-run", "duration", "isfullbackup", "overwrite", "replaceimmediately",
 ))  # fmt: skip
-CANCELED = OperationCanceled("somebody has ended the work, or its client has left")
+CANCELED = OperationCanceled("the operation was canceled, or its client disconnected")
 
 
 def address_of(transport: asyncio.BaseTransport) -> str:

@@ -51,7 +51,7 @@ class GzipDecoder:
         except zlib.error as error:
             raise BadRequest(f"the request body is not a gzip stream: {error}") from None
         if self._decoder.unused_data:
-            raise BadRequest("the request body goes on after the end of its gzip stream")
+            raise BadRequest("the request body continues after the end of its gzip stream")
         return made
 
     def check_ended(self) -> None:
@@ -242,4 +242,4 @@ def body_too_large(limit: int) -> PayloadTooLarge:
         return PayloadTooLarge(f"the request body is larger than REQUEST_BODY_SIZE_BYTES_MAX ({limit})")
     if limit == UNREAD_BODY_SIZE_BYTES_MAX:
         return PayloadTooLarge(f"the request body is larger than UNREAD_BODY_SIZE_BYTES_MAX ({limit})")
-    return PayloadTooLarge(f"the request body is larger than this route takes, which is {limit} bytes")
+    return PayloadTooLarge(f"the request body of this route must have at most {limit} bytes")

@@ -22,7 +22,7 @@ def counted(body: bytes, opaque: tuple[bytes, ...] = ()) -> int:
     """The number of its values; that of a property in `opaque` is one. Raises: LimitExceeded."""
     count = count_values(body, opaque)
     if count > BODY_VALUES_MAX:
-        raise LimitExceeded(f"the request body holds {count} values, more than BODY_VALUES_MAX ({BODY_VALUES_MAX})")
+        raise LimitExceeded(f"the request body has {count} values, more than BODY_VALUES_MAX ({BODY_VALUES_MAX})")
     return count
 
 

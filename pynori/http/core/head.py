@@ -24,12 +24,12 @@ def check_head(request: Request, version: str) -> None:
     """Refuse heads that llhttp accepts and this server does not. Raises: BadRequest, Forbidden."""
     fields = request.fields
     if version not in ("1.0", "1.1"):
-        raise BadRequest(f"the server speaks HTTP 1.0 and 1.1, not {version}")
+        raise BadRequest(f"the HTTP version must be 1.0 or 1.1, got {version}")
     if not request.path.startswith("/"):
         raise BadRequest("the request target must be a path that begins with '/'")
     url = request.url
     if "#" in url or not url.isascii():
-        raise BadRequest("the request target holds a character that must be percent-encoded")
+        raise BadRequest("the request target contains a character that must be percent-encoded")
     coding = fields.get(b"transfer-encoding")
     if coding is not None and (coding.lower() != b"chunked" or version == "1.0"):
         raise BadRequest("Transfer-Encoding must be 'chunked', with HTTP/1.1")
@@ -37,9 +37,9 @@ def check_head(request: Request, version: str) -> None:
     if version == "1.1" and not host:
         raise BadRequest("the header field 'Host' is missing")
     if host is not None and not HOST.fullmatch(host):
-        raise BadRequest("the header field 'Host' is not a host name with an optional port")
+        raise BadRequest("the header field 'Host' must be a host name with an optional port")
     if fields.get(b"expect", b"100-continue").lower() != b"100-continue":
-        raise BadRequest("the header field 'Expect' may only be '100-continue'")
+        raise BadRequest("the header field 'Expect' must be '100-continue'")
     origin = fields.get(b"origin")
     reads = request.method in ("GET", "HEAD") and b"upgrade" not in fields
     if origin is not None and not reads and origin.partition(b"://")[2] != host:
@@ -61,7 +61,7 @@ def body_coding(request: Request) -> bytes:
     coding = request.fields.get(b"content-encoding", b"identity").lower()
     if coding not in (b"identity", ZSTD, GZIP):
         name = coding.decode("latin-1")[:40]
-        raise UnsupportedEncoding(f"the server does not know the Content-Encoding '{name}', only zstd and gzip")
+        raise UnsupportedEncoding(f"Content-Encoding must be zstd or gzip, got '{name}'")
     return coding
 
 

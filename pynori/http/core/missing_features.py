@@ -88,4 +88,8 @@ def no_route(method: str, path: str) -> RouteNotFound:
     for count in range(len(segments), 0, -1):
         if feature := _BY_PATH.get("/".join(segments[:count])):
             return RouteNotFound(f"{method} {path}: {not_supported(feature)}")
+    return no_handler(method, path)
+
+
+def no_handler(method: str, path: str) -> RouteNotFound:
     return RouteNotFound(f"There is no handler for path: {method} {path}")

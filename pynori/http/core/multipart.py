@@ -25,7 +25,7 @@ class Parts:
         header["Content-Type"] = content_type.decode("latin-1")
         boundary = header.get_boundary()
         if not boundary:
-            raise BadRequest("the header field 'Content-Type' of a multipart body names no boundary")
+            raise BadRequest("the header field 'Content-Type' of a multipart body must have a boundary")
         self._stream = stream
         self._delimiter = LINE_END + b"--" + boundary.encode("latin-1", "replace")
         self._unread = LINE_END  # the first delimiter may stand at the very beginning
@@ -59,7 +59,9 @@ class Parts:
 
     async def _decoded(self) -> AsyncIterator[bytes]:
         if self._coding not in (GZIP, ZSTD):
-            raise UnsupportedEncoding(f"a part has the unknown coding '{self._coding[:40].decode('latin-1')}'")
+            raise UnsupportedEncoding(
+                f"a part of the body has the unknown encoding '{self._coding[:40].decode('latin-1')}'"
+            )
         decoder = GzipDecoder() if self._coding == GZIP else ZstdDecoder(is_streamed=True)
         async for piece in self._until(self._delimiter):
             for made in decoder.steps(piece):
@@ -73,7 +75,7 @@ class Parts:
             head += piece
             if len(head) > REQUEST_HEAD_SIZE_BYTES_MAX:
                 limit = f"REQUEST_HEAD_SIZE_BYTES_MAX ({REQUEST_HEAD_SIZE_BYTES_MAX})"
-                raise LimitExceeded(f"the head of a part of the body exceeds {limit}")
+                raise LimitExceeded(f"the headers of a part of the body exceed {limit}")
         return head
 
     async def _until(self, end: bytes) -> AsyncIterator[bytes]:

@@ -95,7 +95,7 @@ def decode_percent(text: str) -> str:
     try:
         return unquote_to_bytes(text).decode("utf-8")
     except UnicodeDecodeError:
-        raise InvalidArgument(f"the percent-encoded text '{text}' is not UTF-8") from None
+        raise InvalidArgument(f"a percent-encoded string must be UTF-8, got '{text}'") from None
 
 
 def one_spelling(database_name: str) -> str:
@@ -231,7 +231,7 @@ class Route:
     def admit(self, request: Request) -> None:
         """Raises: Forbidden when the caller lacks the route's permission, or the page of another site asks."""
         if request.caller.thumbprint and is_cross_site(request.fields, self.path):
-            request.refuse("the page of another site has sent this request, as 'Origin' or 'Sec-Fetch-Site' shows")
+            request.refuse("cross-site requests are not allowed, and 'Origin' or 'Sec-Fetch-Site' names another site")
         request.require(self.permission)
 
 
@@ -454,10 +454,10 @@ class Request:
         except ValueError:
             value = None
         if value is None or "_" in text:
-            raise InvalidArgument(f"Query string value '{key}' must be a number, but was '{text[:40]}'.")
+            raise InvalidArgument(f"query string value '{key}' must be a number, got '{text[:40]}'")
         if not minimum <= value <= maximum:
             bounds = f"{minimum} and {maximum}"
-            raise InvalidArgument(f"Query string value '{key}' must be within {bounds}, but was {value}.")
+            raise InvalidArgument(f"query string value '{key}' must be between {bounds}, got {value}")
         return value
 
     def flag(self, key: str, default: bool = False) -> bool:
@@ -470,7 +470,7 @@ class Request:
             return True
         if word in FALSE_WORDS:
             return word == "" and f"{key}=" not in self.query_text.lower()
-        raise InvalidArgument(f"Query string value '{key}' must be true or false, but was '{word[:40]}'.")
+        raise InvalidArgument(f"query string value '{key}' must be true or false, got '{word[:40]}'")
 
     def etag(self, name: bytes) -> str | None:
         """A field that holds an etag, without its quotes; None when it is not there."""
@@ -512,7 +512,7 @@ class Request:
         try:
             return msgspec.json.decode(self.body, type=form)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-            raise InvalidArgument(f"the request body is wrong: {error}") from None
+            raise InvalidArgument(f"the request body is invalid: {error}") from None
 
     def json_object(self) -> dict[str, Any]:
         """The body as a JSON object. Raises InvalidArgument."""

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from pynori.http.core.missing_features import no_route
+from pynori.http.core.missing_features import no_handler, no_route
 from pynori.http.core.request import Route, decode_percent, one_spelling
 from pynori.limits import ROUTER_PATHS_MAX
 
@@ -31,7 +31,9 @@ class Segment:
 class Router:
     """Finds routes. Paths that were found are remembered as they were spelt, up to ROUTER_PATHS_MAX."""
 
-    def __init__(self, routes: Sequence[Route]) -> None:
+    def __init__(self, routes: Sequence[Route], is_whole_api: bool = True) -> None:
+        """is_whole_api: a path without a route may be that of a missing feature."""
+        self._refusal = no_route if is_whole_api else no_handler
         self.routes = tuple(routes)
         self._root = Segment()
         self._found: dict[str, tuple[dict[str, Route], str]] = {}
@@ -62,7 +64,7 @@ class Router:
         routes, database_name = found
         route = routes.get(method) or (routes.get("GET") if method == "HEAD" else None)
         if route is None:
-            raise no_route(method, path)
+            raise self._refusal(method, path)
         return route, database_name
 
     def _walk(self, method: str, path: str) -> tuple[dict[str, Route], str]:
@@ -79,7 +81,7 @@ class Router:
             if here is None:
                 break
         if here is None or not here.routes:
-            raise no_route(method, path)
+            raise self._refusal(method, path)
         return here.routes, database_name
 
 

@@ -118,7 +118,7 @@ async def post(request: Request) -> Answer:
 
 
 async def get_many(request: Request) -> Answer:
-    """Return a JSON object that lists those of the named attachments that exist, and behind it their contents."""
+    """Return a JSON object that lists those of the named attachments that exist, followed by their contents."""
     database = request.open_database().database
     with closing(database.snapshot()) as snapshot:
         found = [
@@ -191,7 +191,7 @@ async def stream(contents: Contents, beginning: bytes, spans: Sequence[Span]) ->
     async def pieces() -> AsyncGenerator[bytes, None]:
         with contents.held(named):
             for lost in await contents.missing(named):
-                raise Corrupt(f"the content with the hash {lost.hash} is missing; store the file again")
+                raise Corrupt(f"the content with the hash {lost.hash} is missing. Store the file again.")
             yield b""
             yield beginning
             for span in spans:

@@ -334,7 +334,7 @@ def all_steps(database: Database, commands: Sequence[AnyCommand]) -> list[list[S
         steps.append(list(steps_of(database, command, islice(commands, place))))
         count += len(steps[-1])
         if count > BATCH_COMMANDS_MAX:
-            raise LimitExceeded(f"the batch holds more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
+            raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
     return steps
 
 
@@ -423,11 +423,11 @@ def parse(body: bytes) -> CommandList:
             check_kinds(decode_names(body).commands)
             raise
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f'the batch is not of the form {{"Commands": [...]}}: {error}') from None
+        raise InvalidArgument(f'the batch must have the form {{"Commands": [...]}}: {error}') from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     if len(batch.commands) > BATCH_COMMANDS_MAX:
-        raise LimitExceeded(f"the batch holds more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
+        raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
     if batch.transaction_mode not in (None, "SingleNode", "ClusterWide"):
-        raise BadRequest(f"the server does not know the transaction mode '{batch.transaction_mode[:40]}'")
+        raise BadRequest(f"'TransactionMode' must be SingleNode or ClusterWide, got '{batch.transaction_mode[:40]}'")
     return batch

@@ -78,12 +78,12 @@ async def post(request: Request) -> Response:
         await insert.run(stream)
         operation.complete(insert.progress(insert.committed))
     except asyncio.CancelledError:
-        operation.fail(BulkInsertAborted("the bulk insert was cut short: the connection was lost"))
+        operation.fail(BulkInsertAborted("the bulk insert was interrupted: the connection was lost"))
         raise
     except Exception as error:
         failure = error
         if isinstance(error, BodyBroken):
-            failure = BulkInsertAborted(f"the bulk insert was cut short: {error}")
+            failure = BulkInsertAborted(f"the bulk insert was interrupted: {error}")
         operation.fail(as_pynori_error(failure, request.url))
         return error_response(failure, request.url, close=True)
     finally:
@@ -93,7 +93,7 @@ async def post(request: Request) -> Response:
 
 async def end_when_killed(operation: Operation, stream: BodyStream) -> None:
     await operation.killed.wait()
-    stream.fail(OperationCanceled(f"Operation {operation.id} was ended on request"))
+    stream.fail(OperationCanceled(f"operation {operation.id} was canceled"))
 
 
 class Insert:
@@ -355,7 +355,7 @@ def read_commands(text: bytes) -> list[BulkCommand]:
                 raise
             return read_commands(strict)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise BulkInsertProtocolViolation(f"the body is not an array of commands: {error}") from None
+        raise BulkInsertProtocolViolation(f"the body must be an array of commands: {error}") from None
 
 
 class Decimal(str):

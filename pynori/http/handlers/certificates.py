@@ -1,9 +1,12 @@
-"""The routes of client certificates. `http/authentication` does the work, and needs the extra `security`."""
+"""The routes of certificates. `http/authentication` does the work, and needs the extra `security`."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import TYPE_CHECKING
 from urllib.parse import quote
+
+import msgspec
 
 from pynori.config.options import thumbprint
 from pynori.errors import BadRequest, InvalidArgument
@@ -16,7 +19,7 @@ if TYPE_CHECKING:
 
 
 async def generate(request: Request) -> Response:
-    """Make and register a client certificate, and return it with its key as a zip archive."""
+    """Create and register a client certificate, and return it with its key as a zip archive."""
     known, definition = registry_of(request), definition_of(request)
     end = given_end(definition, request.server.clock.now())
     stem, archive = await known.generate(given_rights(definition), end, definition.get("Password"))
@@ -28,7 +31,7 @@ async def put(request: Request) -> Response:
     """Register a client certificate. It replaces one with the same key and issuer."""
     known, definition = registry_of(request), definition_of(request)
     if not definition.get("Certificate"):
-        raise InvalidArgument("the body must hold 'Certificate': PEM, or the base64 of a DER, PEM or PFX file")
+        raise InvalidArgument("the body must have 'Certificate': PEM, or the base64 of a DER, PEM or PFX file")
     await known.upload(given_rights(definition), definition["Certificate"], definition.get("Password"))
     return Response(201)
 
@@ -41,13 +44,13 @@ async def edit(request: Request) -> Response:
 
 
 async def delete(request: Request) -> Response:
-    """Remove a certificate and its renewals. All nodes cut its connections."""
+    """Remove a certificate and its renewals. All nodes close its connections."""
     await registry_of(request).delete(checked_thumbprint(request.required("thumbprint")))
     return Response(204)
 
 
 def get(request: Request) -> Response:
-    """Return all certificates, or those that `name` or `thumbprint` names."""
+    """Return all certificates, or those with the given `name` or `thumbprint`."""
     server, name, wanted = request.server, request.text("name").lower(), request.text("thumbprint")
     found = registry_of(request).all() if server.secured else []
     if wanted:
@@ -66,14 +69,14 @@ def get(request: Request) -> Response:
 
 
 def who_am_i(request: Request) -> Response:
-    """Return the caller's certificate with its rights; nothing on a server without TLS."""
+    """Return the caller's certificate with its permissions; nothing on a server without TLS."""
     return json_response(registry_of(request).describe_caller()) if request.caller.certificate else Response(204)
 
 
 def registry_of(request: Request) -> Registry:
     """Raises: BadRequest on a server without TLS."""
     if not request.server.secured:
-        raise BadRequest("this server asks for no certificates; start it with Security.Certificate.Path")
+        raise BadRequest("this server does not use certificates. Start it with Security.Certificate.Path.")
     from pynori.http.authentication.certificate_registry import Registry
 
     return Registry(request)
@@ -84,4 +87,28 @@ def checked_thumbprint(text: str) -> str:
     try:
         return thumbprint(text, sizes=(40,))
     except ValueError:
-        raise InvalidArgument(f"a thumbprint is a SHA-1 hash of 40 hexadecimal digits, not '{text[:100]}'") from None
+        raise InvalidArgument(
+            f"a thumbprint must be a SHA-1 hash of 40 hexadecimal digits, got '{text[:100]}'"
+        ) from None
+
+
+class _Replacement(msgspec.Struct, rename="pascal"):
+    certificate: str  # base64 of a PFX or PEM file
+    password: str | None = None
+
+
+async def replace_server_certificate(request: Request) -> Response:
+    """Replace the certificate of all nodes while they run."""
+    renewal = request.server.renewal
+    if renewal is None:
+        raise BadRequest("this server has no certificate to replace: it runs without Security.Certificate.Path")
+    from pynori.security.credentials import read_credential
+
+    given, at_once = request.decoded(_Replacement), request.flag("replaceimmediately")
+    try:
+        credential = await asyncio.to_thread(read_credential, given.certificate.encode(), given.password)
+    except InvalidArgument as error:
+        raise InvalidArgument(f"Unable to load the provided certificate: {error}") from None
+    request.note(thumbprint=credential.certificate.thumbprint)
+    await asyncio.shield(renewal.replace_everywhere(credential, at_once))  # a client that leaves does not stop it
+    return Response(201)

@@ -24,7 +24,7 @@ def open_channel(request: Request) -> Upgrade | Response:
     try:
         hello = msgspec.json.decode(request.fields.get(b"pynori-hello", b"{}"), type=dict)
     except (msgspec.DecodeError, msgspec.ValidationError) as error:
-        raise InvalidArgument(f"the field 'Pynori-Hello' is no JSON object: {error}") from None
+        raise InvalidArgument(f"the field 'Pynori-Hello' must be a JSON object: {error}") from None
     database_name = hello.get("database")
     if name == OPERATION and hello.get("kind") == EXTERNAL and isinstance(database_name, str):
         request.database_name = database_name  # the channel ends when the caller loses this database

@@ -64,7 +64,7 @@ def listed(request: Request, kind: str) -> Response:
 async def put(request: Request, kind: str, check: Callable[[Request, Definition], None]) -> Response:
     given = request.json_object().get(kind)
     if not isinstance(given, list) or not given:
-        raise InvalidArgument(f"the body must hold '{kind}', a list of definitions")
+        raise InvalidArgument(f"the body must have '{kind}', a list of definitions")
     definitions = [definition_of(each) for each in given]
     request.note(names=[each["Name"] for each in definitions])
     for each in definitions:

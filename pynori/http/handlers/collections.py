@@ -21,7 +21,7 @@ def statistics(request: Request) -> Response:
 
 
 def statistics_detailed(request: Request) -> Response:
-    """Return the number of documents in each collection. The sizes are zero: the server does not keep them."""
+    """Return the number of documents in each collection. The sizes are reported as zero."""
     database = request.open_database().database
     sizes = {name: size_shape(0) for name in ("Size", "DocumentsSize", "TombstonesSize", "RevisionsSize")}
     return json_response(

@@ -27,18 +27,18 @@ async def post(request: Request) -> Response:
     host = Address.parse(settings.server_url).host
     if settings.features_availability != "Experimental" or not is_loopback(host):
         raise Forbidden(
-            "The console is closed. It opens for test drivers when Features.Availability is Experimental and "
-            "the server listens on a loopback address"
+            "the console is disabled. It is available to test drivers when Features.Availability is Experimental and "
+            "the server listens on a loopback address."
         )
     script = request.json_object().get("Script")
     if not request.flag("serverscript") or not isinstance(script, str):
-        raise InvalidArgument("the body must hold 'Script', a string, and the URL 'serverScript=true'")
+        raise InvalidArgument("the body must have 'Script', a string, and the URL 'serverScript=true'")
     text = " ".join(script.split())
     for pattern, run in SCRIPTS:
         match = pattern.fullmatch(text)
         if match is not None:
             return json_response({"Result": await run(request, match)})
-    raise InvalidArgument(f"The console does not know the script '{text[:200]}'")
+    raise InvalidArgument(f"the console does not support the script '{text[:200]}'")
 
 
 async def ensure_not_passive(request: Request, match: re.Match[str]) -> None:

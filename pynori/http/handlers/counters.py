@@ -57,7 +57,7 @@ def planned(request: Request, database: Database) -> tuple[Batch, Callable[[Sequ
     """The batch of a POST, and what makes the answer of its results. Any thread may call both."""
     sent = request.decoded(CounterBatch)
     if sum(len(each.operations) for each in sent.documents) > BATCH_COMMANDS_MAX:
-        raise LimitExceeded(f"the request holds more operations than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
+        raise LimitExceeded(f"the request has more operations than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
     if any(each.listing_count() for each in sent.documents):
         check_listings(database, sent.documents)
 

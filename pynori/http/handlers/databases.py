@@ -39,7 +39,7 @@ def update_record(stored: Record, given: Record, etag: int) -> None:
     etag: of the record that was read. Raises: ConcurrencyError, InvalidArgument.
     """
     if stored["Etag"] != etag:
-        raise ConcurrencyError(f"The record of '{stored['DatabaseName']}' has the etag {stored['Etag']}, not {etag}")
+        raise ConcurrencyError(f"the record of '{stored['DatabaseName']}' has the etag {stored['Etag']}, not {etag}")
     for name in FIXED:
         old, new = stored[name], given.get(name)
         is_table = DEFAULTS.get(name) == {} and isinstance(new, dict)
@@ -72,7 +72,7 @@ async def create(request: Request) -> Response:
     record = request.json_object()
     name = request.text("name") or record.get("DatabaseName")
     if not isinstance(name, str) or not name:
-        raise InvalidArgument("the request names no database by 'name' or 'DatabaseName'")
+        raise InvalidArgument("the request must name a database in 'name' or 'DatabaseName'")
     record["DatabaseName"] = name = one_spelling(name)
     request.note(database=name)
     records, etag = request.server.state.records, (request.etag(b"etag") or "")[:20]
@@ -134,7 +134,7 @@ def seconds(span: object, default: float) -> float:
 def name_list(body: dict[str, Any]) -> list[str]:
     names = body.get("DatabaseNames")
     if not isinstance(names, list) or not all(isinstance(name, str) for name in names):
-        raise InvalidArgument("the body must hold 'DatabaseNames', a list of strings")
+        raise InvalidArgument("the body must have 'DatabaseNames', a list of strings")
     return [one_spelling(name) for name in names]
 
 
@@ -169,7 +169,7 @@ def record_of(request: Request) -> dict[str, Any]:
 
 
 def list_all(request: Request) -> Response:
-    """Return the databases that the caller may read, or the one that `name` names."""
+    """Return the databases that the caller may read, or the one with the given `name`."""
     name = one_spelling(request.text("name"))
     state = request.server.state
     if name:
@@ -275,7 +275,7 @@ def compact(request: Request) -> Response:
     body = request.json_object()
     name = body.get("DatabaseName")
     if not isinstance(name, str) or not name:
-        raise InvalidArgument("the body must hold 'DatabaseName', a string")
+        raise InvalidArgument("the body must have 'DatabaseName', a string")
     request.note(database=name)
     server = request.server
     operation = request.start_operation(server.operations, "DatabaseCompact", f"Compacting database: {name}")
@@ -291,7 +291,7 @@ async def set_lock(request: Request) -> Response:
     body = request.json_object()
     mode = body.get("Mode")
     if mode not in LOCK_MODES:
-        raise InvalidArgument(f"'Mode' must be one of {', '.join(LOCK_MODES)}")
+        raise InvalidArgument(f"'Mode' must be one of {', '.join(LOCK_MODES)}, got '{str(mode)[:40]}'")
     names = name_list(body)
     request.note(databases=names, mode=mode)
     for name in names:
@@ -310,13 +310,13 @@ def named_record(request: Request, name: str) -> dict[str, Any]:
 
 
 async def reorder(request: Request) -> Response:
-    """Set the order of a database's members. Clients ask the first one first."""
+    """Set the order of a database's members. Clients prefer the first one."""
     name = request.named_database()
     body = typed(request.json_object(), MembersOrder=TEXTS, Fixed=SWITCH)
     order = body.get("MembersOrder")
     named_record(request, name)
     if order is None:
-        raise InvalidArgument("the body must hold 'MembersOrder', a list of node tags")
+        raise InvalidArgument("the body must have 'MembersOrder', a list of node tags")
     is_fixed = bool(body.get("Fixed"))
     await request.server.state.records.change_topology(
         name, lambda known: database_topology.reorder(known, order, is_fixed)
@@ -358,7 +358,7 @@ async def modify_topology(request: Request) -> Response:
 
 
 async def set_dynamic_distribution(request: Request) -> Response:
-    """Set whether the cluster replaces an instance of the database whose node stays away."""
+    """Set whether the cluster replaces an instance of the database whose node stays unreachable."""
     name, enabled = request.named_database(), request.flag("enabled")
     named_record(request, name)
     raft_index = await request.server.state.records.change_topology(

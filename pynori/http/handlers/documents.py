@@ -39,10 +39,10 @@ from pynori.http.core.response import (
 )
 from pynori.http.core.shapes import humane_size
 from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
-from pynori.http.handlers import compare_exchange
+from pynori.http.handlers import compare_exchange, counters, revisions
 from pynori.http.handlers.identities import write_identified
 from pynori.http.handlers.large_responses import document_pieces, listing, with_commas
-from pynori.http.handlers.load_includes import extension_members, includes_extensions
+from pynori.http.handlers.series_ranges import series_includes
 from pynori.limits import (
     DOCUMENTS_PER_REQUEST_MAX,
     INCLUDES_MAX,
@@ -53,10 +53,19 @@ from pynori.limits import (
 
 NOT_FOUND_ETAG = "404 Response"  # what clients remember as the etag of a document that was not there
 FindValue = Callable[[str], dict[str, Any] | None]
+# Gives members of the answer for the ids of the documents that were found. It runs once, however many keys lead to it.
+LoadInclude = Callable[[Request, DocumentSnapshot, Sequence[str]], dict[str, Any]]
+
+LOAD_INCLUDES: dict[str, LoadInclude] = {
+    "revisions": revisions.load_includes,
+    "revisionsbefore": revisions.load_includes,
+    "counter": counters.included,
+    **dict.fromkeys(("timeseries", "timeseriestime", "timeseriescount"), series_includes),
+}
 
 
 def get(request: Request) -> Reply:
-    """Return documents by id with what they include, by prefix, or the newest."""
+    """Return documents by id with their includes, by prefix, or the newest ones."""
     database = request.open_database().database
     ids = request.query.get("id")
     if ids is None:
@@ -68,7 +77,7 @@ def post(request: Request) -> Reply:
     """Return documents by id, for more ids than a URL can hold."""
     ids = request.json_object().get("Ids")
     if not isinstance(ids, list) or not all(id is None or isinstance(id, str) for id in ids):
-        raise InvalidArgument("the body must hold 'Ids', a list of strings")
+        raise InvalidArgument("the body must have 'Ids', a list of strings")
     return load(request, request.open_database().database, [id or "" for id in ids])  # no document has the id ""
 
 
@@ -127,6 +136,20 @@ def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tup
         return etag, included, b""
     members = extension_members(request, snapshot, ids)
     return f"{etag}-{xxh3_64_of(members):x}", included, members
+
+
+def includes_extensions(request: Request) -> bool:
+    return not LOAD_INCLUDES.keys().isdisjoint(request.query)
+
+
+@with_our_errors
+def extension_members(request: Request, snapshot: DocumentSnapshot, ids: Sequence[str]) -> bytes:
+    """The members that the request asks for, each behind a comma."""
+    found = list(dict.fromkeys(head.id for head in map(snapshot.head, ids) if head is not None))
+    members: dict[str, Any] = {}
+    for include in dict.fromkeys(each for key, each in LOAD_INCLUDES.items() if key in request.query):
+        members |= include(request, snapshot, found)
+    return b"," + encode_json(members)[1:-1] if members else b""
 
 
 async def load_pieces(

@@ -20,10 +20,10 @@ from pynori.text.filters import lower
 
 
 def get(request: Request) -> StreamResponse:
-    """Return the documents of one moment as JSON lines, then what they carry."""
+    """Return a snapshot of the documents as JSON lines, then their attachments, counters, time series and revisions."""
     opened, collection = request.open_database(), lower(request.text("collection"))
     if len(collection.encode()) > ID_SIZE_BYTES_MAX:
-        raise InvalidArgument(f"the name of a collection has at most {ID_SIZE_BYTES_MAX} bytes")
+        raise InvalidArgument(f"a collection name must have at most {ID_SIZE_BYTES_MAX} bytes")
     is_configured = any(map(opened.record.get, ("Revisions", "RevisionsForConflicts")))
 
     def lines(snapshot: DocumentSnapshot) -> Iterator[bytes]:
@@ -42,7 +42,7 @@ def get(request: Request) -> StreamResponse:
 
 
 async def post_extensions(request: Request) -> Response:
-    """Store the lines of an export that hold attachments, counters, time series and revisions."""
+    """Store the lines of an export that contain attachments, counters, time series and revisions."""
 
     async def pieces() -> AsyncIterator[bytes]:
         assert request.stream is not None
@@ -56,7 +56,7 @@ def documents(request: Request) -> StreamResponse:
     """Return documents as a stream, in the order of their ids."""
     form = request.text("format", "json").lower()
     if form not in ("json", "jsonl"):
-        raise InvalidArgument(f"Query string value 'format' must be json or jsonl, but was '{form[:40]}'.")
+        raise InvalidArgument(f"query string value 'format' must be json or jsonl, got '{form[:40]}'")
     chunks = prefix_stream(request, request.open_database().database, b"\n" if form == "jsonl" else b",")
     if form == "jsonl":
         return StreamResponse(made_in_thread(as_lines(chunks)), JSON_LINES)

@@ -29,7 +29,7 @@ Result = TypeVar("Result")
 
 
 async def take_next(request: Request) -> Response:
-    """Take the next number of an identity."""
+    """Reserve the next number of an identity."""
     database = request.open_database().database
     value = await take_free(request, database, request.required("name"), request.raft_request_id())
     return json_response({"NewIdentityValue": value})
@@ -201,7 +201,9 @@ async def write_identified(
 
 
 def too_fast(name: str) -> ConcurrencyError:
-    return ConcurrencyError(f"others store documents under the next numbers of {name} too fast (IDENTITY_TRIES_MAX)")
+    return ConcurrencyError(
+        f"other clients keep storing documents under the next numbers of {name} (IDENTITY_TRIES_MAX). Try again."
+    )
 
 
 async def seed(request: Request) -> Response:
@@ -224,7 +226,7 @@ def list_all(request: Request) -> Response:
 
 
 async def next_range(request: Request) -> Response:
-    """Take a range of numbers for new ids."""
+    """Reserve a range of numbers for new ids (HiLo)."""
     database = request.open_database().database
     granted = await database.next_hilo(
         request.required("tag"),
@@ -246,7 +248,7 @@ async def next_range(request: Request) -> Response:
 
 
 async def return_range(request: Request) -> Response:
-    """Give back the unused end of a range."""
+    """Return the unused end of a HiLo range."""
     database = request.open_database().database
     await database.return_hilo(request.required("tag"), request.number("end", 0), request.number("last", 0))
     return Response(204)

@@ -16,7 +16,7 @@ MESSAGE_PACK = b"application/msgpack"
 
 
 async def changes(request: Request) -> Response:
-    """Return the changes behind a position, or wait a moment for one."""
+    """Return the changes after a position, or wait briefly for one (change feed)."""
     database = request.open_database().database
     position = None if request.flag("now") else request.text("position")
     collection = request.text("collection") or None
@@ -51,7 +51,7 @@ async def versions(request: Request) -> Response:
     def read() -> Response:
         ids = request.decoded(list[str])
         if len(ids) > limits.BATCH_COMMANDS_MAX:
-            raise LimitExceeded(f"the body holds more ids than BATCH_COMMANDS_MAX ({limits.BATCH_COMMANDS_MAX})")
+            raise LimitExceeded(f"the body has more ids than BATCH_COMMANDS_MAX ({limits.BATCH_COMMANDS_MAX})")
         with contextlib.closing(database.snapshot()) as snapshot:
             try:
                 return json_response([each and (each.kind, each.change_vector) for each in map(snapshot.newest, ids)])
@@ -62,7 +62,7 @@ async def versions(request: Request) -> Response:
 
 
 async def get_parcel(request: Request) -> Response:
-    """Return the items behind an etag, for a copy of the database."""
+    """Return the items after an etag, for a copy of the database."""
     database, etag = request.open_database().database, request.number("after", 0)
     database.tombstones.hold_a_while(etag)
     return Response(200, await asyncio.to_thread(parcel_after, database.store, etag), b"", MESSAGE_PACK)

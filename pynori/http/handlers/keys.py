@@ -25,7 +25,7 @@ async def put(request: Request) -> Response:
 
 
 async def distribute(request: Request) -> Response:
-    """Give the key of a database to each node that a `node` names."""
+    """Give the key of a database to each node that is given in `node`."""
     request.required("node")
     await request.server.databases.keys.distribute(
         request.named_database(), _key(request), request.texts("node"), request.flag("overwrite")

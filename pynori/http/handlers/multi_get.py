@@ -25,9 +25,9 @@ async def post(request: Request) -> Response | StreamResponse:
     """Run several requests to the database in one."""
     inner = request.json_object().get("Requests")
     if not isinstance(inner, list) or not all(isinstance(entry, dict) for entry in inner):
-        raise InvalidArgument("the body must hold 'Requests', a list of objects")
+        raise InvalidArgument("the body must have 'Requests', a list of objects")
     if len(inner) > MULTI_GET_REQUESTS_MAX:
-        raise LimitExceeded(f"the multi-get holds more requests than MULTI_GET_REQUESTS_MAX ({MULTI_GET_REQUESTS_MAX})")
+        raise LimitExceeded(f"the multi-get has more requests than MULTI_GET_REQUESTS_MAX ({MULTI_GET_REQUESTS_MAX})")
     return await read_ahead(StreamResponse(pieces(request, inner)), WHOLE_ANSWER_SIZE_BYTES_MAX)
 
 
@@ -71,7 +71,7 @@ async def run(outer: Request, entry: dict[str, Any]) -> Response | StreamRespons
         if isinstance(answer, StreamResponse):
             return await collect(answer)
         if isinstance(answer, Upgrade):
-            raise InvalidArgument(f"a multi-get cannot hold {url}")
+            raise InvalidArgument(f"a multi-get cannot contain {url}")
     except IndexDoesNotExist:
         raise  # clients expect it of the whole
     except Exception as error:
@@ -94,9 +94,9 @@ def inner_request(outer: Request, entry: dict[str, Any]) -> Request:
         raise InvalidArgument("a request in a multi-get must have a 'Url', and may have a 'Method' and 'Headers'")
     route, database_name = outer.listener.find(method.upper(), path)
     if route.handler is post or route.body is Body.STREAM or route.operation == "attachment":
-        raise InvalidArgument(f"a multi-get cannot hold {method} {path}")
+        raise InvalidArgument(f"a multi-get cannot contain {method} {path}")
     if database_name.lower() != outer.database_name.lower():
-        raise InvalidArgument("a multi-get asks only the database of its own URL")
+        raise InvalidArgument("all requests of a multi-get must be for the database of its URL")
     content = entry.get("Content")
     body = content.encode("utf-8") if isinstance(content, str) else b"" if content is None else encode_json(content)
     query = str(entry.get("Query") or "").removeprefix("?")

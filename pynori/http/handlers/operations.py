@@ -54,7 +54,7 @@ def own_id(request: Request, operations: Operations) -> int:
     id = operation_id(request)
     owner = operations.owner(id)
     if owner is not None and not request.caller.may_follow(request.database_name, owner):
-        request.refuse(f"operation {id} was not begun with this certificate")
+        request.refuse(f"operation {id} was not started with this certificate")
     return id
 
 

@@ -40,12 +40,12 @@ decode_patch = msgspec.json.Decoder(PatchBody).decode
 
 
 def patch(request: Request) -> Reply:
-    """Patch a document by a script. `test` writes nothing, `debug` returns what the script did."""
+    """Patch a document with a script. `test` writes nothing, `debug` returns what the script did."""
     return run_patch(request, script_command, request.flag("test") or request.flag("debug"))
 
 
 def json_patch(request: Request) -> Reply:
-    """Patch a document by the operations of a JSON Patch."""
+    """Patch a document with the operations of a JSON Patch."""
     return run_patch(request, json_command, False)
 
 
@@ -53,7 +53,7 @@ def script_command(request: Request) -> PatchCommand:
     try:
         body = decode_patch(request.body)
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f'the patch is not of the form {{"Patch": {{"Script": ...}}}}: {error}') from None
+        raise InvalidArgument(f'the patch must have the form {{"Patch": {{"Script": ...}}}}: {error}') from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     return PatchCommand(

@@ -71,7 +71,7 @@ async def delete(request: Request) -> Response:
 
 async def revert_documents(request: Request) -> Response:
     """Give documents the content of one of their revisions, in one transaction."""
-    given = typed(request.json_object(), IdToChangeVector=FieldType(dict[str, str], "an object of texts"))
+    given = typed(request.json_object(), IdToChangeVector=FieldType(dict[str, str], "an object of strings"))
     if not given.get("IdToChangeVector"):
         raise InvalidArgument("'IdToChangeVector' must name a revision for at least one id")
     await revision_upkeep.revert_documents(request.open_database().database, given["IdToChangeVector"])
@@ -79,7 +79,7 @@ async def revert_documents(request: Request) -> Response:
 
 
 def revert(request: Request) -> Response:
-    """Start an operation that makes the documents what they were at a moment."""
+    """Start an operation that reverts documents to a point in time."""
     given, opened, tally = options_of(request), request.open_database(), Tally()
     moment = moment_ticks(given.get("Time") or "", "'Time'")
     collections = given.get("Collections") or ()

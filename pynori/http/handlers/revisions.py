@@ -36,7 +36,7 @@ Finder = Callable[[DocumentSnapshot], tuple[Iterable[StreamItem | None], int | N
 
 
 async def get(request: Request) -> Answer:
-    """Return the revisions of a document, newest first; or the one of a moment; or some by their change vectors."""
+    """Return the revisions of a document, newest first, or the one at a point in time, or some by change vector."""
     if vectors := request.texts("changevector"):
         with closing(request.open_database().database.snapshot()) as snapshot:
             if len(vectors) == 1 and with_our_errors(snapshot.revision)(vectors[0], True) is None:
@@ -64,12 +64,12 @@ def count(request: Request) -> Response:
 
 
 async def deleted(request: Request) -> Answer:
-    """Return the bin: the last revision of each deleted document, newest first."""
+    """Return the revisions bin: the last revision of each deleted document, newest first."""
     return await flagged(request, Flag.DELETE_REVISION, is_in_bin)
 
 
 async def resolved(request: Request) -> Answer:
-    """Return the revisions that resolutions of conflicts have made, newest first."""
+    """Return the revisions that conflict resolution has created, newest first."""
     since = moment_ticks(request.text("since"), "'since'") if request.text("since") else 0
     return await flagged(request, Flag.RESOLVED, lambda _, head: ticks_of(head) >= since)
 

@@ -46,7 +46,7 @@ async def put_policy(request: Request) -> Response:
     """Add or replace a policy of a collection's time series."""
     given = request.json_object()
     if not given.get("Name"):
-        raise InvalidArgument(f"the policy has no 'Name'; that for raw entries is '{RAW_POLICY}'")
+        raise InvalidArgument(f"the policy must have a 'Name'. The policy for raw entries is named '{RAW_POLICY}'.")
     policy = converted(given, Policy)
     return await replace_policy(request, policy.name, policy)
 
@@ -68,7 +68,7 @@ async def post_names(request: Request) -> Response:
         if not given.update and by_series.get(name, given.value_names) != given.value_names:
             raise InvalidArgument(
                 f"Failed to update the names for time-series '{name}' in collection '{given.collection}': "
-                "it has other ones, and 'Update' is false"
+                "it has other names, and 'Update' is false"
             )
         by_series[name] = given.value_names
 

@@ -15,7 +15,7 @@ from pynori.indexes import statistics as index_statistics
 
 
 def healthcheck(request: Request) -> Response:
-    """Check that the database answers."""
+    """Check that the database responds."""
     request.open_database()
     return Response(204)
 
@@ -36,7 +36,7 @@ def detailed(request: Request) -> Response:
 
 
 def essential(request: Request) -> Response:
-    """Return the counts of the statistics alone."""
+    """Return only the counts of the statistics."""
     shape = summary_shape(request)
     kept = [name for name in shape if name.startswith("CountOf")]
     return json_response({**{name: shape[name] for name in kept}, "Indexes": shape["Indexes"]})

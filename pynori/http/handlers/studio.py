@@ -10,12 +10,12 @@ RULES = b"".join(field(name, value) for name, value in PAGE_FIELDS.items())
 
 
 def start(request: Request) -> Response:
-    """Redirect a browser to the start page."""
+    """Redirect a browser to the Studio."""
     return Response(302, fields=field("Location", START))
 
 
 def get(request: Request) -> Response:
-    """Return a file of the start page."""
+    """Return a file of the Studio."""
     found = page_files().get(request.path.rpartition("/")[2])
     if found is None:
         return Response(404)

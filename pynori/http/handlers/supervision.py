@@ -37,5 +37,5 @@ async def suspend(request: Request) -> Response:
 
 
 def maintenance(request: Request) -> Response:
-    """Return what the leader knows of the nodes and their databases. Only the leader answers."""
+    """Return what the leader knows of the nodes and their databases. Only the leader responds."""
     return json_response(request.server.supervision.health())

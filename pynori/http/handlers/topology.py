@@ -91,18 +91,18 @@ async def demote_node(request: Request) -> Response:
 
 
 def reelect(request: Request) -> Response:
-    """Ask the leader to hand the lead to the member that is behind the least. Send it to the leader."""
+    """Ask the leader to transfer leadership to the most up-to-date member. Send it to the leader."""
     state = request.server.state
     if not state.driver.is_leader:
         leader = state.node_urls("").get(state.leader_tag, "not elected yet")
         raise BadRequest(f"only the leader can step down, and the leader is {leader}")
     if not state.driver.step_down():
-        raise BadRequest("no other member is within reach to take the lead")
+        raise BadRequest("no other member is reachable to become the leader")
     return Response(204)
 
 
 def node_info(request: Request) -> Response:
-    """Return what this node is and what it runs on."""
+    """Return the identity of this node and its platform."""
     return json_response({**request.server.state.shapes.node_info(), "Certificate": _certificate(request)})
 
 
