@@ -571,15 +571,20 @@ function prepared(input) {
 
 // A script reads the fields that an index stores in the place of the document's own. The document is written without them.
 function overlay(document, kept) {
-  const saved = [];
-  for (const [name, value] of Object.entries(kept)) {
+  const saved = new Map();   // the document's own values, until the script sets others
+  for (const [name, stored] of Object.entries(kept)) {
     const enumerable = hasOwn(document, name);
-    if (enumerable && document[name] !== value) saved.push([name, document[name], value]);
-    defineProperty(document, name, { value, enumerable, writable: true, configurable: true });
+    if (enumerable && stringify(document[name]) === stringify(stored)) continue;
+    if (enumerable) saved.set(name, document[name]);
+    const set = value => {
+      saved.delete(name);
+      defineProperty(document, name, { value, enumerable: true, writable: true });
+    };
+    defineProperty(document, name, { get: () => stored, set, enumerable, configurable: true });
   }
-  if (saved.length === 0 || 'toJSON' in document) return;
-  const own = () => Object.fromEntries(saved.filter(([name, , value]) => document[name] === value));
-  defineProperty(document, 'toJSON', { value: () => ({ ...document, ...own() }) });
+  const own = () => Object.fromEntries([...saved].filter(([name]) => hasOwn(document, name)));
+  if (saved.size > 0 && !('toJSON' in document))
+    defineProperty(document, 'toJSON', { value: () => ({ ...document, ...own() }) });
 }
 
 // The documents beside the first: they came with the call, or paths within the first one lead to them.

@@ -42,6 +42,8 @@ def test_a_script_reads_stored_fields_and_gives_the_document_as_saved(desk: Run)
         (result,) = await repeated(desk, select + "{ U: u, L: u.Len, N: u.Name, K: Object.keys(u) }")
         assert result["U"].pop("@metadata")["@id"] == "a"
         assert result == {"U": {"Name": "ada", "C": 250}, "L": 3, "N": "ADA", "K": ["Name", "C", "@metadata"]}
+        changing = "declare function f(u) { u.Len += 1; u.Name = u.Name; return u } " + select + "f(u)"
+        assert await repeated(desk, changing) == [{"Name": "ADA", "C": 250, "Len": 4}]
 
     desk(body)
 

@@ -123,7 +123,7 @@ class Places:
         return options.point(latitude, longitude)
 
     def _wkt(self, call: Call, options: SpatialOptions) -> Shape:
-        text = self._values.text(call.arguments[0], "the text of spatial.wkt()")
+        text = self._values.text(call.arguments[0], "the string of spatial.wkt()")
         return options.shape(text, self._units(call.arguments[1:], options))
 
     def _circle(self, call: Call, options: SpatialOptions) -> Shape:
