@@ -60,6 +60,7 @@ CONFLICT_REVISIONS_KEPT: Final = 1_024  # of one document, unless configured; th
 REVISIONS_STEP: Final = 256  # revisions that one read or one command takes; documents of one step of an operation
 REVERT_STEP_SIZE_BYTES: Final = 8 * MIB  # of reverted documents that are in memory together
 REVERT_WARNINGS_MAX: Final = 1_000  # documents that the result of a revert names as left alone
+REVISION_AGE_STEP_MS: Final = 5_000  # a clock that jumps removes revisions at most twice so much too early
 REVISION_RULES_RETRY_MS: Final = 200  # after the writer has refused a new configuration
 INCLUDED_REVISIONS_SIZE_BYTES_MAX: Final = 128 * MIB  # of one answer: they are in memory at once
 

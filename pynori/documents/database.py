@@ -476,6 +476,11 @@ class Database:
         self._size_refused = reason
         self._tell_refusal()
 
+    @with_our_errors
+    def limit_ages(self, ticks: int) -> None:
+        """Revisions do not age beyond this time. 0: no limit."""
+        self._writer.limit_ages(ticks)
+
     def check_size(self) -> None:
         """Raises: DiskFull at the database's own limit."""
         if self._size_refused is not None:

@@ -32,6 +32,7 @@ class Flag(IntFlag):
     HAS_COUNTERS = 32
     HAS_SERIES = 64
     ARCHIVED = 128
+    EXPIRED = 128  # the same bit of a deletion
     REVERTED = 256
     REVISION = 512
     DELETE_REVISION = 1024

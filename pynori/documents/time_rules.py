@@ -2,7 +2,8 @@
 
 The writer knows nothing of them. A sweep reads the documents that are new since the last one, and notes their moments
 in the order of time. Then it takes the notes that are due. A note is only a hint: the document decides, and the write
-states the change vector that was read. So a document that was given more time stays.
+states the change vector that was read. So a document that was given more time stays. If another instance
+has given it, the deletion is marked as an expiry, and loses against that write wherever the two meet.
 """
 
 from __future__ import annotations
@@ -147,6 +148,7 @@ class Sweeper:
         stored = snapshot.head(id) if self._rule is EXPIRATION else snapshot.get(id)
         assert stored is not None
         if self._rule is EXPIRATION:
+            batch.flags = Flag.EXPIRED
             batch.delete(stored.id, stored.change_vector)
             return stored
         properties = _properties_of(stored.json)

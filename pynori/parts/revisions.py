@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import hashlib
 from collections.abc import Mapping
 from typing import Any
@@ -13,7 +14,7 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.revision_upkeep import empty_bin
 from pynori.documents.revisions import NO_LIMIT, RevisionRule, RevisionRules
-from pynori.errors import InvalidArgument, PynoriError
+from pynori.errors import DatabaseClosed, InvalidArgument, PynoriError
 from pynori.parts.fields import NAMED_OBJECTS, NUMBER, OBJECT, SWITCH, TEXT, typed
 from pynori.parts.part import Part, Record
 from pynori.parts.runner import Task, TaskRunner
@@ -120,7 +121,10 @@ class DatabaseRevisions(Part):
             self.rules = revision_rules(record)
             self._hand_over()
         cleaner = checked_bin(record.get("RevisionsBin") or {"Disabled": True})
-        tasks = [] if cleaner["Disabled"] else [EmptyBin(self._database, cleaner, self._runner.host.clock)]
+        clock, rules = self._runner.host.clock, self.rules
+        tasks: list[Task] = [] if cleaner["Disabled"] else [EmptyBin(self._database, cleaner, clock)]
+        if any(rule and rule.keep_ticks for rule in (rules.default, rules.conflicts, *rules.collections.values())):
+            tasks.append(Ageing(self._database, clock))
         self._runner.assign(self, tasks)
 
     def problems(self) -> list[Problem]:
@@ -154,6 +158,27 @@ class DatabaseRevisions(Part):
             self._handed = None
             await asyncio.sleep(limits.REVISION_RULES_RETRY_MS / 1_000)
             self._hand_over()
+
+
+class Ageing(Task):
+    """The writer removes old revisions by its own clock. This lets it count only as far as the time is trusted."""
+
+    key = "revisions/age"
+    title = "removing revisions by age"
+    interval_ms = limits.REVISION_AGE_STEP_MS
+    is_local = needs_clock = True
+
+    def __init__(self, database: Database, clock: Clock) -> None:
+        self._database = database
+        self._clock = clock
+
+    def pause(self, reason: str) -> None:
+        until = wire_ticks(self._clock.now()) + 2 * limits.REVISION_AGE_STEP_MS * TICKS_PER_MS
+        with contextlib.suppress(DatabaseClosed):
+            self._database.limit_ages(1 if reason else until)
+
+    async def run(self) -> None:
+        self.pause("")
 
 
 class EmptyBin(Task):

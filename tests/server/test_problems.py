@@ -11,9 +11,11 @@ from typing import Any
 
 import pytest
 from pynori_core.base import DiskFull
+from pynori_core.documents import hold_clock
 
 from pynori import limits
 from pynori.cluster.consensus.store import Store
+from pynori.documents.kinds import Kind
 from pynori.errors import Corrupt, PynoriError
 from pynori.runtime.clock import SystemClock, wire_ticks
 from pynori.server import health
@@ -76,6 +78,24 @@ def test_a_clock_that_is_ahead_deletes_nothing(tmp_path: Path, count: int) -> No
         assert all(database(node).get("later") for node in nodes)
 
     run(tmp_path, steps, **QUICK)
+
+
+def test_a_clock_that_jumps_removes_no_revisions(with_server: Any) -> None:
+    """Not even with a write in the same instant. Those that are really too old go."""
+
+    async def steps(server: Server) -> None:
+        rule = {"MinimumRevisionAgeToKeep": "1.00:00:00"}
+        await server.databases.create({"DatabaseName": "db", "Revisions": {"Default": rule}}, 1)
+        written = server.databases.find("db").database
+        try:
+            for days in (-3, 0, 0, 365):
+                hold_clock(wire_ticks(datetime.now(UTC) + timedelta(days=days)))
+                await written.put("d", b'{"n":%d}' % written.last_etag)
+        finally:
+            hold_clock(0)
+        assert written.extension_count(Kind.REVISION) == 3
+
+    with_server(steps, True)
 
 
 def test_a_member_without_a_majority_expires_nothing(tmp_path: Path) -> None:

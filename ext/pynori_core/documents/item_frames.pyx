@@ -106,6 +106,8 @@ cdef int send_version(Sender* sender, Item item, uint32_t flags, const VectorEnt
     cdef Builder* builder = NULL
     cdef int code = OK
     flags |= item.header.flags & (ITEM_FLAGS_VERSION if sender.plain else ITEM_FLAGS_VERSION | ITEM_HAS_REVISIONS)
+    if sender.plain and item.body_size == 0:
+        flags &= ~<uint32_t>ITEM_ARCHIVED  # of a deletion: that it is an expiry. A plain receiver would refuse it
     if sender.version_max < FRAME_VERSION_CONTENT:
         item.name_size = 0
     if item.header.flags & ITEM_FLAGS_LISTS and item.body_size:

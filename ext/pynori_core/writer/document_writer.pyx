@@ -2,7 +2,7 @@
 
 cimport cython
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.string cimport memset
 
@@ -11,7 +11,7 @@ from weakref import WeakKeyDictionary, ref
 from pynori_core.base import DiskFull
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer,
+    E_BUSY, E_CLOSED, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer, atomic_store64,
     compare_swap_pointer, error_clear, error_exception, error_set, output_init, sleep_us,
 )
 from pynori_core.documents cimport (
@@ -370,6 +370,12 @@ cdef class DocumentWriter:
         if failure is not None:
             raise failure
         return committed
+
+    def limit_ages(self, uint64_t ticks):
+        """Revisions do not age beyond this time, so a clock that jumps removes none of them. 0: no limit."""
+        cdef Merger* merger = self.enter()
+        atomic_store64(&merger.writer.ages_until, ticks)
+        atomic_add32(&self.inside, <uint32_t>-1)
 
     def counters(self) -> dict:
         """The merger's counters since opening; see MergerCounters."""

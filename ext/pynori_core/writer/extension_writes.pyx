@@ -21,6 +21,10 @@ from pynori_core.documents cimport (
 from pynori_core.encoding cimport BlittableValue, Builder
 from pynori_core.trees cimport IndexEntry, set_next
 
+cdef enum:                             # flags of the deletions that expiration makes; both pass through release 0.1.0
+    DOCUMENT_EXPIRED = 128             # ITEM_ARCHIVED, which no other deletion has
+    EXTENSION_EXPIRED = 1              # ITEM_FROM_CLUSTER, which no other extension has
+
 cdef struct Owner:                     # the id whose extensions are written
     uint8_t id[512]                    # as the document spells it, if there is one (ID_SIZE_MAX)
     size_t id_size
@@ -30,6 +34,8 @@ cdef struct Owner:                     # the id whose extensions are written
     bint exists                        # it is a document
     bint conflicted
     bint relist                        # the names in its metadata may have to change
+    const VectorEntry* expiry          # while its extensions end with it by expiration: the vector of its tombstone
+    int expiry_count
 
 cdef struct Arrival:                   # an extension with the change vector that it is to have
     uint8_t kind
@@ -70,6 +76,7 @@ cdef void owner_name(Owner* owner, const uint8_t* id, size_t id_size, uint32_t c
     owner.key_size = identifier_key(owner.id, id_size, owner.key)
     owner.collection = collection
     owner.exists = owner.conflicted = owner.relist = False
+    owner.expiry, owner.expiry_count = NULL, 0
 
 
 cdef int owner_subject(Writer* writer, Owner* owner, Subject* subject) noexcept nogil:
@@ -169,7 +176,8 @@ cdef int extension_put(Writer* writer, Owner* owner, uint8_t kind, const uint8_t
     subject.body = body
     subject.body_size = body_size
     if KINDS[kind].travels != TRAVELS_NEVER:
-        count = vector_own(writer, &subject, NULL, 0)
+        count = vector_own(writer, &subject, owner.expiry, owner.expiry_count)
+        subject.flags = EXTENSION_EXPIRED if owner.expiry_count else subject.flags
     return -count if count < 0 else extension_append(writer, owner, kind, &subject, count)
 
 
@@ -224,6 +232,10 @@ cdef int extension_accept(Writer* writer, Owner* owner, const Arrival* arrival, 
     order = vector_compare(arrival.vector, arrival.vector_count, seen, count)
     if order == VECTOR_OLDER or (order == VECTOR_EQUAL and arrival_order(arrival, &here) <= 0):
         return OK
+    if arrival.flags & EXTENSION_EXPIRED and arrival.body_size == 0 and here.body_size:
+        code = owner_renewed(writer, owner, arrival)
+        if code != E_NOT_FOUND:
+            return code if code != OK else extension_renew(writer, owner, arrival, &here)
     if order == VECTOR_CONFLICT:
         outcome.vector = seen
         outcome.vector_count = vector_merge(seen, count, VECTOR_ENTRIES_MAX - 1, arrival.vector, arrival.vector_count)
@@ -233,6 +245,39 @@ cdef int extension_accept(Writer* writer, Owner* owner, const Arrival* arrival, 
     if order != VECTOR_NEWER or (here.body_size == 0) != (outcome.body_size == 0):
         owner.relist = True
     return extension_store(writer, owner, &outcome)
+
+
+cdef int owner_renewed(Writer* writer, Owner* owner, const Arrival* expiry) noexcept nogil:
+    """OK: the document has a content that the expiry has not seen, so it stays. E_NOT_FOUND: it has none."""
+    cdef ContentVersion content
+    cdef Subject subject
+    cdef Item item
+    cdef int code
+    if not owner.exists:
+        return OK if owner.conflicted else E_NOT_FOUND
+    code = owner_subject(writer, owner, &subject) or subject_row(writer, &subject, &item)
+    if code != OK:
+        return code
+    content_of_row(writer, &item, &content)
+    return E_NOT_FOUND if vector_compare(content.vector, content.count, expiry.vector, expiry.vector_count) in (
+        VECTOR_OLDER, VECTOR_EQUAL) else OK
+
+
+cdef int extension_renew(Writer* writer, Owner* owner, const Arrival* expiry, const Item* here) noexcept nogil:
+    """Write a row again as one that has seen its expiry. So it returns to the instances that have deleted it."""
+    cdef uint8_t key[ITEM_KEY_SIZE_MAX]
+    cdef Subject subject
+    cdef int count
+    output_clear(&writer.kept)
+    output_append(&writer.kept, here.body, here.body_size)
+    cdef int code = writer.kept.failure or extension_subject(writer, owner, expiry.kind, expiry.name, expiry.name_size,
+                                                             key, &subject)
+    if code != OK:
+        return code
+    subject.body, subject.body_size = writer.kept.data, writer.kept.size
+    subject.last_modified = here.header.last_modified  # a concurrent write of the row is the later one
+    count = vector_own(writer, &subject, expiry.vector, expiry.vector_count)
+    return -count if count < 0 else extension_append(writer, owner, expiry.kind, &subject, count)
 
 
 cdef int arrival_order(const Arrival* arrival, const Item* here) noexcept nogil:

@@ -136,6 +136,8 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     cdef bint limits = rule.enabled or writer.former.size or subject.body_size == 0
     cdef int code
     memcpy(vector, writer.vector, <size_t>count * sizeof(VectorEntry))
+    if subject.body_size == 0:
+        version.flags &= ~<uint32_t>DOCUMENT_EXPIRED
     if origin == ARRIVED:
         version.flags |= ITEM_FROM_OLD     # who has the version may lack this revision, and has to get it
     elif revises and not subject.found and revisions_any(writer, owner) == E_NOT_FOUND:
@@ -146,6 +148,8 @@ cdef int document_follow(Writer* writer, Owner* owner, Subject* subject, int vec
     if code == OK and limits and subject.flags & ITEM_HAS_REVISIONS:
         code = revisions_limit(writer, owner, rule, subject.body_size == 0)
     if code == OK and subject.body_size == 0:
+        if subject.flags & DOCUMENT_EXPIRED:
+            owner.expiry, owner.expiry_count = &vector[0], count
         code = owner_defer(writer, owner) if origin == ARRIVED else owner_drop(writer, owner, False)
     memcpy(writer.vector, vector, <size_t>count * sizeof(VectorEntry))
     return code

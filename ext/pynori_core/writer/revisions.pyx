@@ -9,7 +9,7 @@ from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset, strlen
 
-from pynori_core.base cimport E_NOT_FOUND, E_NO_MEMORY, OK, min64, output_append, output_clear, unlikely
+from pynori_core.base cimport E_NOT_FOUND, E_NO_MEMORY, OK, atomic_load64, min64, output_append, output_clear, unlikely
 from pynori_core.documents cimport (
     ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_ATTACHMENT, ITEM_CONFLICTED, ITEM_COUNTER, ITEM_DELETE_REVISION, ITEM_FLAGS_LATE,
     ITEM_FLAGS_LISTS, ITEM_FROM_OLD, ITEM_HAS_ATTACHMENTS, ITEM_HAS_COUNTERS, ITEM_HAS_REVISIONS, ITEM_HAS_SERIES,
@@ -379,6 +379,7 @@ cdef int revisions_last_removable(Writer* writer, Owner* owner, const Removal* r
 cdef int removal_by_rule(Writer* writer, const RevisionRule* given, bint deleted, Removal* removal) noexcept nogil:
     """Where a collection keeps no revisions, those of its conflicts have their own rule."""
     cdef RevisionRule rule = given[0]
+    cdef uint64_t now
     cdef int code = OK
     memset(removal, 0, sizeof(Removal))
     if not rule.enabled:
@@ -390,7 +391,8 @@ cdef int removal_by_rule(Writer* writer, const RevisionRule* given, bint deleted
         removal.keep_count = rule.keep_count if rule.enabled else UINT64_MAX
         removal.count_max = rule.removals_max
         if rule.keep_ticks:
-            removal.before = writer.now - min64(writer.now, rule.keep_ticks)
+            now = min64(writer.now, atomic_load64(&writer.ages_until) or UINT64_MAX)
+            removal.before = now - min64(now, rule.keep_ticks)
     return code
 
 

@@ -43,6 +43,7 @@ cdef struct Writer:
     Finger fingers[4]                  # of the table of items (TABLE_FINGERS)
     DatabaseState state
     uint64_t now                       # ticks, of the whole transaction
+    uint64_t ages_until                # ticks beyond which revisions do not age, whatever `now` says; atomic. 0: none
     uint64_t user_txn                  # number of the user transaction being executed
     WriterCollection collections[32]
     uint32_t next_collection           # where the next one is remembered

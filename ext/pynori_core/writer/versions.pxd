@@ -9,6 +9,7 @@ is in conflict:
 - what an index has written here stays, since each instance has its own;
 - a version that has changed only extensions counts as the one that wrote its content (`content_versions.pyx`), here and
   in the rules below: it gives way to any version that has seen that one;
+- a deletion by expiration gives way to any other write, which may have renewed the document;
 - of one that a cluster-wide transaction wrote and another one, that stays which has seen more of those transactions;
 - of two documents that count how many numbers were given ("Raven/Hilo/"), the one that counts higher stays;
 - of two deletions, and of two documents with the same content, the greater one stays.

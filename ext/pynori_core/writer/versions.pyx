@@ -220,6 +220,21 @@ cdef Version* winner_by_cluster(const Settled* settled, Version* right) noexcept
     return NULL
 
 
+cdef inline bint is_expiry(const Version* version) noexcept nogil:
+    return version.body_size == 0 and version.flags & DOCUMENT_EXPIRED
+
+
+cdef VectorOrder order_by_expiry(const Settled* settled, const Version* right) noexcept nogil:
+    """An expiry counts as older than a concurrent write, unless it has seen more cluster-wide transactions."""
+    cdef uint64_t left_seen = vector_raft(settled.content.vector, settled.content.count)
+    cdef uint64_t right_seen = vector_raft(right.content_vector, right.content_count)
+    if is_expiry(settled.winner) == is_expiry(right):
+        return VECTOR_CONFLICT
+    if is_expiry(right):
+        return VECTOR_NEWER if left_seen >= right_seen else VECTOR_CONFLICT
+    return VECTOR_OLDER if right_seen >= left_seen else VECTOR_CONFLICT
+
+
 cdef Version* winner_by_rule(Writer* writer, const Command* command, const Settled* settled, Version* right,
                              VectorOrder contents) noexcept nogil:
     """The one that stays of what is settled so far and a concurrent version; NULL: no rule says."""
@@ -290,6 +305,8 @@ cdef int settle(Writer* writer, const Command* command, Version* arriving, Versi
             if order == VECTOR_CONFLICT:
                 order = vector_compare(settled.content.vector, settled.content.count, here.content_vector,
                                        here.content_count)
+                if order == VECTOR_CONFLICT:
+                    order = order_by_expiry(settled, here)
                 winner = winner_by_rule(writer, command, settled, here, order)
                 if winner == NULL:
                     settled.left += 1
