@@ -698,6 +698,7 @@ REFUSALS: dict[int, type[PynoriError]] = {
     10: CounterOverflow,
     11: AttachmentDoesNotExist,
     12: CounterMoved,
+    13: OperationFailed,
 }
 
 

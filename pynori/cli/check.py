@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import sys
 from contextlib import closing
+from itertools import islice
 from pathlib import Path
 
 import click
@@ -46,11 +47,19 @@ def command(directory: Path) -> None:
 
 def check_of_index(environment: Path) -> list[str]:
     """The problems of an index that the check of its trees does not see. Other environments have none."""
+    from pynori_core.index import IndexStore
     from pynori_core.storage import Env
     from pynori_core.tools import check_index, is_index
 
+    from pynori.vectors.check import check_vectors
+
     with Env.open(str(environment), read_only=True, key=key_of(environment)) as env, env.read() as txn:
-        return check_index(txn) if is_index(txn) else []
+        if not is_index(txn):
+            return []
+        if findings := check_index(txn):
+            return findings
+    with IndexStore.open(environment, read_only=True, key=key_of(environment)) as store, store.read() as index:
+        return list(islice(check_vectors(index), FINDINGS_MAX))
 
 
 def check_of_database(environment: Path) -> list[str]:

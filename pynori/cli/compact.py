@@ -1,4 +1,4 @@
-"""`pynori compact DIR`: write the files of a closed database anew, without free space and dead rows."""
+"""`pynori compact DIR`: rewrite the files of a closed database, without free space and dead rows."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ def command(directory: Path) -> None:
     pynori compact ./pynori-data                      all databases
     pynori compact ./pynori-data/Databases/shop       one database
 
-    The new files need room beside the old ones. They replace the old ones at the end, so an interruption leaves one of
-    both whole. A running server compacts its databases by `POST /admin/compact`.
+    The new files need disk space next to the old ones, and replace them at the end, so an interruption leaves one set
+    intact. To compact a database of a running server, use `POST /admin/compact`.
     """
     found = environments(directory.resolve())
     for database in found:
@@ -40,12 +40,14 @@ def command(directory: Path) -> None:
 def compact_closed(directory: Path) -> tuple[int, int]:
     """Compact a database that no process has open. Returns its bytes on disk before and after."""
     from pynori_core.documents import DocumentStore
-    from pynori_core.tools import Compaction, exchange
+    from pynori_core.tools import Compaction
 
     from pynori.embed.store import CONFIGURATION, DEFINITIONS, INDEXES
     from pynori.runtime.folders import sync_directory
+    from pynori.runtime.replacement import finish_replacement, replace_files
     from pynori.server.databases.compaction import size_bytes
 
+    finish_replacement(directory)
     target = directory.with_name(f".compacting-{directory.name}")
     if target.exists():
         shutil.rmtree(target)
@@ -62,8 +64,9 @@ def compact_closed(directory: Path) -> tuple[int, int]:
             with whole_file(target / name) as file:
                 file.write((directory / name).read_bytes())
         sync_directory(target)
-    exchange(str(directory), str(target))
+    replace_files(directory, target)
     if (target / INDEXES).is_dir():
         shutil.move(target / INDEXES, directory / INDEXES)
-    shutil.rmtree(target)
+    if target.exists():
+        shutil.rmtree(target)
     return before, size_bytes(directory)

@@ -12,14 +12,14 @@ from pynori.cli.files import DIRECTORY, using
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.terminal import end, say
 from pynori.runtime.folders import sync_directory
-from pynori.security.key_ring import KEYS, KeyRing
+from pynori.security.key_ring import KEYS, KeyRing, has_ring
 from pynori.security.keys import Key
 from pynori.server.process.data_directory import DataDirectory
 
 
 @click.group
 def command() -> None:
-    """Make keys for encryption, and change a master key."""
+    """Create encryption keys, and change a master key."""
 
 
 @command.command
@@ -27,7 +27,7 @@ def command() -> None:
 def new(file: Path) -> None:
     """Write a random key to a new FILE, for a database or as a master key."""
     if os.path.lexists(file):
-        end(exit_codes.CONFLICT, f"{file} exists already, and may be the only copy of a key")
+        end(exit_codes.CONFLICT, f"{file} already exists, and may be the only copy of a key")
     with using(file), os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as out:
         out.write(Key.generate().text() + "\n")
         out.flush()
@@ -38,13 +38,13 @@ def new(file: Path) -> None:
 
 @command.command("change-master")
 @DIRECTORY
-@key_option("--master-key-file", "The present master key.", required=True)
+@key_option("--master-key-file", "The current master key.", required=True)
 @key_option("--new-key-file", "The new master key.", required=True)
 def change_master(directory: Path) -> None:
     """Give the data directory of a stopped server another master key. The databases keep their keys."""
     present, following = given_key("--master-key-file"), given_key("--new-key-file")
     assert present is not None and following is not None
-    if not (directory / KEYS).exists():
+    if not has_ring(directory):
         end(exit_codes.FAILED, f"{directory} is not the data directory of a server with a master key")
     with using(directory):
         held = DataDirectory.acquire(directory)

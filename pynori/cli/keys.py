@@ -1,4 +1,4 @@
-"""The options by which a verb gets the keys of encrypted folders. Keys come in files, which `ps` does not show."""
+"""The options by which a subcommand gets the keys of encrypted folders: as files, which `ps` does not show."""
 
 from __future__ import annotations
 
@@ -9,14 +9,14 @@ from typing import Any, TypeVar
 import click
 
 from pynori.errors import InvalidArgument, WrongKey
-from pynori.security.key_ring import KEYS, KeyRing, is_encrypted
+from pynori.security.key_ring import KEYS, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key, key_in
 
-Verb = TypeVar("Verb", bound=Callable[..., Any])
+Command = TypeVar("Command", bound=Callable[..., Any])
 
 
-def key_option(flag: str, sentence: str, *, required: bool = False) -> Callable[[Verb], Verb]:
-    """An option that the verb does not see; `given_key` does. The file is read once, for it may be a pipe."""
+def key_option(flag: str, sentence: str, *, required: bool = False) -> Callable[[Command], Command]:
+    """An option that the subcommand does not see; `given_key` does. The file is read once, for it may be a pipe."""
 
     def keep(context: click.Context, option: click.Parameter, path: str | None) -> None:
         try:
@@ -27,10 +27,12 @@ def key_option(flag: str, sentence: str, *, required: bool = False) -> Callable[
     return click.option(flag, metavar="FILE", expose_value=False, callback=keep, required=required, help=sentence)
 
 
-def with_keys(verb: Verb) -> Verb:
-    """Give a verb the options that `key_of` reads."""
-    verb = key_option("--master-key-file", "The master key of a server, for the folders in its data directory.")(verb)
-    return key_option("--key-file", "The key of an encrypted database.")(verb)
+def with_keys(command: Command) -> Command:
+    """Give a subcommand the options that `key_of` reads."""
+    command = key_option("--master-key-file", "The master key of a server, for the folders in its data directory.")(
+        command
+    )
+    return key_option("--key-file", "The key of an encrypted database.")(command)
 
 
 def given_key(flag: str) -> Key | None:
@@ -41,17 +43,17 @@ def given_key(flag: str) -> Key | None:
 def key_of(folder: Path) -> Key | None:
     """The key of a database, an index or the cluster's state. Raises: WrongKey, StorageFailed."""
     key, master, folder = given_key("--key-file"), given_key("--master-key-file"), folder.resolve()
-    data = next((each for each in folder.parents if (each / KEYS).exists()), None)
+    data = next((each for each in folder.parents if has_ring(each)), None)
     if not is_encrypted(folder):
         if master is not None and key is None and not folder.exists():
-            raise WrongKey("--master-key-file is for the folders that a server has made, and there is no such folder")
+            raise WrongKey("--master-key-file is for folders in a server's data directory; this one does not exist")
         return key
     if master is not None and data is not None:
         ring, (kind, *names) = KeyRing.read(data / KEYS, master), folder.relative_to(data).parts
         key = ring.system if kind == "System" else (ring.get(names[0]) if names else None) or key
     elif data is not None and folder == data / "System":
-        raise WrongKey("the cluster's state is encrypted; give --master-key-file")
+        raise WrongKey("the cluster's state is encrypted; pass --master-key-file")
     if key is None:
         other = " or --master-key-file" if data is not None and master is None else ""
-        raise WrongKey(f"the files are encrypted; give --key-file{other}")
+        raise WrongKey(f"the files are encrypted; pass --key-file{other}")
     return key

@@ -109,7 +109,7 @@ def check_texts(id: str, name: str, content_type: str) -> None:
     checked_name(name, "an attachment", id)
     if len(content_type.encode()) > NAME_SIZE_BYTES_MAX:
         limit = f"NAME_SIZE_BYTES_MAX ({NAME_SIZE_BYTES_MAX})"
-        raise LimitExceeded(f"the content type of attachment '{name}' of document '{id}' has more bytes than {limit}")
+        raise LimitExceeded(f"the content type of attachment '{name}' of document '{id}' exceeds {limit}")
 
 
 def put_attachment(

@@ -122,7 +122,7 @@ def included_counters(snapshot: DocumentSnapshot, wanted: Mapping[str, Sequence[
 def check_included(count: int) -> None:
     """Raises: LimitExceeded."""
     if count > INCLUDED_COUNTERS_MAX:
-        raise LimitExceeded(f"the answer includes more counters than INCLUDED_COUNTERS_MAX ({INCLUDED_COUNTERS_MAX})")
+        raise LimitExceeded(f"the number of included counters exceeds INCLUDED_COUNTERS_MAX ({INCLUDED_COUNTERS_MAX})")
 
 
 def counter_command(id: str, operations: Iterable[CounterOperation]) -> ExtensionCommand:
@@ -132,7 +132,7 @@ def counter_command(id: str, operations: Iterable[CounterOperation]) -> Extensio
         grows |= action in (CounterAction.INCREMENT, CounterAction.PUT)
         spelt = b"" if action is CounterAction.GET_ALL else checked_name(name, "a counter", id)
         if not VALUE_MIN <= number <= VALUE_MAX:
-            raise InvalidArgument(f"the number for counter '{name}' of document '{id}' does not fit 64 bits")
+            raise InvalidArgument(f"the value for counter '{name}' of document '{id}' must fit 64 bits")
         parts.append(_OPERATION.pack(action, len(spelt), number) + spelt)
     return ExtensionCommand(Kind.COUNTER, id, b"".join(parts), refuses_first=len(parts) == 1, grows=grows)
 

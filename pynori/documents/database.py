@@ -61,6 +61,7 @@ from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, befo
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.folders import remove_folder
 from pynori.runtime.rand import Rand, SystemRand
+from pynori.runtime.replacement import finish_replacement
 from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.query_memory import QueryMemory
 from pynori.security.keys import Key
@@ -167,6 +168,7 @@ class Database:
             DocumentStore.open, str(directory), options.node_tag, key=options.key,
             allow_unsafe_filesystem=options.allow_unsafe_filesystem,
         )  # fmt: skip
+        await _in_thread(functools.partial(finish_replacement, directory))
         store = await _in_thread(make)
         return cls(store, directory, name, options, clock or SystemClock())
 

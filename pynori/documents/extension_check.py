@@ -1,26 +1,30 @@
-"""Verifies what holds across the rows of extensions: D11 of TABLES.md, and the invariants of attachments."""
+"""Verifies what holds across the rows of extensions: D11 of TABLES.md, and A1 to A3 and C1 of EXTENSIONS.md."""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator
 from contextlib import closing
 
-from pynori_core.documents import DocumentSnapshot, DocumentStore, key_of
+from pynori_core.documents import DocumentSnapshot, DocumentStore, StreamItem, key_of
 
-from pynori.documents import attachment_check
 from pynori.documents.attachments import Attachment, listed_attachments
-from pynori.documents.counters import counters_of
-from pynori.documents.kinds import Flag, Kind, owners_of
+from pynori.documents.contents import TOTAL, UNUSED, USED, Content, new_hasher, read_chunk
+from pynori.documents.counters import COUNTED_DOCUMENTS, counters_of
+from pynori.documents.kinds import Flag, Kind, noted_count, owners_of
 from pynori.documents.series.reads import Series, metadata_of
 from pynori.documents.series.rows import RowName
+from pynori.errors import Corrupt
+from pynori.limits import CHECKED_ROWS_STEP
 
+INVARIANTS = {USED: "A2", TOTAL: "A2", UNUSED: "A3", COUNTED_DOCUMENTS: "C1"}  # by the id of a note
 _LISTS = Flag.HAS_ATTACHMENTS | Flag.HAS_COUNTERS | Flag.HAS_SERIES
 
 
 def check_extensions(store: DocumentStore) -> Iterator[str]:
     """A sentence for each broken invariant, of a database whose tables are sound."""
     with closing(DocumentSnapshot(store)) as snapshot:
-        yield from attachment_check.check(snapshot)
+        yield from check_attachments(snapshot)
         ids = {id for kind in (Kind.ATTACHMENT, Kind.COUNTER, Kind.SEGMENT) for id in owners_of(snapshot, kind)}
         ids.update(head.id for head in iter(snapshot.items_since(0).next_head, None) if head.item_flags & _LISTS.value)
         for id in sorted(ids):
@@ -41,3 +45,56 @@ def _wrong_lists(snapshot: DocumentSnapshot, id: str) -> Iterator[str]:
     filled = {name.encode() for name in stored if Series(snapshot, id, name).first() is not None}
     if set(map(key_of, metadata.get("@timeseries", ()))) != filled:
         yield "@timeseries"
+
+
+def check_attachments(snapshot: DocumentSnapshot) -> Iterator[str]:
+    """A sentence for each broken invariant. It reads every byte of every content."""
+    seen = set[Content]()
+    for id, attachment in all_attachments(snapshot):
+        if attachment.content not in seen and (problem := _problem(snapshot, attachment.content)):
+            yield f"A1: attachment {attachment.name!r} of {id!r}: {problem}"
+        seen.add(attachment.content)
+    for id, name, count in _wrong_notes(snapshot):
+        note = f"{id} {name.hex()}".strip()
+        yield f"{INVARIANTS[id]}: the note '{note}' counts {noted_count(snapshot, id, name)}, not {count}"
+
+
+def _wrong_notes(snapshot: DocumentSnapshot) -> Iterator[tuple[str, bytes, int]]:
+    """The id and the name of each, and the count that the rows call for."""
+    used = Counter(attachment.content.digest for _, attachment in all_attachments(snapshot))
+    stored = {bytes.fromhex(id) for id in owners_of(snapshot, Kind.CONTENT)}
+    waiting = {note.name for note in snapshot.extensions(Kind.NOTE, UNUSED)}  # an empty content has no chunk
+    true: dict[str, dict[bytes, int]] = {
+        USED: {note.name: 0 for note in snapshot.extensions(Kind.NOTE, USED)} | dict(used),
+        TOTAL: {b"": len(used)},
+        UNUSED: {digest: int(digest not in used) for digest in sorted(stored | waiting)},
+        COUNTED_DOCUMENTS: {b"": sum(1 for _ in owners_of(snapshot, Kind.COUNTER))},
+    }
+    for id, counts in true.items():
+        yield from ((id, name, count) for name, count in counts.items() if noted_count(snapshot, id, name) != count)
+
+
+def all_attachments(snapshot: DocumentSnapshot) -> Iterator[tuple[str, Attachment]]:
+    """Those of all documents and revisions, each with the id of its document."""
+    for row in _live_rows(snapshot, Kind.ATTACHMENT):
+        yield row.id, Attachment.of(row.body, row.change_vector)
+    for row in _live_rows(snapshot, Kind.REVISION):
+        if b'"@attachments"' in row.json:
+            yield from ((row.id, each) for each in listed_attachments(row.json, row.change_vector))
+
+
+def _live_rows(snapshot: DocumentSnapshot, kind: Kind) -> Iterator[StreamItem]:
+    etag = 0
+    while rows := snapshot.extensions_since(kind, etag, CHECKED_ROWS_STEP):
+        yield from (row for row in rows if not row.deleted)
+        etag = rows[-1].etag
+
+
+def _problem(snapshot: DocumentSnapshot, content: Content) -> str:
+    hasher = new_hasher()
+    try:
+        for number in range(content.chunk_count):
+            hasher.update(read_chunk(snapshot, content, number))
+    except Corrupt as error:
+        return error.message
+    return "" if hasher.digest() == content.digest else f"its content does not have the hash {content.hash}"

@@ -74,7 +74,7 @@ class HiloRanges:
         def advance(maximum: int) -> int:
             first = free_from(self._database, tag + separator, f"-{node_tag}", max(maximum, last_max, 0) + 1, size)
             if first + size - 1 > NUMBER_MAX:
-                raise InvalidArgument(f"the numbers of {ID_PREFIX}{tag} are used up")
+                raise InvalidArgument(f"the numbers of {ID_PREFIX}{tag} are exhausted")
             return first + size - 1
 
         high = await self._change(tag, advance)
@@ -124,7 +124,7 @@ class HiloRanges:
                 return changed
             except ConcurrencyError:
                 continue
-        raise ConcurrencyError(f"{id} is written too often by others (HILO_TRIES_MAX)")
+        raise ConcurrencyError(f"{id} is being changed by too many other writers (HILO_TRIES_MAX). Try again.")
 
 
 def range_size(last_size: int, last_range_at: str | None, now: datetime) -> int:

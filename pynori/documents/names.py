@@ -16,7 +16,7 @@ def checked_name(name: str, what: str, id: str) -> bytes:
         raise InvalidArgument(f"{what} of document '{id}' has no name")
     if len(spelt) > NAME_SIZE_BYTES_MAX:
         raise LimitExceeded(
-            f"the name '{name[:40]}...' of {what} of document '{id}' has more bytes than "
+            f"the name '{name[:40]}...' of {what} of document '{id}' exceeds "
             f"NAME_SIZE_BYTES_MAX ({NAME_SIZE_BYTES_MAX})"
         )
     return spelt

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import partial
 
+import msgspec
 from pynori_core.base import EngineError, bytes_of
 from pynori_core.documents import Batch, CommandResult, guid
 
@@ -180,7 +181,7 @@ def write_patched(
     for one in result.writes:
         is_own = bool(one.id) and key(one.id) == own_key
         if one.kind == "put":
-            write(request, view, PutCommand(one.id, bytes(one.body), one.expected_change_vector))
+            write(request, view, PutCommand(one.id, _unarchived(one.id, bytes(one.body)), one.expected_change_vector))
         elif one.kind == "del":
             write(request, view, DeleteCommand(one.id, one.expected_change_vector))
             if is_own:  # it is gone, whatever the script did to it besides
@@ -199,6 +200,20 @@ def write_patched(
     if extended is not None:
         request.written.append((result, extended))
     return result
+
+
+def _unarchived(id: str, body: bytes) -> bytes:
+    """A script's copy of an archived document is not archived, so it loses the mark."""
+    if b'"@archived"' not in body:
+        return body
+    document = msgspec.json.decode(body, type=dict[str, msgspec.Raw])
+    metadata = bytes(document.get("@metadata", b""))
+    fields = msgspec.json.decode(metadata, type=dict[str, msgspec.Raw]) if metadata.startswith(b"{") else {}
+    source = msgspec.json.decode(fields.get("@id", b"null"))
+    if b"Archived" not in bytes(fields.get("@flags", b"")) or (isinstance(source, str) and key(source) == key(id)):
+        return body
+    fields.pop("@archived", None)
+    return msgspec.json.encode({**document, "@metadata": fields})
 
 
 def write(request: PatchRequest, view: PreparedView, command: PutCommand | DeleteCommand | ExtensionCommand) -> int:

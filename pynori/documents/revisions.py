@@ -172,7 +172,7 @@ def included_revisions(
         nonlocal size_bytes
         size_bytes += len(json)
         if size_bytes > limits.INCLUDED_REVISIONS_SIZE_BYTES_MAX:
-            raise LimitExceeded("the included revisions have more bytes than INCLUDED_REVISIONS_SIZE_BYTES_MAX")
+            raise LimitExceeded("the included revisions exceed INCLUDED_REVISIONS_SIZE_BYTES_MAX")
         names = {"Id": revision.id, "ChangeVector": revision.change_vector}
         included.append({**names, **more, "Revision": msgspec.Raw(json)})
 

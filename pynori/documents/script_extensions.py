@@ -57,4 +57,4 @@ def _wrong_values() -> Iterator[None]:
     try:
         yield
     except (AttributeError, KeyError, TypeError, ValueError, msgspec.DecodeError) as error:
-        raise JavaScriptError(f"the script has handed wrong values to the database: {error}") from error
+        raise JavaScriptError(f"the script passed invalid values to the database: {error}") from error

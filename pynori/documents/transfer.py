@@ -88,12 +88,12 @@ def chunk_names(parcel: Parcel) -> Iterator[list[bytes]]:
 def parcel_of_chunks(store: DocumentStore, names: bytes) -> bytes:
     """names: one step of `chunk_names`, joined. Those of deleted attachments are left out. Blocks. Raises: Corrupt."""
     if len(names) % CHUNK_NAME.size or len(names) > CHUNK_NAME.size * limits.REPLICATION_BATCH_ITEMS_MAX:
-        raise InvalidArgument(f"the names of a parcel's chunks cannot have {len(names)} bytes")
+        raise InvalidArgument(f"the chunk names of a batch of items have an invalid size, {len(names)} bytes")
     parcel, size_bytes = Parcel(format_database_id(store.database_id)), 0
     with closing(DocumentSnapshot(store)) as snapshot:
         for digest, number in CHUNK_NAME.iter_unpack(names):
             if size_bytes >= limits.UPLOAD_STEP_SIZE_BYTES:
-                raise InvalidArgument("these chunks are too large for one parcel")
+                raise InvalidArgument("these chunks are too large for one request")
             if (chunk := snapshot.extension(Kind.CONTENT, digest.hex(), number)) is not None:
                 parcel.chunks.append(digest + number + chunk.body)
                 size_bytes += len(chunk.body)
@@ -107,7 +107,7 @@ def read_parcel(data: bytes) -> Parcel:
     try:
         return msgspec.msgpack.decode(data, type=Parcel)
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidArgument(f"the body is no parcel of items: {error}") from None
+        raise InvalidArgument(f"the body is not a batch of items: {error}") from None
 
 
 @with_our_errors

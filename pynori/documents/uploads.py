@@ -148,4 +148,4 @@ def _disk_errors() -> Iterator[None]:
         yield
     except OSError as error:
         failure = DiskFull if error.errno in (errno.ENOSPC, errno.EDQUOT) else StorageFailed
-        raise failure(f"the temporary file of an attachment failed: {error.strerror}") from error
+        raise failure(f"cannot use the temporary file of an attachment: {error.strerror}") from error

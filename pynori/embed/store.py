@@ -12,6 +12,7 @@ from pynori_core.storage import is_vacant
 from pynori.errors import DatabaseDoesNotExist, DatabaseInUse, InvalidArgument, WrongKey, from_engine
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4, before anything is opened)
 from pynori.runtime.rand import SystemRand
+from pynori.runtime.replacement import finish_replacement
 from pynori.security.keys import Key
 
 NODE_TAG = "A"  # in change vectors, as a server that runs alone writes it
@@ -29,6 +30,7 @@ def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:
 
 def open_store(directory: Path, create: bool, key: Key | None = None) -> DocumentStore:
     """Raises: DatabaseInUse, DatabaseDoesNotExist, InvalidArgument, StorageFailed."""
+    finish_replacement(directory)
     try:
         if (directory / "data.pynori").exists():
             return DocumentStore.open(str(directory), NODE_TAG, key=key)

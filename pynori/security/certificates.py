@@ -103,7 +103,9 @@ class Certificate:
 
     def fault_as_server(self, now: datetime) -> str:
         """Why clients would refuse it at any host, as the end of a sentence; "" when they would not."""
-        return self.lapse(now) or ("" if self.serves_servers else "is not for servers: its usage lacks serverAuth")
+        return self.lapse(now) or (
+            "" if self.serves_servers else "is not for servers: its extended key usage lacks serverAuth"
+        )
 
 
 def fingerprint(der: bytes) -> str:
@@ -137,13 +139,13 @@ def read_contents(data: bytes, password: str | None) -> tuple[list[Certificate],
     elif blocks := pem_blocks(data):
         encoded = [block.der() for block in blocks if block.label == "CERTIFICATE"]
         if not encoded:
-            raise InvalidArgument(f"it holds no certificate, only this: {blocks[0].label}")
+            raise InvalidArgument(f"it contains no certificate, only this: {blocks[0].label}")
     elif data.startswith(b"PK"):
-        raise InvalidArgument("it is a zip archive; unpack it, and name the .pfx file")
+        raise InvalidArgument("it is a zip archive; unpack it and use the .pfx file")
     else:
-        raise InvalidArgument("it is neither a PFX nor a whole PEM file" if data.strip() else "it is empty")
+        raise InvalidArgument("it is neither a PFX nor a complete PEM file" if data.strip() else "it is empty")
     if not encoded:
-        raise InvalidArgument("it holds no certificate")
+        raise InvalidArgument("it contains no certificate")
     return [Certificate(der) for der in encoded], key
 
 
@@ -153,7 +155,7 @@ def _read_pfx(data: bytes, password: str | None) -> tuple[list[bytes], PrivateKe
         with contextlib.suppress(*UNREADABLE), _without_warnings():
             key, own, others = pkcs12.load_key_and_certificates(data, attempt)
             return [each.public_bytes(Encoding.DER) for each in (own, *others) if each is not None], key
-    cause = "the password does not open the PFX" if password else "the PFX needs a password"
+    cause = "the password of the PFX is wrong" if password else "the PFX needs a password"
     raise InvalidArgument(f"{cause}, or the file is damaged")
 
 

@@ -14,7 +14,7 @@ CIPHERS = "@SECLEVEL=2:ECDHE+AESGCM:ECDHE+CHACHA20"  # of TLS 1.2; all those of 
 _CAUSES = {
     "EE_KEY_TOO_SMALL": "its key is too short; RSA needs 2048 bits",
     "CA_KEY_TOO_SMALL": "the key of its issuer is too short; RSA needs 2048 bits",
-    "CA_MD_TOO_WEAK": "it is signed with a hash that is no longer safe, such as SHA-1",
+    "CA_MD_TOO_WEAK": "it is signed with an insecure hash, such as SHA-1",
     "KEY_VALUES_MISMATCH": "the private key does not belong to the certificate",
 }
 
@@ -51,7 +51,9 @@ def read_authorities(path: Path) -> list[bytes]:
         found = [block.der() for block in pem_blocks(data) if block.label == "CERTIFICATE"] or [data]
         trust(new_context(None), found)
     except (InvalidArgument, ssl.SSLError, ValueError):
-        raise InvalidArgument(f"{path} cannot be the authority: it holds no whole certificate as PEM or DER") from None
+        raise InvalidArgument(
+            f"{path} cannot be the authority: it contains no complete certificate in PEM or DER"
+        ) from None
     return found
 
 

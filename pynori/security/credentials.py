@@ -37,9 +37,10 @@ class Credential:
 
     def pfx(self, password: str | None = None) -> bytes:
         chain = [each.x509 for each in self.chain]
-        return pkcs12.serialize_key_and_certificates(
-            None, self.key, self.certificate.x509, chain, _encryption(password)
-        )
+        # Java skips a key that is not encrypted. The constructor refuses the empty password, which all readers try.
+        encryption = serialization.BestAvailableEncryption(b"-")
+        encryption.password = (password or "").encode()
+        return pkcs12.serialize_key_and_certificates(None, self.key, self.certificate.x509, chain, encryption)
 
 
 def read_credential(data: bytes, password: str | None = None, key_data: bytes | None = None) -> Credential:
@@ -48,7 +49,7 @@ def read_credential(data: bytes, password: str | None = None, key_data: bytes | 
     if key is None:
         key = _read_key(data if key_data is None else key_data, password)
     if not isinstance(key, Key):
-        raise InvalidArgument("its key is of a kind that TLS does not use; take RSA or ECDSA")
+        raise InvalidArgument("TLS does not support its key type; use RSA or ECDSA")
     own = next((each for each in certificates if each.x509.public_key() == key.public_key()), None)
     if own is None:
         raise InvalidArgument(f"the private key does not belong to the certificate '{certificates[0].name}'")
@@ -71,14 +72,14 @@ def load_credential(path: Path, password: str | None = None, key_path: Path | No
 def _read_key(data: bytes, password: str | None) -> PrivateKeyTypes:
     text = next((block.text for block in pem_blocks(unwrapped(data)) if block.label.endswith("PRIVATE KEY")), None)
     if text is None:
-        raise InvalidArgument("the private key is missing; name its PEM file too, or one file that holds both")
+        raise InvalidArgument("the private key is missing; specify its PEM file too, or one file with both")
     is_encrypted = b"ENCRYPTED" in text[:80]
     if is_encrypted and not password:
         raise InvalidArgument("the private key needs a password")
     try:
         return serialization.load_pem_private_key(text, password.encode() if password and is_encrypted else None)
     except UNREADABLE:
-        cause = "the password does not open the private key" if is_encrypted else "the private key is damaged"
+        cause = "the password of the private key is wrong" if is_encrypted else "the private key is damaged"
         raise InvalidArgument(cause) from None
 
 

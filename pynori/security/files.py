@@ -41,7 +41,7 @@ def pem_blocks(data: bytes) -> list[PemBlock]:
     """The blocks of a PEM file; none for another file. Raises: InvalidArgument, when one is cut off."""
     blocks = [PemBlock(label.decode("ascii"), body) for label, body in _BLOCK.findall(data)]
     if len(blocks) < data.count(b"-----BEGIN "):
-        raise InvalidArgument("it is cut off: a BEGIN line has no END line")
+        raise InvalidArgument("it is truncated: a BEGIN line has no END line")
     return blocks
 
 

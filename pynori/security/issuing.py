@@ -58,7 +58,7 @@ def issue(
             builder = builder.add_extension(x509.SubjectAlternativeName(map(_host_name, hosts)), critical=False)
         return _signed(builder, name, key, issuer, is_authority=False)
     except ValueError as error:
-        raise InvalidArgument(f"the certificate cannot be made: {error}") from None
+        raise InvalidArgument(f"the certificate cannot be created: {error}") from None
 
 
 def _host_name(host: str) -> x509.GeneralName:

@@ -1,7 +1,12 @@
-"""The keys of one node, in a file that its master key encrypts: one for the cluster's state, one for each database."""
+"""The keys of one node, in a file that its master key encrypts: one for the cluster's state, one for each database.
+
+Two more files stand in when that one is damaged or lost: a copy, and one with the key of the state alone. With the last
+the server starts and serves its plain databases, and the keys of the others can be posted again.
+"""
 
 from __future__ import annotations
 
+import errno
 import threading
 from pathlib import Path
 from typing import Any
@@ -13,12 +18,20 @@ from pynori.security.keys import Key
 from pynori.security.sealed_files import read_file, replace_file
 
 KEYS = "keys.sealed"  # in the data directory
+KEYS_COPY = "keys.sealed.copy"
+SYSTEM_KEY = "system-key.sealed"
+FILES = (KEYS, KEYS_COPY, SYSTEM_KEY)  # in the order in which they are read; they are written in the other
 FORMAT = 1
 
 
 def is_encrypted(environment: Path) -> bool:
     """Whether a folder of the engine asks for a key."""
     return (environment / "seals.pynori").exists()
+
+
+def has_ring(directory: Path) -> bool:
+    """Whether this is the data directory of a server with a master key."""
+    return any((directory / name).exists() for name in FILES)
 
 
 class _Saved(msgspec.Struct, frozen=True, rename="pascal"):
@@ -38,22 +51,39 @@ class KeyRing:
         self._path, self._master = path, master
         self._saved = _Saved(FORMAT, Key.generate().secret)
         self._changing = threading.Lock()
+        self.source = KEYS  # the file that it was read from
 
     @classmethod
     def read(cls, path: Path, master: Key) -> KeyRing:
-        """Raises: WrongKey, StorageFailed."""
-        ring = cls(path, master)
-        try:
-            ring._saved = msgspec.json.decode(read_file(path, master), type=_Saved)
-        except WrongKey:
-            raise WrongKey(f"{path} is encrypted with another master key") from None
-        except OSError as error:
-            raise StorageFailed(f"{path} cannot be read: {error.strerror}") from error
-        except msgspec.DecodeError:
-            raise Corrupt(f"{path} does not hold the keys of a server") from None
+        """Read the first of the files that is intact, and change none. Raises: WrongKey, StorageFailed."""
+        ring, failures = cls(path, master), []
+        for name in FILES:
+            try:
+                ring._saved = _read(path.with_name(name), master)
+                break
+            except (WrongKey, Corrupt) as error:
+                failures.append(error)
+        else:
+            raise _unreadable(path, failures)
         if ring._saved.format != FORMAT:
             raise StorageFailed(f"{path} has format {ring._saved.format}; this version of Pynori reads format {FORMAT}")
+        ring.source = name
         return ring
+
+    def repair(self) -> None:
+        """Write the files again unless all are right. One that cannot be read is kept, with the suffix `.damaged`."""
+        assert self._path is not None and self._master is not None
+        intact = True
+        for name in FILES:
+            path = self._path.with_name(name)
+            try:
+                intact &= _read(path, self._master) == _part(self._saved, name)
+            except (WrongKey, Corrupt):
+                intact = False
+                if path.exists():
+                    path.rename(path.with_name(f"{name}.damaged"))
+        if not intact:
+            self.change_master(self._master)
 
     @property
     def system(self) -> Key:
@@ -87,9 +117,34 @@ class KeyRing:
 
     def _save(self, master: Key | None, **changes: Any) -> None:
         saved = msgspec.structs.replace(self._saved, **changes)
-        if self._path is not None:
+        for path in [self._path.with_name(name) for name in reversed(FILES)] if self._path else ():
             try:
-                replace_file(self._path, msgspec.json.encode(saved), master)
+                replace_file(path, msgspec.json.encode(_part(saved, path.name)), master)
             except OSError as error:
-                raise StorageFailed(f"{self._path} cannot be written: {error.strerror}") from error
+                raise StorageFailed(f"{path} cannot be written: {error.strerror}") from error
         self._saved, self._master = saved, master
+
+
+def _part(saved: _Saved, name: str) -> _Saved:
+    return msgspec.structs.replace(saved, databases={}) if name == SYSTEM_KEY else saved
+
+
+def _read(path: Path, master: Key) -> _Saved:
+    """Raises: WrongKey; Corrupt, also for a lost file; StorageFailed where a later try may succeed."""
+    try:
+        return msgspec.json.decode(read_file(path, master), type=_Saved)
+    except OSError as error:
+        kind = Corrupt if error.errno in (errno.ENOENT, errno.EIO) else StorageFailed
+        raise kind(f"{path} cannot be read: {error.strerror}") from error
+    except msgspec.DecodeError:
+        raise Corrupt(f"{path} does not hold the keys of a server") from None
+
+
+def _unreadable(path: Path, failures: list[WrongKey | Corrupt]) -> WrongKey | Corrupt:
+    way_out = (
+        f"restore {KEYS} from a copy of the data directory. Without such a copy, rescue each database with "
+        f"`pynori copy {path.parent}/Databases/NAME TARGET`, adding --key-file if it is encrypted."
+    )
+    if any(isinstance(each, WrongKey) for each in failures):
+        return WrongKey(f"{path} is encrypted with another master key, or damaged. If the key is right, {way_out}")
+    return Corrupt(f"{failures[0]}, and neither {KEYS_COPY} nor {SYSTEM_KEY} is usable. To recover, {way_out}")

@@ -16,7 +16,7 @@ from pynori.security.sodium import install_cipher
 
 KEY_SIZE_BYTES = 32
 _FILE_SIZE_BYTES_MAX = 4_096  # what is read of a key's file
-KEY_FORM = f"{KEY_SIZE_BYTES} bytes, or these as 44 characters of base64"
+KEY_FORM = f"{KEY_SIZE_BYTES} bytes, or their base64 of 44 characters"
 
 
 class Key:
@@ -24,13 +24,13 @@ class Key:
 
     __slots__ = ("secret",)
 
-    def __init__(self, given: str | bytes, name: str = "The key") -> None:
+    def __init__(self, given: str | bytes, name: str = "the key") -> None:
         """given: the bytes, or their base64 as it is typed or saved. `name` begins the message.
 
         Raises: InvalidArgument.
         """
         if not isinstance(given, str | bytes):
-            raise InvalidArgument(f"{name} must be {KEY_FORM}; it is of type {type(given).__name__}")
+            raise InvalidArgument(f"{name} must be {KEY_FORM}, got {type(given).__name__}")
         self.secret = given if isinstance(given, bytes) and len(given) == KEY_SIZE_BYTES else _decode(given, name)
 
     @classmethod
@@ -66,11 +66,11 @@ def key_in(path: Path | None) -> Key | None:
         return None
     try:
         with path.open("rb") as file:
-            return Key(file.read(_FILE_SIZE_BYTES_MAX), f"The content of {path}")
+            return Key(file.read(_FILE_SIZE_BYTES_MAX), f"the content of {path}")
     except OSError as error:
         if str(path).endswith("="):
-            raise InvalidArgument("Give the name of a file that holds the key, not the key itself") from None
-        raise InvalidArgument(f"The key in {path} cannot be read: {error.strerror}") from None
+            raise InvalidArgument("expected the name of a key file, got what looks like the key itself") from None
+        raise InvalidArgument(f"the key in {path} cannot be read: {error.strerror}") from None
 
 
 def check_value(key: Key | None) -> str:

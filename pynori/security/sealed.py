@@ -89,7 +89,7 @@ class _SealedReader(io.RawIOBase):
         if not is_sealed(start):
             raise Corrupt(f"{name} is not a file that Pynori has encrypted")
         if len(first) < _ADDED_SIZE_BYTES:
-            raise Corrupt(f"{name} is cut off at byte {self._offset}")
+            raise Corrupt(f"{name} is truncated at byte {self._offset}")
         if start != _START:
             raise Corrupt(f"{name} is encrypted in format {start[-1]}; this version of Pynori reads format {VERSION}")
         self._state = sodium().crypto_secretstream_xchacha20poly1305_state()
@@ -106,7 +106,7 @@ class _SealedReader(io.RawIOBase):
         offset = self._offset
         plain = self._pull(self._take(CHUNK_SIZE_BYTES + _ADDED_SIZE_BYTES))
         if plain is None:
-            raise Corrupt(f"{self._name} is damaged or cut off behind byte {offset}")
+            raise Corrupt(f"{self._name} is damaged or truncated after byte {offset}")
         self._plain = io.BytesIO(plain)
         return self._plain.readinto(buffer)
 

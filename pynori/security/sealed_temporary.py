@@ -47,7 +47,7 @@ class _SealedBlocks(io.RawIOBase):
     def seek(self, offset: int, whence: int = os.SEEK_SET) -> int:
         offset += (0, self._offset, self._size_bytes)[whence]
         if offset < 0:
-            raise OSError(errno.EINVAL, "the place lies before the start of the file")
+            raise OSError(errno.EINVAL, "the position is before the start of the file")
         self._offset = offset
         return offset
 
@@ -66,7 +66,7 @@ class _SealedBlocks(io.RawIOBase):
 
     def write(self, data: Any) -> int:
         if self._offset > self._size_bytes:
-            raise io.UnsupportedOperation("an encrypted temporary file has no holes")
+            raise io.UnsupportedOperation("an encrypted temporary file cannot have holes")
         start = self._turn_to_offset()
         piece = memoryview(data)[: BLOCK_SIZE_BYTES - start]
         self._block[start : start + len(piece)], self._changed = piece, True

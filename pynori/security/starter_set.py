@@ -51,7 +51,9 @@ class StarterSet:
         }
         for path in contents:
             if path.exists():
-                raise AlreadyExists(f"{path} exists; name another folder, or see: pynori certificate renew --help")
+                raise AlreadyExists(
+                    f"{path} already exists; choose another folder, or see: pynori certificate renew --help"
+                )
         self.folder.mkdir(parents=True, exist_ok=True)
         for path, data in contents.items():
             write_private(path, data)

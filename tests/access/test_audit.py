@@ -150,7 +150,7 @@ def test_the_chain(tmp_path: Path) -> None:
     middle.write_bytes(whole)
     last.write_bytes(last.read_bytes()[:-9])
     AuditLog(tmp_path, 48, clock)
-    assert verified(tmp_path)[1].startswith(f"{last.name}, line 2: the line is cut or damaged\npynori:")
+    assert verified(tmp_path)[1].startswith(f"{last.name}, line 2: the line is truncated or damaged\npynori:")
 
 
 def test_a_flood_hides_nobody_else(tmp_path: Path) -> None:

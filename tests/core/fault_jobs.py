@@ -118,7 +118,7 @@ class Job:
         if (
             isinstance(error, CorruptError)
             and error.errno == 0
-            and "cut off" not in str(error)
+            and "truncated" not in str(error)
             and "shorter" not in str(error)
         ):
             raise Broken(f"a failing call was taken for damage: {error}") from error

@@ -156,7 +156,7 @@ def test_what_is_refused() -> None:
     async def body(database: Database) -> None:
         with pytest.raises(errors.InvalidArgument):
             await database.next_hilo("", 0, None, "/", 0)
-        with pytest.raises(errors.InvalidArgument, match="used up"):
+        with pytest.raises(errors.InvalidArgument, match="exhausted"):
             await database.next_hilo("users", 0, None, "/", 2**53)
 
     with_database(body)

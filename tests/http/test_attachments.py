@@ -12,9 +12,9 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.documents.attachment_check import check
 from pynori.documents.attachments import find_attachment
 from pynori.documents.contents import CHUNK_SIZE_BYTES, UNUSED, USED
+from pynori.documents.extension_check import check_attachments
 from pynori.documents.kinds import Kind, note_command
 from pynori.http.core.body import BodyStream
 from pynori.http.core.multipart import Parts
@@ -44,7 +44,7 @@ def shelf(run, open_api) -> Callable[..., None]:
 
 def problems(api: Any) -> list[str]:
     with closing(api.database.snapshot()) as snapshot:
-        return list(check(snapshot))
+        return list(check_attachments(snapshot))
 
 
 def chunks(api: Any) -> int:

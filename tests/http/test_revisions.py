@@ -319,7 +319,12 @@ def test_refusals_name_the_cause(in_shop) -> None:
             ("POST", "/revisions/revert", {}, "'Time'"),
             ("POST", "/revisions/revert/docs", {"IdToChangeVector": {"a": "A:1"}}, "doesn't exist"),
             ("DELETE", "/admin/revisions", {}, "DocumentIds"),
-            ("POST", "/bulk_docs", {"Commands": [{"Type": "ForceRevisionCreation", "Id": "a"}]}, "'a' does not exist"),
+            (
+                "POST",
+                "/bulk_docs",
+                {"Commands": [{"Type": "ForceRevisionCreation", "Id": "a"}]},
+                "Failed to create revision",
+            ),
         ):
             answer = await shop.api.call(method, DB + path, body)
             assert answer.status >= 400 and said.encode() in answer.body, answer

@@ -26,6 +26,7 @@ TEST_SECONDS_MAX = 120
 QUICK_TESTS = (
     "test_recovery", "test_checkpoint", "test_journal", "test_env", "test_check", "test_btree", "test_writes",
     "test_merger", "test_item_frames", "test_versions", "test_replication", "test_extensions", "test_series",
+    "test_content_versions", "test_delayed_series",
 )  # fmt: skip
 DIRECTIVES = ("boundscheck=False", "wraparound=False", "cdivision=True", "initializedcheck=False",
               "freethreading_compatible=True")  # fmt: skip

@@ -785,6 +785,8 @@ EXTENSIONS = (
     one(
         "a replaced attachment keeps its content", "writer/attachments", "if code == OK and before.exists:", "if False:"
     ),
+    one("extensions count as content", "writer/owners", "    if not subject.flags & ITEM_FROM_INDEX:", "    if False:"),
+    one("no boundaries", "documents/item_frames", "code = send_boundary(sender, item, vector, count)", "pass"),
     one("no interim versions", "documents/item_frames", "code = send_interim(sender, item[0], vector, count)", "pass"),
     one("a compaction keeps erased extensions", "tools/compact", "code = follow_erased(copier)", "code = OK"),
 )

@@ -13,11 +13,11 @@ from typing import Any
 
 import pytest
 
-from pynori.documents.attachment_check import check
 from pynori.documents.attachments import copy_attachment, delete_attachment, find_attachment, put_attachment
 from pynori.documents.contents import read_content
 from pynori.documents.counters import CounterAction, counter_command, counters_of
 from pynori.documents.database import Database, DatabaseOptions
+from pynori.documents.extension_check import check_attachments
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
 from pynori.documents.uploads import Uploads
 from pynori.errors import InvalidArgument
@@ -59,7 +59,7 @@ async def replicate(source: Database, target: Database, items_max: int = 10_000)
 
 def state(source: Database) -> Any:
     with closing(source.snapshot()) as snapshot:
-        assert list(check(snapshot)) == []
+        assert list(check_attachments(snapshot)) == []
         counters = {each.name: each.value for each in counters_of(snapshot, "d")}
         metadata = json.loads(snapshot.json("d"))["@metadata"]
     assert metadata.get("@counters", []) == list(counters)

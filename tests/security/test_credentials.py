@@ -68,12 +68,12 @@ def test_a_server_names_what_is_wrong_with_its_certificate(certificates: Certifi
     wrong_password = {"certificate_password": "other"}
     for data, more, words in (
         (own.pfx("secret"), {}, "the PFX needs a password"),
-        (own.pfx("secret"), wrong_password, "the password does not open the PFX"),
-        (own.pem("secret"), wrong_password, "the password does not open the private key"),
+        (own.pfx("secret"), wrong_password, "the password of the PFX is wrong"),
+        (own.pem("secret"), wrong_password, "the password of the private key is wrong"),
         (own.certificate.pem, {}, "the private key is missing"),
-        (own.key_pem(), {}, "holds no certificate"),
+        (own.key_pem(), {}, "contains no certificate"),
         (replace(own, key=certificates.admin.key).pem(), {}, "key does not belong to the certificate 'localhost'"),
-        (own.pem()[:-40], {}, "cut off"),
+        (own.pem()[:-40], {}, "truncated"),
         (b"", {}, "is empty"),
         (b"PK\3\4", {}, "zip archive"),
         (own.pem(), {"certificate_key_path": tmp_path / "none"}, "none cannot be read"),

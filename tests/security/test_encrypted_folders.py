@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 import pynori
-from pynori.cli.main import Verbs
+from pynori.cli.main import Subcommands
 from pynori.errors import InvalidArgument, WrongKey
 from pynori.security.keys import Key
 from tests.compat.make_encrypted import GOLDEN
@@ -17,7 +17,7 @@ VAULT = "data/Databases/Vault"
 
 
 def run(line: str, code: int = 0) -> str:
-    result = CliRunner().invoke(Verbs(), line, catch_exceptions=False)
+    result = CliRunner().invoke(Subcommands(), line, catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result.output
 
@@ -55,8 +55,8 @@ def test_open_with_a_key(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("golden")
 def test_verbs_on_the_golden_files() -> None:
     """Each verb reads them with the master key or the database's key."""
-    assert "give --master-key-file" in run("check data", 1)
-    assert "give --key-file or" in run(f"inspect {VAULT} doc notes/2", 1)
+    assert "pass --master-key-file" in run("check data", 1)
+    assert "pass --key-file or" in run(f"inspect {VAULT} doc notes/2", 1)
     assert KEY.text() not in run(f"check data --key-file {KEY.text()}", 2)
     assert "2, encrypted" in run(f"inspect {VAULT} header") and "DAMAGED" not in run(f"inspect {VAULT} journal")
     assert MARKER in run(f"inspect {VAULT} doc notes/2 --key-file key")

@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 import pynori
-from pynori.cli.main import Verbs
+from pynori.cli.main import Subcommands
 from pynori.cluster.consensus.store import Store
 from pynori.documents.uploads import Uploads
 from pynori.errors import CannotStart, WrongKey
@@ -194,13 +194,13 @@ def test_starts_that_are_refused(certificates: Certificates, settings: dict[str,
     shutil.rmtree(data / "System")
     Store.open(data / "System").close()
     for words, given in {
-        "give its master key": {},
+        "provide its master key": {},
         "another master key": {"master_key_program": "echo", "master_key_arguments": OTHER.text()},
         "its output must be 32 bytes": {"master_key_program": "true"},
         "exit code 1": {"master_key_program": "false"},
         "cannot be run": {"master_key_program": str(data / "none")},
         "cannot be read": {"master_key_path": data.with_name("none")},
-        "lies in the data directory": {"master_key_path": data / "key"},
+        "is inside the data directory": {"master_key_path": data / "key"},
         "not both": {**settings, "master_key_program": "true"},
         "needs Security.Certificate.Path": {**settings, "certificate_path": None},
         "System is not encrypted": settings,
@@ -209,7 +209,7 @@ def test_starts_that_are_refused(certificates: Certificates, settings: dict[str,
             asyncio.run(start(**given))
 
 
-@pytest.mark.parametrize("step", ["_copy_part", "exchange", "shutil.rmtree"])
+@pytest.mark.parametrize("step", ["_copy_part", "replace_files", "shutil.rmtree"])
 def test_a_failure_while_the_state_is_encrypted(
     certificates: Certificates, settings: dict[str, Any], step: str
 ) -> None:
@@ -276,7 +276,7 @@ def test_nothing_leaves_in_the_clear_unasked(certificates: Certificates, setting
 
     async def copy(node: SecuredServer, *flags: str) -> str:
         words = ["copy", f"{node.url}/Vault", str(target), *flags]
-        return (await asyncio.to_thread(CliRunner(env=client).invoke, Verbs(), words)).output
+        return (await asyncio.to_thread(CliRunner(env=client).invoke, Subcommands(), words)).output
 
     async def run() -> None:
         async with secured_server(certificates, **settings) as node, secured_server(certificates, **unsecured) as plain:

@@ -312,7 +312,7 @@ def test_a_node_keeps_its_certificate_until_one_fits(certificates: Certificates,
             path.write_bytes(credential.pem())
             await until(lambda words=words: words in problems(node), WAIT_S)
         path.write_bytes(certificates.server.pem()[:100])
-        await until(lambda: "cut off" in problems(node), WAIT_S)
+        await until(lambda: "truncated" in problems(node), WAIT_S)
         await serve([node], old)
         path.write_bytes(certificates.server.pem())
         await retire([node], old)

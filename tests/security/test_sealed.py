@@ -44,7 +44,7 @@ def test_failed_writer_leaves_a_cut_stream() -> None:
     with pytest.raises(KeyError), SealedWriter(file, KEY) as writer:
         writer.write(b"half")
         raise KeyError
-    with pytest.raises(Corrupt, match="cut off"):
+    with pytest.raises(Corrupt, match="truncated"):
         opened(file.getvalue())
 
 

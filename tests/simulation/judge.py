@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any
 
 from pynori.cluster.model import topology
 from pynori.cluster.model.compare_exchange import VALUES
-from pynori.documents import attachment_check
+from pynori.documents.extension_check import check_attachments
 from pynori.server.databases.open_database import OpenDatabase
 from tests.cluster.history import violations
 from tests.core.carrying import values_of
@@ -169,7 +169,7 @@ def _lost_extensions(world: World, group: str, opened: list[OpenDatabase]) -> It
         yield f"{group} counts {counted} of {told} acknowledged increments"
     for each in opened:
         with closing(each.database.snapshot()) as snapshot:
-            yield from attachment_check.check(snapshot)
+            yield from check_attachments(snapshot)
 
 
 def _unlike_transacted(world: World, state: Any, name: str, group: str, there: dict[str, Any]) -> Iterator[str]:

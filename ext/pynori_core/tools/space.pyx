@@ -5,18 +5,23 @@ bitmaps. Bytes by collection are those of live rows, counted by a walk over all 
 is dead rows, room in leaves, and slots.
 """
 
-from libc.stdint cimport uint16_t
+from libc.stdint cimport uint16_t, uint64_t
+from libc.stdlib cimport calloc, free
 
-from pynori_core.base cimport E_NOT_FOUND, OK
+from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK
 from pynori_core.documents cimport (
-    ITEM_KINDS, KINDS, DocumentStore, Item, Snapshot, item_decode, snapshot_begin, snapshot_end, snapshot_exception,
-    store_collection_name, store_enter_or_raise, store_leave,
+    ITEM_KINDS, KINDS, DatabaseState, DocumentStore, Item, Snapshot, item_decode, snapshot_begin, snapshot_end,
+    snapshot_exception, state_read, store_collection_name, store_enter_or_raise, store_leave,
 )
 from pynori_core.storage cimport PAGE_SIZE, EnvStatistics, TreeHeader, env_statistics
 from pynori_core.trees cimport SET_ALL, RowScan, Tree, scan_next, scan_start, tree_header, tree_open_id
 
 cdef enum:
     TREES_MAX = 84                     # places of the first catalog page; a database has five trees
+
+cdef struct Total:
+    uint64_t rows
+    uint64_t size_bytes
 
 
 def space(DocumentStore store not None, bint collections=False):
@@ -70,25 +75,46 @@ cdef list list_trees(Snapshot* snapshot):
 
 
 cdef list list_collections(DocumentStore store, Snapshot* snapshot, int* code):
+    cdef DatabaseState state
+    cdef Total* totals
+    cdef const Total* total
+    cdef uint64_t number
+    code[0] = state_read(&snapshot.tables, &state)
+    if code[0] != OK:
+        return []
+    totals = <Total*>calloc((<size_t>state.collections + 1) * ITEM_KINDS, sizeof(Total))
+    if totals == NULL:
+        raise MemoryError()
+    try:
+        with nogil:
+            code[0] = add_up_rows(snapshot, state.collections, totals)
+        found = []
+        for number in range(<uint64_t>state.collections + 1):
+            collection = {}
+            for kind in range(1, ITEM_KINDS):
+                name, total = KINDS[kind].name.decode(), &totals[number * ITEM_KINDS + kind]
+                collection[f"{name}s"], collection[f"{name}_bytes"] = total.rows, total.size_bytes
+            if any(collection.values()):
+                found.append({"name": store_collection_name(store, snapshot, number), **collection})
+        return found
+    finally:
+        free(totals)
+
+
+cdef int add_up_rows(Snapshot* snapshot, uint64_t collections, Total* totals) noexcept nogil:
+    """totals: by collection, then by kind."""
     cdef RowScan scan
     cdef Item item
-    cdef dict counts = {}              # (collection, kind) -> [rows, bytes]
-    code[0] = scan_start(&scan, &snapshot.tables.items, SET_ALL, 0, False)
-    while code[0] == OK:
-        code[0] = scan_next(&scan)
-        if code[0] == OK:
-            code[0] = item_decode(&snapshot.txn, scan.row_id, &scan.row, &item)
-        if code[0] == OK:
-            total = counts.setdefault((item.header.collection, item.header.kind), [0, 0])
-            total[0] += 1
-            total[1] += scan.row.size
-    if code[0] == E_NOT_FOUND:
-        code[0] = OK
-    found = []
-    for number in sorted({number for number, _ in counts}):
-        collection = {"name": store_collection_name(store, snapshot, number)}
-        for kind in range(1, ITEM_KINDS):
-            name = KINDS[kind].name.decode()
-            collection[f"{name}s"], collection[f"{name}_bytes"] = counts.get((number, kind), (0, 0))
-        found.append(collection)
-    return found
+    cdef Total* total
+    cdef int code = scan_start(&scan, &snapshot.tables.items, SET_ALL, 0, False)
+    while code == OK:
+        code = scan_next(&scan)
+        if code == OK:
+            code = item_decode(&snapshot.txn, scan.row_id, &scan.row, &item)
+        if code == OK and item.header.collection > collections:
+            code = E_CORRUPT
+        if code == OK:
+            total = &totals[<uint64_t>item.header.collection * ITEM_KINDS + item.header.kind]
+            total.rows += 1
+            total.size_bytes += scan.row.size
+    return OK if code == E_NOT_FOUND else code

@@ -6,12 +6,15 @@ The answer is a number (u64): how many revisions were made or removed.
 from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
 
-from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, load64, output_append
+from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_set, load64, output_append
 from pynori_core.documents cimport (
     ITEM_DELETE_REVISION, ITEM_FORCED, ITEM_FROM_INDEX, ITEM_HAS_REVISIONS, ITEM_REVISION, REVISION_NAME_SIZE,
     VECTOR_ENTRIES_MAX, CommandFailure, ExtensionWalk, Item, VectorEntry, extension_find, extension_next, item_vector,
     revision_name,
 )
+
+cdef enum:
+    REFUSAL_NO_REVISION = 13           # a key of pynori.errors.REFUSALS
 
 cdef enum RevisionCommand:
     REVISIONS_CONFIGURE = 1            # the rules
@@ -29,6 +32,11 @@ cdef int revisions_execute(Writer* writer, Owner* owner, const uint8_t* payload,
         code = rules_write(writer, payload + 1, size - 1)
     elif command == REVISIONS_FORCE and size == 2:
         code = owner_require(writer, owner, failure)
+        if code == E_INVALID:
+            failure.detail.code = OK
+            error_set(&failure.detail, code, b"Failed to create revision for document %.*s because the document does "
+                      b"not exist.", <int>min(owner.id_size, 120), owner.id)
+            failure.detail.offset = REFUSAL_NO_REVISION
         if code == OK:
             code = revisions_force(writer, owner, payload[1], &count)
     elif command == REVISIONS_DELETE and size % REVISION_NAME_SIZE == 1:

@@ -20,12 +20,12 @@ from typing import Any
 import msgspec
 from pynori_core.base import DiskError, DiskFull, NotFound, Poisoned, UnknownOutcome
 from pynori_core.storage import Env
-from pynori_core.tools import exchange
 
 from pynori import limits
 from pynori.cluster.consensus import wire
 from pynori.cluster.consensus.entries import Mark, marks_of
 from pynori.cluster.raft.types import Entry, HardState, Membership
+from pynori.runtime.replacement import finish_replacement, replace_files
 from pynori.security.key_ring import is_encrypted
 from pynori.security.keys import Key
 
@@ -306,6 +306,7 @@ def _environment(directory: Path, key: Key | None) -> Env:
 def encrypt_store(directory: Path, key: Key) -> None:
     """Exchange a closed store for an encrypted copy. A call after a crash finishes the work."""
     directory = directory.resolve()
+    finish_replacement(directory)
     copy = directory.with_name(f".encrypting-{directory.name}")
     if copy.exists():
         shutil.rmtree(copy)
@@ -316,8 +317,9 @@ def encrypt_store(directory: Path, key: Key) -> None:
     except BaseException:
         shutil.rmtree(copy, ignore_errors=True)  # it may have filled the disk
         raise
-    exchange(str(directory), str(copy))
-    shutil.rmtree(copy)
+    replace_files(directory, copy)
+    if copy.exists():
+        shutil.rmtree(copy)
 
 
 def _copy_store(directory: Path, copy: Path, key: Key) -> None:

@@ -2,17 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, ClassVar
 
 from pynori.documents.attachments import Attachment, check_texts, copy_attachment, delete_attachment, put_attachment
 from pynori.documents.database import Batch, CommandResult
 from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.patch import PatchResult
 from pynori.documents.uploads import Upload
 from pynori.documents.view import key
 from pynori.errors import InvalidArgument
 from pynori.http.batch.batch_command import BatchCommand, Extending
 from pynori.server.base.bodies import not_supported
+
+
+def with_final_vectors(shapes: Iterable[dict[str, Any]], results: Sequence[Any]) -> Iterator[dict[str, Any]]:
+    """The results of a batch, where each change vector of a document is the one that it has when the batch ends.
+
+    A session keeps that vector for its next save, and a later command of the batch may have replaced it.
+    """
+    final: dict[bytes, str] = {}
+    for shape in shapes:
+        if shape.get("DocumentChangeVector"):
+            written = (each for each in results if isinstance(each, CommandResult | PatchResult) and each.change_vector)
+            final = final or {key(each.id): each.change_vector for each in written}
+            for field, id in (("", shape.get("Id") or shape.get("@id")), ("Destination", shape.get("DestinationId"))):
+                if id and key(id) in final:
+                    shape[f"{field}DocumentChangeVector"] = final[key(id)]
+        yield shape
 
 
 class AttachmentCommand(Extending):
@@ -109,5 +126,5 @@ class MoveAttachment(Copying, tag="AttachmentMOVE"):
             "DestinationId": self.destination_id,
             "DestinationName": self.destination_name,
             "DocumentChangeVector": deleted.change_vector,
-            "DestinationDocumentChangeVector": (deleted if key(deleted.id) == key(copied.id) else copied).change_vector,
+            "DestinationDocumentChangeVector": copied.change_vector,
         }

@@ -29,7 +29,7 @@ from pynori.errors import (
     Unavailable,
     with_our_errors,
 )
-from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment
+from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment, with_final_vectors
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
 from pynori.http.batch.fast_path import OPENING, plain_answer, plain_batch
@@ -353,7 +353,7 @@ def prepared_answers(
             shapes.append(command.answer(found[-1]))
         else:
             shapes += map(command.answer, found)
-    return batch_answer(shapes)
+    return batch_answer(with_final_vectors(shapes, results))
 
 
 def needs_preparing(command: AnyCommand) -> bool:
@@ -384,9 +384,8 @@ def steps_of(database: Database, command: AnyCommand, before: Iterable[AnyComman
 
 def single_answers(commands: Sequence[AnyCommand], results: Sequence[Any]) -> Response:
     """results: one for each of the commands, and perhaps that of a receipt."""
-    return batch_answer(
-        command.answer(result) for command, result in zip(commands, results[: len(commands)], strict=True)
-    )
+    shapes = (command.answer(result) for command, result in zip(commands, results[: len(commands)], strict=True))
+    return batch_answer(with_final_vectors(shapes, results))
 
 
 def batch_answer(shapes: Iterable[dict[str, Any]]) -> Response:

@@ -2,10 +2,17 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Mapping
+from typing import Any
+
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, etag_field, json_response
 from pynori.http.core.shapes import size_shape
 from pynori.http.handlers.large_responses import listing
+
+PAGE_SIZE_BYTES = 8_192
+MEASURED = (("Documents", "document", 1), ("Tombstones", "tombstone", 1), ("Revisions", "revision", 0))
 
 
 def statistics(request: Request) -> Response:
@@ -20,20 +27,35 @@ def statistics(request: Request) -> Response:
     )
 
 
-def statistics_detailed(request: Request) -> Response:
-    """Return the number of documents in each collection. The sizes are reported as zero."""
+async def statistics_detailed(request: Request) -> Response:
+    """Return the number of documents in each collection, and its sizes in whole pages. This reads all rows."""
     database = request.open_database().database
-    sizes = {name: size_shape(0) for name in ("Size", "DocumentsSize", "TombstonesSize", "RevisionsSize")}
+    measured = await asyncio.to_thread(database.space, collections=True)
+    spaces = {each["name"]: each for each in measured.collections}
     return json_response(
         {
             "CountOfDocuments": database.statistics().documents,
             "CountOfConflicts": database.conflict_count,
             "Collections": {
-                name: {"Name": name, "CountOfDocuments": count, **sizes}
+                name: {"Name": name, "CountOfDocuments": count, **_sizes(spaces.get(name, {}))}
                 for name, count in database.collections().items()
             },
         }
     )
+
+
+def _sizes(space: Mapping[str, Any]) -> dict[str, Any]:
+    """As in RavenDB, the documents and the tombstones of a collection each count one page at least."""
+    sizes = {
+        name: max(least, -(-space.get(f"{kind}_bytes", 0) // PAGE_SIZE_BYTES)) * PAGE_SIZE_BYTES
+        for name, kind, least in MEASURED
+    }
+    return {
+        "Size": size_shape(sum(sizes.values())),
+        **{f"{name}Size": size_shape(size) for name, size in sizes.items()},
+        "CountOfTombstones": space.get("tombstones", 0),
+        "CountOfRevisions": space.get("revisions", 0),
+    }
 
 
 def documents(request: Request) -> Reply:

@@ -2,6 +2,7 @@
 
 The new files grow in a folder whose name begins with a dot, and the exchange leaves the old files in it. The start of
 the server removes such folders. So whenever the server ends, one complete folder has the name of the database.
+`pynori.runtime.replacement` says what happens on a file system that cannot exchange names.
 """
 
 from __future__ import annotations
@@ -12,9 +13,10 @@ from pathlib import Path
 from typing import Any
 
 from pynori_core.base import EngineError
-from pynori_core.tools import Compaction, exchange
+from pynori_core.tools import Compaction
 
 from pynori.errors import OperationFailed, PynoriError, from_engine
+from pynori.runtime.replacement import replace_files
 from pynori.server.base.operations import Operation
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
@@ -68,7 +70,7 @@ async def _compact(databases: OpenDatabases, found: OpenDatabase, operation: Ope
 
     try:
         rows = await found.database.close_compacted(target, before_switch, compacting)
-        await loop.run_in_executor(None, exchange, str(directory), str(target))
+        await loop.run_in_executor(None, replace_files, directory, target)
     finally:
         for task in watch:
             task.cancel()

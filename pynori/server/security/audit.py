@@ -48,7 +48,7 @@ class AuditLog(Service):
         self._frequent = Counter[tuple[str, str]]()  # lines of this period, by event and caller
         self.write("start")
         if self._failure:
-            raise CannotStart(f"{self._failure}; Security.AuditLog.FolderPath names another folder")
+            raise CannotStart(f"{self._failure}; Security.AuditLog.FolderPath selects another folder")
 
     def write(self, event: str, /, **fields: Any) -> None:
         """Add a line. Fields without a value are left out, and long values are cut."""
@@ -130,7 +130,7 @@ def verify(files: list[Path]) -> Iterator[str]:
                 try:
                     stated = msgspec.json.decode(line, type=dict).get("previous")
                 except (msgspec.DecodeError, UnicodeDecodeError):
-                    yield f"{path.name}, line {number}: the line is cut or damaged"
+                    yield f"{path.name}, line {number}: the line is truncated or damaged"
                 else:
                     if previous not in (None, stated):
                         yield f"{path.name}, line {number}: the line before it was changed or removed"

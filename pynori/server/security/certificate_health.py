@@ -67,7 +67,7 @@ class CertificateHealth(Service):
             found.append(Problem("certificate", text))
         if waiting := self._renewal.waits_for():
             until = "are back" if self._tls.held.waiting else "know the new one"
-            text = f"the earlier certificate counts until these nodes {until}: {', '.join(waiting)}"
+            text = f"the previous certificate stays valid until these nodes {until}: {', '.join(waiting)}"
             found.append(Problem("certificate-renewal", text))
         return found
 

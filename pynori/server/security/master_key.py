@@ -14,7 +14,8 @@ from pynori.cluster.consensus.store import encrypt_store
 from pynori.config import Settings
 from pynori.errors import BadRequest, CannotStart, StorageFailed
 from pynori.runtime import log
-from pynori.security.key_ring import KEYS, KeyRing, is_encrypted
+from pynori.runtime.replacement import REPLACING
+from pynori.security.key_ring import FILES, KEYS, SYSTEM_KEY, KeyRing, has_ring, is_encrypted
 from pynori.security.keys import Key, key_in
 from pynori.security.sodium import install_cipher
 from pynori.server.process.data_directory import DataDirectory
@@ -32,8 +33,8 @@ def open_ring(settings: Settings, directory: DataDirectory | None) -> KeyRing | 
             return _ring_of(directory, master)
     except (BadRequest, StorageFailed, OSError) as error:
         raise CannotStart(str(error)) from None
-    if (directory.path / KEYS).exists() or is_encrypted(directory.system):
-        raise CannotStart(f"data directory {directory.path} is encrypted; give its master key by {SETTINGS}")
+    if has_ring(directory.path) or is_encrypted(directory.system):
+        raise CannotStart(f"data directory {directory.path} is encrypted; provide its master key with {SETTINGS}")
     return None
 
 
@@ -42,8 +43,9 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
     with contextlib.suppress(OSError):
         Path("/proc/self/coredump_filter").write_text("0")  # a core dump of it or its children holds no memory
     path = directory.path / KEYS
-    if path.exists() or is_encrypted(directory.system):
+    if has_ring(directory.path) or is_encrypted(directory.system):
         ring = KeyRing.read(path, master)
+        _repair(ring, path)
     else:
         ring = KeyRing(path, master)
         ring.note_system(is_encrypted=False)
@@ -59,6 +61,21 @@ def _ring_of(directory: DataDirectory, master: Key) -> KeyRing:
     return ring
 
 
+def _repair(ring: KeyRing, path: Path) -> None:
+    """A failure, such as a full disk, does not stop the start: the next one tries again."""
+    if ring.source == SYSTEM_KEY:
+        log.error(
+            "security", f"{path} and its copy are damaged or missing, so the keys of the encrypted databases are lost. "
+            "Send each key again with POST /admin/secrets?name=NAME.",
+        )  # fmt: skip
+    elif ring.source != KEYS:
+        log.warn("security", f"{path} is damaged or missing; the keys were read from {ring.source}")
+    try:
+        ring.repair()
+    except (StorageFailed, OSError) as error:
+        log.error("security", f"cannot repair the key files: {error}")
+
+
 def _encrypt_state(directory: DataDirectory, key: Key) -> None:
     """After a failure, such as a full disk, the server can still start without a master key."""
     try:
@@ -66,7 +83,9 @@ def _encrypt_state(directory: DataDirectory, key: Key) -> None:
     except (EngineError, OSError) as error:
         with contextlib.suppress(EngineError):
             Env.open(directory.system, read_only=True).close()  # proves that the state needs no key
-            (directory.path / KEYS).unlink()  # it gets the keys of databases only after this step
+            if not (directory.system / REPLACING).exists():
+                for name in FILES:
+                    (directory.path / name).unlink()  # they get the keys of databases only after this step
         raise CannotStart(f"{directory.system} cannot be encrypted: {error}") from error
     log.info("security", "the cluster's state is encrypted now; the server needs its master key from now on")
 
@@ -80,11 +99,13 @@ def _master_key(settings: Settings) -> Key | None:
     if path is not None and program is not None:
         raise CannotStart(f"set {SETTINGS}, not both")
     if not settings.secured:
-        raise CannotStart("a master key needs Security.Certificate.Path: without it anybody reads the data over HTTP")
+        raise CannotStart("a master key needs Security.Certificate.Path: without it anyone can read the data over HTTP")
     if program is not None:
         return _output_of(program, settings.master_key_arguments or "", settings.master_key_timeout_seconds)
     if path is not None and not settings.run_in_memory and path.resolve().is_relative_to(settings.data_dir.resolve()):
-        raise CannotStart(f"Security.MasterKey.Path: {path} lies in the data directory; keep it apart from the data")
+        raise CannotStart(
+            f"Security.MasterKey.Path: {path} is inside the data directory; keep it separate from the data"
+        )
     return key_in(path)
 
 

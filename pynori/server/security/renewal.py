@@ -113,7 +113,7 @@ class Renewal:
                     await self._publish()
                 await self._hand_on()
             except PynoriError as error:
-                log.debug("tls", f"the renewal of certificates waits: {error}")
+                log.debug("tls", f"certificate renewal is delayed: {error}")
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(limits.CERTIFICATE_WATCH_MS / 1_000):
                     await self._changed.wait()
@@ -140,7 +140,7 @@ class Renewal:
         await self._state.driver.read_barrier()
         entry = self._entry(self._own)
         if lapse := waiting.certificate.lapse(self._clock.now()):
-            log.warn("tls", f"the certificate that has waited for all nodes is dropped: it {lapse}")
+            log.warn("tls", f"the pending certificate is discarded: it {lapse}")
         elif entry.get("wanted") == entry.get("serving"):  # else a later renewal has overtaken it
             await self._hold(replace(self._tls.held, serving=waiting))
             await self._publish(for_all=True)

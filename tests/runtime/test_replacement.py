@@ -1,0 +1,103 @@
+"""Compaction and the first start with a master key work where folders cannot exchange names, and survive a crash."""
+
+import errno
+import itertools
+import os
+import shutil
+import subprocess
+from pathlib import Path
+
+import pytest
+
+import pynori
+from pynori.cli.check import check_of_database
+from pynori.cli.compact import compact_closed
+from pynori.cluster.consensus.store import Store, encrypt_store
+from pynori.runtime import replacement
+from pynori.security.key_ring import is_encrypted
+from tests.encrypted import KEY
+
+
+class Crash(BaseException):
+    pass
+
+
+def refuse(first: str, second: str) -> None:
+    raise OSError(errno.EINVAL, "Invalid argument", first, None, second)
+
+
+def fill(folder: Path) -> None:
+    with pynori.open(folder) as database:
+        for number in range(20):
+            database.collection("Notes").put({"n": number}, id=f"notes/{number % 10}")
+
+
+def numbers(folder: Path) -> list[int]:
+    with pynori.open(folder) as database:
+        return sorted(each["n"] for each in database.query("from Notes"))
+
+
+def crashes_at(step: int, monkeypatch: pytest.MonkeyPatch, function, *arguments) -> bool:
+    """Run a function whose process ends before the `step`-th change of a name, counted from the refused exchange."""
+    steps = itertools.count()
+
+    def counted(real):
+        def call(*given, **named):
+            if next(steps) >= step:
+                raise Crash
+            return real(*given, **named)
+
+        return call
+
+    with monkeypatch.context() as patched:
+
+        def refusing(first: str, second: str) -> None:
+            for name in ("rename", "unlink", "rmdir"):
+                patched.setattr(os, name, counted(getattr(os, name)))
+            refuse(first, second)
+
+        patched.setattr(replacement, "exchange", refusing)
+        try:
+            function(*arguments)
+        except Crash:
+            return True
+    return False
+
+
+def test_a_compaction_survives_a_crash_at_each_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    fill(tmp_path / "filled")
+    for step in itertools.count():
+        folder = shutil.copytree(tmp_path / "filled", tmp_path / str(step))
+        crashed = crashes_at(step, monkeypatch, compact_closed, folder)
+        assert numbers(folder) == list(range(10, 20)) and check_of_database(folder) == []
+        assert not (folder / replacement.REPLACING).exists()
+        if not crashed:
+            break
+    assert step >= 4
+
+
+def test_the_state_is_encrypted_after_a_crash_at_each_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    for step in itertools.count():
+        folder = tmp_path / str(step)
+        Store.open(folder).close()
+        crashed = crashes_at(step, monkeypatch, encrypt_store, folder, KEY)
+        encrypt_store(folder, KEY)
+        assert is_encrypted(folder) and not list(tmp_path.glob("**/.*"))
+        Store.open(folder, key=KEY).close()
+        if not crashed:
+            break
+
+
+def test_a_database_in_the_layer_of_an_image_is_compacted(tmp_path: Path) -> None:
+    lower, upper, work, top = (tmp_path / name for name in ("lower", "upper", "work", "image"))
+    for each in (lower, upper, work, top):
+        each.mkdir()
+    fill(lower / "db")
+    options = f"lowerdir={lower},upperdir={upper},workdir={work},redirect_dir=off"
+    if subprocess.run(["mount", "-t", "overlay", "overlay", "-o", options, top], capture_output=True).returncode:
+        pytest.skip("only root may mount an overlay file system")
+    try:
+        compact_closed(top / "db")
+        assert numbers(top / "db") == list(range(10, 20)) and [each.name for each in top.iterdir()] == ["db"]
+    finally:
+        subprocess.run(["umount", top], check=True)
