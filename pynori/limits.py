@@ -130,7 +130,9 @@ ROUTER_PATHS_MAX: Final = 4_096  # paths whose route the router remembers
 STREAM_BUFFER_SIZE_BYTES_MAX: Final = 1 * MIB  # received bytes of a streamed body that its handler has not read
 STREAM_CHUNK_SIZE_BYTES: Final = 64 * KIB  # a streamed answer joins small pieces up to this size
 ZSTD_WINDOW_BITS_MAX: Final = 23  # a compressed body may ask its reader for 8 MB of memory, as zstd does at level 19
-ZSTD_FRAMES_MAX: Final = 4_096  # frames of a body that is held in memory; each takes time, even an empty one
+ZSTD_FRAMES_MAX: Final = (
+    4_096  # frames (or gzip members) of a body that is held in memory; each takes time, even an empty one
+)
 COMPRESSED_SIZE_BYTES_MIN: Final = 4 * KIB  # a shorter answer is sent faster than it is compressed
 COMPRESSED_SIZE_BYTES_MAX: Final = 1 * MIB  # compressed in one step; a longer answer is compressed only if streamed
 ACCEPT_ENCODINGS_CACHED: Final = 64  # texts of the field Accept-Encoding whose meaning is remembered
@@ -517,6 +519,7 @@ IMPORT_PIECE_SIZE_BYTES: Final = 32 * KIB  # decoded at a time; an error in JSON
 IMPORT_ROW_LINES_MAX: Final = 100_000  # lines of one CSV row; they are in memory until its quote closes
 IMPORT_SPOOL_SIZE_BYTES_MAX: Final = 64 * 1_024 * MIB  # a table from a pipe or a request waits in a temporary file
 IMPORT_WORKBOOK_SIZE_BYTES_MAX: Final = 256 * MIB  # shared strings and styles of a workbook, which are in memory
+IMPORT_WINDOW_SIZE_BYTES_MAX: Final = 256 * MIB  # memory that an xz or zstd file may need: zstd --long=28, xz -9
 IMPORT_PROGRESS_PERIOD_MS: Final = 10_000  # between lines of progress where there is no terminal
 IMPORTS_RUNNING_MAX: Final = 4  # imports over HTTP; each has a thread and a segment in memory
 IMPORT_UNFINISHED_KEPT_MS: Final = 7 * 24 * 3_600_000  # how long the server remembers an unfinished import

@@ -15,9 +15,9 @@ from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.backup_tasks import WithSubcommands
 from pynori.cli.keys import key_of, with_keys
 from pynori.cli.place import database_at, ending_on_errors
-from pynori.cli.server import server_at, with_tls
+from pynori.cli.server import node_with, server_at, with_tls
 from pynori.cli.terminal import show
-from pynori.client.http import database_path, with_query
+from pynori.client.http import database_path
 from pynori.security.keys import key_in
 
 
@@ -70,16 +70,8 @@ def _of_server(url: str, name: str, order: BackupOrder) -> str:
     if order.key or order.in_the_clear:
         mode = "UseProvidedKey" if order.key else "None"
         body["BackupEncryptionSettings"] = {"EncryptionMode": mode, "Key": order.key or None}
-    with server_at(_node_with(url, name)) as client:
+    with server_at(node_with(url, name)) as client:
         started = client.call("POST", database_path(name, "/admin/backup"), body)
         paths = database_path(name, "/operations/state"), database_path(name, "/operations/kill")
         written = result_of(client, started, *paths)["LocalBackup"]
     return f"{Path(written['BackupDirectory']).name}/{written['FileName']}"
-
-
-def _node_with(url: str, name: str) -> str:
-    """The given node if it has the database, else its first member."""
-    with server_at(url) as client:
-        nodes = client.get_json(with_query("/topology", name=name))["Nodes"]
-        tag = client.get_json("/cluster/topology")["NodeTag"]
-    return url if not nodes or any(each["ClusterTag"] == tag for each in nodes) else str(nodes[0]["Url"])

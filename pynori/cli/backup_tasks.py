@@ -12,7 +12,7 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.backup_places import KEY_FILE, place_of, result_of, served_at
 from pynori.cli.place import ending_on_errors
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, database_path, with_query
 from pynori.runtime.durations import timespan_text
@@ -109,7 +109,7 @@ def schedule(
 @click.option("--check", is_flag=True, help="Exit with 7 if a database has no task, or a task has not succeeded.")
 def status(url: str, database: str, as_json: bool, check: bool) -> None:
     """Show the last and the next backups of DATABASE, or of all databases."""
-    url, database = _located(url, database)
+    url, database = served_at(database) or (url, database)  # every node knows the status, also of a dead one
     with server_at(url) as client:
         names = client.get_json("/databases?namesOnly=true")["Databases"] if database == ALL else [database]
         found = {name: _tasks(client, name) for name in names}
@@ -187,7 +187,7 @@ def _located(url: str, database: str, one: bool = False) -> tuple[str, str]:
     url, database = served_at(database) or (url, database)
     if not database or (one and database == ALL):
         raise click.UsageError(f"DATABASE must be the name of one database, got {database!r}")
-    return url, database
+    return url if database == ALL else node_with(url, database), database
 
 
 def _tasks(client: HttpClient, database: str) -> list[dict[str, Any]]:

@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from pynori.cli import exit_codes
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import AS_JSON, end, print_json, show
 from pynori.client.http import HttpClient, database_path
 from pynori.errors import InvalidQuery
@@ -44,7 +44,7 @@ def command(
         end(exit_codes.FAILED, error.message)
     facts: dict[str, Any] = {"query": format_query(tree)}
     if database is not None:
-        with server_at(url) as client:
+        with server_at(node_with(url, database)) as client:
             facts |= asked(client, database, tree, parameters_of(parameter), page_size)
     if as_json:
         print_json(**facts)

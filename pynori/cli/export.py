@@ -16,7 +16,7 @@ from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.files import whole_file, write_lines
 from pynori.cli.rows import BrokenFile, array_elements
-from pynori.cli.server import URL, server_at
+from pynori.cli.server import URL, node_with, server_at
 from pynori.cli.terminal import end, say
 from pynori.client.http import HttpClient, RequestFailed, database_path
 from pynori.dumps.options import DumpOptions
@@ -98,7 +98,7 @@ def _write_dump(
             file.writelines(folder.export_dump(DumpOptions.from_json(options), counted := DumpResult()))
         result = counted.to_json()
     else:
-        with server_at(url, limits.DUMP_ANSWER_WAIT_MS) as client:
+        with server_at(node_with(url, database), limits.DUMP_ANSWER_WAIT_MS) as client:
             remote = dumps.RemoteDump(client, database)
             file.writelines(remote.receive(options))
             result = remote.result()
@@ -125,7 +125,7 @@ def _write_lines(
             snapshot, conflicts = stack.enter_context(closing(opened.snapshot())), opened.conflict_count
             lines = exported_text(snapshot, collection or "", True, not documents_only)
         else:
-            client = stack.enter_context(server_at(url))
+            client = stack.enter_context(server_at(node_with(url, database)))
             statistics = client.get_json(database_path(database, "/stats"))
             read = _everything if not documents_only and _carries(statistics) else _documents
             lines, conflicts = read(client, database, collection), statistics.get("CountOfDocumentsConflicts")

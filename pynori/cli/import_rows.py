@@ -19,10 +19,12 @@ from pynori import limits
 from pynori.cli import dumps, exit_codes
 from pynori.cli.import_report import Report, show_preview
 from pynori.cli.rows import BrokenFile, Row, detect_form, read_rows
-from pynori.cli.server import URL, server_at
-from pynori.cli.terminal import end
+from pynori.cli.server import URL, node_with, server_at
+from pynori.cli.terminal import end, say
 from pynori.client.bulk_insert import IdRanges, bulk_insert
 from pynori.client.http import HttpClient, RequestFailed, database_path
+from pynori.documents.export.lines import ArchivedLine
+from pynori.documents.export.versions import is_archived
 from pynori.documents.numbers import id_prefix
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
@@ -164,6 +166,7 @@ def _server_with(url: str, database: str, create: bool, timeout_ms: int) -> Iter
         except RequestFailed as error:
             if error.status != 409:
                 raise
+    with server_at(node_with(url, database), timeout_ms) as client:
         yield client
 
 
@@ -204,7 +207,7 @@ class ImportRun:
         about = file.stat()
         if len(os.fsencode(file.name)) > _NAME_SIZE_BYTES_MAX or not os.access(file.parent, os.W_OK):
             file = _state_folder() / f"file-{digest(str(file.resolve()))}"
-        return Place(file, about.st_size, about.st_mtime_ns)
+        return Place(file, about.st_size, about.st_mtime_ns, file_identity=f"{about.st_ino} {about.st_ctime_ns}")
 
 
 def _state_folder() -> Path:
@@ -254,6 +257,19 @@ class RemoteTarget:
             if error.status not in REFUSING_STATUSES:
                 raise
             raise Refused(str(error)) from error
+        if archived := [id for id, body in dict(documents).items() if is_archived(body)]:
+            self._archive(archived)
+
+    def _archive(self, ids: list[str]) -> None:
+        """A bulk insert keeps the mark of an archived document, but not its flag."""
+        try:
+            refused = self.store_extensions(msgspec.json.encode(ArchivedLine(id)) + b"\n" for id in ids)
+        except RequestFailed as error:
+            if not error.wire_name.endswith("RouteNotFoundException"):
+                raise
+            refused = {0: "this server cannot import archived documents; use a dump"}
+        for position, reason in list(refused.items())[:1]:
+            say(f"Warning: documents such as {ids[position]} were stored, but are not archived: {reason}")
 
     def store_extensions(self, pieces: Iterator[bytes]) -> dict[int, str]:
         answer = self._client.request("POST", database_path(self._database, "/import/extensions"), pieces)

@@ -39,7 +39,7 @@ VERBS: dict[str, tuple[str, str]] = {
 SERVER_LINKS = ("norikv-server", "raven.server")
 
 
-class Subcommands(click.Group):
+class Verbs(click.Group):
     """The subcommands of the table. The module of one is imported when it runs, or shows its help."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:
@@ -65,7 +65,7 @@ class Subcommands(click.Group):
             formatter.write_dl([(verb, sentence) for verb, (_, sentence) in VERBS.items()])
 
 
-@click.command(cls=Subcommands, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})
+@click.command(cls=Verbs, context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 120})
 def cli() -> None:
     """Pynori, a distributed document database.
 

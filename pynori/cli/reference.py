@@ -10,6 +10,7 @@ import click
 from pynori.cli import exit_codes
 from pynori.cli.backup_tasks import WithSubcommands, subcommands
 from pynori.cli.main import VERBS, cli
+from pynori.cli.terminal import show
 
 HEAD = """\
 <!-- Generated from the help of the commands. Regenerate it with: python -m pynori.cli.reference > docs/cli.md -->
@@ -84,4 +85,4 @@ def _value_name(option: click.Option) -> str:
 
 
 if __name__ == "__main__":
-    print(page(), end="")
+    show(*page().splitlines())

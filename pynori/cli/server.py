@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any, NoReturn, TypeVar
 
 import click
@@ -11,7 +11,7 @@ import click
 from pynori.api.options import Options
 from pynori.cli import exit_codes
 from pynori.cli.terminal import end
-from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, with_query
 from pynori.client.tls import client_tls, variable_of
 from pynori.errors import BadRequest
 from pynori.limits import CLIENT_TIMEOUT_MS
@@ -71,6 +71,17 @@ def server_at(url: str, timeout_ms: int = CLIENT_TIMEOUT_MS) -> Iterator[HttpCli
             yield client
     except (RequestFailed, ServerNotReachable) as error:
         _end_for(error)
+
+
+def node_with(url: str, database: str) -> str:
+    """The given node if it has the database, else the URL of the first member."""
+    with server_at(url) as client, suppress(RequestFailed):  # the next request says what is wrong
+        nodes = client.get_json(with_query("/topology", name=database))["Nodes"]
+        if nodes and all(each["Url"] != client.url for each in nodes):
+            tag = client.get_json("/cluster/topology")["NodeTag"]
+            if all(each["ClusterTag"] != tag for each in nodes):
+                return str(nodes[0]["Url"])
+    return url
 
 
 def _client_tls() -> ClientTls:

@@ -29,7 +29,7 @@ class CatalogTarget:
 
     async def put_record_part(self, name: str, value: Any) -> None:
         """name: a field of the record."""
-        raise InvalidArgument("a folder has no database record")
+        raise InvalidArgument("only a server has this part of the database record")
 
     async def put_identity(self, name: str, last: int) -> None:
         raise InvalidArgument("a folder has no identities")

@@ -102,6 +102,7 @@ class ConflictVersion(Element):
     change_vector: str
     last_modified: str
     collection: str | None = None
+    flags: object = None
     doc: msgspec.Raw = msgspec.Raw(b"null")
 
 

@@ -175,7 +175,8 @@ class ItemExport:
         if not self._options.has_collection(head.collection) or "Artificial" in head.flags:
             return b""
         self._result.count(kind)
-        shared = {"Collection": head.collection, "Flags": "None", "ChangeVector": head.change_vector, "Etag": head.etag}
+        flags = "Archived" if kind == "Conflicts" and "Archived" in head.flags else "None"
+        shared = {"Collection": head.collection, "Flags": flags, "ChangeVector": head.change_vector, "Etag": head.etag}
         return element(more | shared | {"LastModified": head.last_modified})
 
     def _of_owners(self, kind: Kind, pieces: Callable[[StreamItem], Iterable[bytes]]) -> Iterator[bytes]:

@@ -94,7 +94,8 @@ class VersionImport:
             self._writes.result.leave_out("Conflicts", what, "a dump lacks the attachments of documents in conflict")
         ticks = moment_ticks(version.last_modified, "'LastModified'")
         with closing(self._writes.database.snapshot()) as snapshot:
-            item = conflict_item(snapshot, json, version.id, _vector_of(version.change_vector), ticks, collection)
+            vector, archived = _vector_of(version.change_vector), json is not None and "Archived" in str(version.flags)
+            item = conflict_item(snapshot, json, version.id, vector, ticks, collection, archived)
         write = _write_of("Conflicts", f"a version of '{version.id}'", item)
         if json is None or lower(version.id) in self._begun:
             self._rivals.append(write)

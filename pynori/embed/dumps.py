@@ -6,22 +6,23 @@ import asyncio
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import AsyncExitStack, closing, contextmanager
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO, Any, TypeVar
 
 from pynori_core.base import EngineError
 
 from pynori.documents.database import Database, DatabaseOptions
-from pynori.dumps.catalog import Catalog, CatalogTarget
+from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
 from pynori.dumps.importing import run_import
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
-from pynori.embed.definitions import FolderDefinitions, data_directory_of
+from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration, save_configuration
 from pynori.embed.store import open_store
 from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
+from pynori.parts.assembly import CONFIGURATIONS
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.security.keys import Key
@@ -64,7 +65,7 @@ class OpenFolder:
 
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
         """Once for each opening."""
-        target = CatalogTarget(self.on_loop(self._open_indexes))
+        target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database.options.key)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
 
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
@@ -73,9 +74,29 @@ class OpenFolder:
             result.leave_out(
                 "DatabaseRecord", what, "they are stored by this folder's server; export through the server"
             )
-        catalog = Catalog(*self._definitions.index_tables(self.database.name))
+        configured = read_configuration(self._directory, self.database.options.key)
+        wanted = configured.items() if "DatabaseRecord" in options.types else ()
+        record = {field: value for field, value in wanted if value and options.has_record_part(option_of(field))}
+        static, automatic = self._definitions.index_tables(self.database.name)
+        catalog = Catalog(static, automatic, {"DatabaseName": self.database.name, **record} if record else None)
         with closing(self.database.snapshot()) as snapshot:
             yield from export_pieces(self.database, snapshot, catalog, options, result)
+
+
+class _FolderTarget(CatalogTarget):
+    """A folder also keeps the configuration of revisions, expiration and time series, unless a server does that."""
+
+    def __init__(self, indexes: Indexes, directory: Path, key: Key | None) -> None:
+        super().__init__(indexes)
+        self._directory = directory
+        self._key = key
+
+    async def put_record_part(self, name: str, value: Any) -> None:
+        if name in CONFIGURATIONS and isinstance(value, dict) and data_directory_of(self._directory) is None:
+            record = read_configuration(self._directory, self._key) | {name: CONFIGURATIONS[name](value)}
+            save_configuration(self._directory, record, self._key)
+        else:
+            await super().put_record_part(name, value)
 
 
 @contextmanager

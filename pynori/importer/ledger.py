@@ -8,25 +8,52 @@ from __future__ import annotations
 
 import os
 import sqlite3
+import struct
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
 from itertools import chain
 from typing import IO
 
 import msgspec
+from pynori_core.base import xxh3_64_of
 
 from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.rows import BrokenFile, Row
 
-_FINGERPRINT_SIZE_BYTES = 12
+_KEY_SIZE_BYTES = 12
+_HASHES = struct.Struct("<QQ")
+_TEXT, _VALUES = slice(12, 20), slice(20, 28)
+_encode = msgspec.json.Encoder().encode
 _TO_COMMAS = bytes.maketrans(b";\t|", b",,,")
 _decode_block = msgspec.json.Decoder(tuple[list[bytes], list[str]]).decode
 
 
 def fingerprint(row: Row) -> bytes:
-    """It stays the same when an editor indents JSON anew, or a spreadsheet saves with other quotes and separators."""
-    content = row.source.translate(_TO_COMMAS, b'"\r') if row.source else row.text.translate(None, b" \t\r\n")
-    return blake2b(content, digest_size=_FINGERPRINT_SIZE_BYTES).digest()
+    """A key that similar rows share, and hashes of the row's text and of its values.
+
+    Two rows are the same if the key and one hash agree. The values stay when an editor indents JSON again, or a
+    spreadsheet saves with other quotes and separators. The text stays when other options split it into other values.
+    """
+    if row.source:
+        similar, values = row.source.translate(_TO_COMMAS, b'"\r'), _encode(row.cells).replace(b"\\r\\n", b"\\n")
+    else:
+        similar = row.text.translate(None, b" \t\r\n")
+        try:
+            values = similar if len(similar) == len(row.text) else msgspec.json.format(row.text, indent=-1)
+        except msgspec.DecodeError:  # it has a word that --null replaces
+            values = row.text
+    hashes = _HASHES.pack(xxh3_64_of(row.source or row.text), xxh3_64_of(values))
+    return blake2b(similar, digest_size=_KEY_SIZE_BYTES).digest() + hashes
+
+
+def _is_same_row(entry: bytes, mark: bytes) -> bool:
+    """An entry of version 2 has only the key."""
+    key, text, values = _parts(entry)
+    return mark.startswith(key) and (not text or text == mark[_TEXT] or values == mark[_VALUES])
+
+
+def _parts(mark: bytes) -> tuple[bytes, bytes, bytes]:
+    return mark[:_KEY_SIZE_BYTES], mark[_TEXT], mark[_VALUES]
 
 
 def scratch_database() -> sqlite3.Connection:
@@ -67,16 +94,18 @@ class Ledger:
         hide = self._cover.hide
         if self._index is None:
             entry = next(self._in_order)
-            if entry[0] == mark:
+            if _is_same_row(entry[0], mark):
                 self.unclaimed_count -= 1
                 return entry[1]
             self._index = scratch_database()
-            self._index.execute("create table entries (mark, id)")
-            rest = ((hide(each), hide(id.encode())) for each, id in chain([entry], self._in_order))
-            self._index.executemany("insert into entries values (?, ?)", rest)
-            self._index.execute("create index by_mark on entries (mark)")
+            self._index.execute("create table entries (key, text, hashed_values, id)")
+            rest = ([*map(hide, (*_parts(each), id.encode()))] for each, id in chain([entry], self._in_order))
+            self._index.executemany("insert into entries values (?, ?, ?, ?)", rest)
+            self._index.execute("create index by_key on entries (key)")
         found = self._index.execute(
-            "select rowid, id from entries where mark = ? order by 1 limit 1", [hide(mark)]
+            "select rowid, id from entries where key = ? and (text = ? or hashed_values = ? or text = ?)"
+            " order by 1 limit 1",
+            [*map(hide, (*_parts(mark), b""))],
         ).fetchone()
         if found is None:
             return ""

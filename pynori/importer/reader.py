@@ -7,7 +7,6 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from itertools import islice
 
 from pynori import limits
 from pynori.importer.decoding import WESTERN, decoded, guess_encoding, search_encoding
@@ -212,8 +211,7 @@ class WorkbookReader(TableReader):
         if source.compression:
             raise BrokenFile(f"this is a workbook or a zip archive within {source.compression}; unpack it first")
         self.sheet = Sheet(source.whole(), options.sheet, options.decimal)
-        sample = list(islice(self.sheet.records(), limits.IMPORT_SAMPLE_ROWS))
-        self._begin(Dialect(), find_heading(sample, options.heading_line))
+        self._begin(Dialect(), find_heading(self.sheet.sample(), options.heading_line))
 
     def position(self) -> tuple[int, int | None]:
         size_bytes, line_count = self.source.size_bytes or 0, self.sheet.line_count

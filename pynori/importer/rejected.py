@@ -61,7 +61,7 @@ def mended_rows(entry: Row) -> Iterator[Row]:
         records = list(read_records([text], found.table.dialect))
         check_records(records, list(found.table.columns))
         for row in found.table.rows(records):
-            yield TableRow(entry.line, row.text, row.reason, row.source, found.table)
+            yield TableRow(entry.line, row.text, row.reason, row.source, found.table, cells=row.cells)
 
 
 def _is_usable(table: Layout) -> bool:

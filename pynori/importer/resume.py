@@ -22,7 +22,7 @@ from pynori.importer.rows import BrokenFile
 from pynori.importer.target import DatabaseFacts, Target
 from pynori.runtime.folders import sync_directory
 
-STATE_VERSION = 2
+STATE_VERSION = 3
 
 
 class State(msgspec.Struct):
@@ -43,6 +43,7 @@ class State(msgspec.Struct):
     last_id: str = ""  # of the document that was confirmed last
     refused: dict[int, str] = {}  # the server's reason, by the index of the row
     rows_without_ledger: int = 0  # the first rows, which version 1 has stored
+    file_identity: str = ""  # from version 3 on
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,6 +54,7 @@ class Place:
     file_size_bytes: int = -1  # -1: nothing tells, as with a pipe
     file_modified_ns: int = 0
     cover: Cover = NO_COVER
+    file_identity: str = ""  # inode and ctime: another file can have the same size and modification time
 
     def path(self, suffix: str) -> Path:
         return self.stem.with_name(self.stem.name + suffix)
@@ -76,7 +78,7 @@ class Resume:
         self.state = State(
             f"{facts.name} {options.collection or ''} {options.id_field or ''}", place.file_size_bytes,
             place.file_modified_ns, version=STATE_VERSION, address=facts.address, database_id=facts.ids[0],
-            options=digest(replace(options, start_over=False)),
+            options=digest(replace(options, start_over=False)), file_identity=place.file_identity,
         )  # fmt: skip
         paths = [self._ledger_path_of(id) for id in facts.ids]
         self._ledger_path = next((path for path in paths if path.exists()), paths[0])
@@ -139,8 +141,11 @@ class Resume:
             )
             if _agree(found, fresh, "target", "address"):  # that database was deleted
                 self._ledger_path_of(found.database_id).unlink(missing_ok=True)
-        elif is_same_input and _agree(found, fresh, "version", "database_id", "options"):
-            self.state = found if not found.last_id or target.has(found.last_id) else fresh
+        elif is_same_input and _agree(found, fresh, "database_id", "options"):
+            is_same_file = found.version == 2 or _agree(found, fresh, "version", "file_identity")
+            if is_same_file and (not found.last_id or target.has(found.last_id)):
+                self.state = found
+                found.version, found.file_identity = fresh.version, fresh.file_identity
         if self.state.rows:
             self.note = f"Resuming after row {self.state.rows}"
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import TypeVar
 
@@ -23,6 +23,7 @@ class Row:
     text: bytes
     reason: str = ""
     source: bytes = field(default=b"", compare=False)  # the row as the file has it, where that is not `text`
+    cells: Sequence[str] = field(default=(), compare=False, kw_only=True)  # of a row of a table
 
 
 class BrokenFile(Exception):

@@ -25,9 +25,9 @@ from pynori.security.sealed_temporary import temporary_file
 # name -> the first bytes, and what unpacks a stream
 _COMPRESSIONS: dict[str, tuple[bytes, Callable[[Any], io.BufferedIOBase]]] = {
     "gzip": (rb"\x1f\x8b", lambda file: gzip.GzipFile(fileobj=file)),
-    "zstd": (rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18", zstd.ZstdFile),
+    "zstd": (rb"\x28\xb5\x2f\xfd|[\x50-\x5f]\x2a\x4d\x18", lambda file: zstd.ZstdFile(file, options=_zstd_options())),
     "bzip2": (rb"BZh[1-9]1AY&SY", bz2.BZ2File),
-    "xz": (rb"\xfd7zXZ\x00", lzma.LZMAFile),
+    "xz": (rb"\xfd7zXZ\x00", lambda file: io.BufferedReader(PulledStream(_XzStreams(file).read))),
 }
 _MAGIC_SIZE_BYTES = 10
 
@@ -114,6 +114,39 @@ def unpacked(file: IO[bytes]) -> io.BufferedReader:
     return _unpacking(stream, _compression_of(start))
 
 
+class _XzStreams:
+    """As `lzma.LZMAFile`, which takes no limit for its memory."""
+
+    def __init__(self, file: io.BufferedReader) -> None:
+        self._file = file
+        self._stream: lzma.LZMADecompressor | None = None
+        self._rest = b""  # of the input, after the end of a stream
+
+    def read(self, size: int) -> bytes:
+        while True:
+            if self._stream is None:
+                if not (data := self._rest or self._file.read1(limits.IMPORT_PIECE_SIZE_BYTES)):
+                    return b""
+                self._rest = b""
+                if not (data := data.lstrip(b"\0")):  # streams may be padded
+                    continue
+                memory = limits.IMPORT_WINDOW_SIZE_BYTES_MAX + limits.MIB  # the decoder needs a little of its own
+                self._stream = lzma.LZMADecompressor(lzma.FORMAT_XZ, memory)
+            elif not self._stream.needs_input:
+                data = b""
+            elif not (data := self._file.read1(limits.IMPORT_PIECE_SIZE_BYTES)):
+                raise EOFError("it ends in the middle of a stream")
+            made = self._stream.decompress(data, size)
+            if self._stream.eof:
+                self._rest, self._stream = self._stream.unused_data, None
+            if made:
+                return made
+
+
+def _zstd_options() -> dict[int, int]:
+    return {zstd.DecompressionParameter.window_log_max: limits.IMPORT_WINDOW_SIZE_BYTES_MAX.bit_length() - 1}
+
+
 def _compression_of(start: bytes) -> str:
     return next((name for name, (magic, _) in _COMPRESSIONS.items() if re.match(magic, start)), "")
 
@@ -129,6 +162,10 @@ def _unpacking(stream: io.BufferedReader, compression: str) -> io.BufferedReader
         except (EOFError, OSError, zlib.error, lzma.LZMAError, zstd.ZstdError) as error:
             if isinstance(error, PynoriError) or (isinstance(error, OSError) and error.errno is not None):
                 raise  # the disk or the connection has failed, not the data
+            if "memory" in str(error).lower():
+                limit = f"IMPORT_WINDOW_SIZE_BYTES_MAX = {limits.IMPORT_WINDOW_SIZE_BYTES_MAX} bytes"
+                advice = "Decompress it first, or pipe it in."
+                raise BrokenFile(f"the {compression} window of the file exceeds {limit}. {advice}") from None
             raise BrokenFile(f"the {compression} data is damaged or truncated: {error}") from None
 
     return io.BufferedReader(PulledStream(read))

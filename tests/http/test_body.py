@@ -39,6 +39,16 @@ def test_size_counts_what_was_made() -> None:
                 body.take()
 
 
+@pytest.mark.parametrize("step", [1, 7, MIB])
+def test_gzip_of_several_members(step: int) -> None:
+    """Their contents follow each other, as RFC 1952 has it."""
+    parts = [b"one", b"", bytes(2 * MIB), b"two"]
+    packed, body = b"".join(map(gzip.compress, parts)), BufferedBody(4 * MIB, gzip=True)
+    for start in range(0, len(packed), step):
+        body.push(packed[start : start + step])
+    assert body.take() == b"".join(parts)
+
+
 def test_stream_of_gzip_with_flushes() -> None:
     """What a client has flushed can be read before the stream ends."""
 

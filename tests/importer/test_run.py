@@ -115,6 +115,42 @@ def test_each_row_once_after_an_interruption(shop: Shop, change: str) -> None:
     assert shop.numbers() == sorted(numbers) and list(shop.file.parent.iterdir()) == [shop.file]
 
 
+def test_another_file_of_the_same_size_and_time(shop: Shop) -> None:
+    """None of its rows is taken for confirmed."""
+    shop.write(*range(1, 8))
+    os.utime(shop.file, ns=(0, 0))
+    shop.interrupt()
+    shop.write(8, 9, *range(3, 8))
+    os.utime(shop.file, ns=(0, 0))
+    shop.run()
+    assert shop.numbers() == list(range(1, 10))
+
+
+@pytest.mark.parametrize(
+    ("first", "second"),
+    [
+        ('{"n":"a b"}\n{"n":"c"}\nx\n', '{"n":"ab"}\n{ "n": "c" }\n'),
+        ("n,v\na;b,1\nc,2\nx\n", 'n,v\n"a,b",1\n"c",2\n'),
+        ('n,v\n"a,b",c\nc,d\nx\n', "n;v\na;b,c\nc;d\n"),
+        ('n,v\n5",1\nc,2\nx\n', "n,v\n5,1\nc,2\n"),
+    ],
+)
+def test_similar_rows_of_another_file_replace_nothing(shop: Shop, first: str, second: str) -> None:
+    """Spaces, quotes and separators count within a value. Only the row with equal values keeps its id."""
+    shop.file.write_text(first)
+    shop.run("--text", code=8)
+    shop.file.write_text(second)
+    assert "1 rows are known" in shop.run("--text") and len(set(shop.numbers())) == len(shop.numbers()) == 3
+
+
+def test_other_options_keep_the_ids(shop: Shop) -> None:
+    """The same text is the same row, although it now has other values."""
+    shop.file.write_text("n,v\n1, a\n2\n")
+    shop.run("--trim", "no", code=8)
+    shop.run("--trim", "yes", code=8)
+    assert list(shop.documents().values()) == [{"n": 1, "v": "a"}]
+
+
 def test_another_database_in_between(shop: Shop) -> None:
     """It gets all rows, and the first database is not forgotten."""
     shop.write(*range(8))
@@ -152,7 +188,7 @@ def test_changed_rows_and_starting_over(shop: Shop) -> None:
     assert shop.numbers() == [1, 1, 2, 3, 3]
 
 
-@pytest.mark.parametrize("version", [1, 2])
+@pytest.mark.parametrize("version", [1, 2, 3])
 def test_the_files_of_each_version_are_continued(shop: Shop, version: int) -> None:
     """The first row is confirmed, and the second was on its way."""
     shop.write(1, 2, 3)
@@ -168,6 +204,10 @@ def test_the_files_of_each_version_are_continued(shop: Shop, version: int) -> No
         state += f'"version":2,"address":"","database_id":"{id}","options":"","last_id":"rows/1-A","refused":{{}}}}'
         assert digest("id", "rows") == "7c29f875a645c406"
         ledger = '[["QUKNKCXLz6ESKt+d","IgfPh8zQ6zpKR7mN"],["rows/1-A","rows/2-A"]]\n'
+        if version == 3:
+            state = state.replace('"version":2', '"version":3,"file_identity":"1 2"')
+            ledger = '[["QUKNKCXLz6ESKt+dBztsTRCrdLUHO2xNEKt0tQ==","IgfPh8zQ6zpKR7mNLhVfOu3QjZYuFV867dCNlg=="],'
+            ledger += '["rows/1-A","rows/2-A"]]\n'
         Path(f"{shop.file}.import-ids-{digest(id, 'rows')}").write_text(ledger)
     Path(f"{shop.file}.import-state.json").write_text(state)
     assert "3 documents stored" in shop.run() and shop.numbers() == [1, 2, 3]

@@ -95,6 +95,18 @@ def test_compressed_files(compress: Callable[[bytes], bytes]) -> None:
         read(packed[:-5])
 
 
+def test_the_window_of_a_compressed_file_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`zstd --long=28` is within the limit. A larger window is named as the cause, and padding ends no xz file."""
+    text, padded = SAVED["polars.jsonl"], lzma.compress(SAVED["polars.jsonl"]) + bytes(4)
+    packer = zstd.ZstdCompressor(options={zstd.CompressionParameter.window_log: 28})
+    long = packer.compress(text) + packer.flush()
+    assert read(long).documents * 2 == read(padded * 2).documents == DOCUMENTS * 2
+    monkeypatch.setattr(limits, "IMPORT_WINDOW_SIZE_BYTES_MAX", 4 * limits.MIB)
+    for packed in (long, padded):
+        with pytest.raises(BrokenFile, match="IMPORT_WINDOW_SIZE_BYTES_MAX"):
+            read(packed)
+
+
 @pytest.mark.parametrize(
     ("encoding", "name"),
     [("cp1251", "Иванов"), ("cp1250", "Łukasz"), ("mac-roman", "Müller"), ("cp850", "Köln"), ("gbk", "王小明"),

@@ -63,6 +63,41 @@ def test_ambiguity_gets_a_question(text: str, question: str, answer: dict[str, A
     assert read(text, **answer).documents[0] == first
 
 
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Ada,ada@example.org\nBob,bob@example.org\n",
+        "Ada;London\nBob;Paris\nCy;London\n",
+        "SKU-1001,Tea\nSKU-1002,Milk\n",
+        "https://a.example/x\nhttps://b.example/y\n",
+        "Ada,F\nBob,M\nCy,F\n",
+    ],
+)
+def test_a_first_row_that_is_like_the_others_gets_a_question(text: str) -> None:
+    """A table of strings shows by a repeated value, or by the shape of its values, that it has no header."""
+    with pytest.raises(BrokenFile, match=r"line 1, .* looks like data"):
+        read(text)
+    assert len(read(text, heading_line=0).documents) == text.count("\n")
+
+
+@pytest.mark.parametrize(
+    ("text", "is_noted"),
+    [
+        ("Vorname,Post\nAda,ada@example.org\nBob,bob@example.org\n", False),
+        ("fruit,colour\nApple,Red\nLime,Green\n", False),
+        ("Name,Type\nAda,Type\nBob,Other\n", False),
+        ("Fruit,Colour\nApple,Red\nLime,Green\n", True),
+        ("Ada,London\nBob,Paris\n", True),
+        ("Who,Python,Rust\nAda,Python,\nBob,Python,Rust\n", True),
+        ("Item,FY2024\nTea,FY2025\nMilk,FY2026\n", True),
+    ],
+)
+def test_a_header_of_strings_is_not_refused(text: str, is_noted: bool) -> None:
+    """Where nothing tells it from a row, a note says that the first line is not stored."""
+    result = read(text)
+    assert len(result.documents) == text.count("\n") - 1 and ("is used as the header" in result.notes) == is_noted
+
+
 def test_a_bad_row_costs_only_itself() -> None:
     """An open quote swallows nothing, whether another quote follows or not."""
     result = read('a,b\n1,"open\n2,x\n3,"y"\n4\na,b\n5,"say \\"hi\\""\n6,"open\n7,z\n')

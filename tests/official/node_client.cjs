@@ -335,7 +335,7 @@ const scenarios = {
         const found = await store.openSession().load(["users/1", "other"]);
         assert.deepEqual([found["users/1"].age, found.other.age], [2, 1]);
         fs.truncateSync(file, 30);
-        await assert.rejects(store.smuggler.import(changed, file), /cut short/);
+        await assert.rejects(store.smuggler.import(changed, file), /truncated/);
         fs.rmSync(file);
     },
 

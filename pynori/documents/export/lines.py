@@ -67,7 +67,14 @@ class ConflictLine(Line, tag="Conflict"):
     last_modified: str
     is_rival: bool
     document: msgspec.Raw
+    is_archived: bool = False
 
 
-RowLine = AttachmentLine | CounterLine | SeriesLine | ExpiryLine | RevisionLine | ConflictLine
+class ArchivedLine(Line, tag="Archived"):
+    """An import sends it after a document that was exported as archived, since no put can set that flag."""
+
+    id: str
+
+
+RowLine = AttachmentLine | CounterLine | SeriesLine | ExpiryLine | RevisionLine | ConflictLine | ArchivedLine
 AnyLine = ContentLine | RowLine

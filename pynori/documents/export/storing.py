@@ -18,6 +18,7 @@ from pynori.documents.database import Database
 from pynori.documents.export.frames import add_items
 from pynori.documents.export.lines import (
     AnyLine,
+    ArchivedLine,
     AttachmentLine,
     ConflictLine,
     ContentLine,
@@ -128,6 +129,8 @@ def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
             SeriesChange(line.id, line.name, by_policy=True).note_expiry(time_of(line.last)).command().add(batch)
         elif isinstance(line, ConflictLine):
             _add_conflict(database, batch, line)
+        elif isinstance(line, ArchivedLine):
+            _add_archived(database, batch, line.id)
         else:
             contents = _add_revision(database, batch, bytes(line.document))
     except struct.error:
@@ -135,11 +138,23 @@ def _batch_of(database: Database, line: RowLine) -> tuple[Batch, list[Content]]:
     return batch, contents
 
 
+def _add_archived(database: Database, batch: Batch, id: str) -> None:
+    with closing(database.snapshot()) as snapshot:
+        stored = snapshot.get(id)
+    if stored is None or bytes(members_of(members_of(stored.json)["@metadata"]).get("@archived", b"")) != b"true":
+        raise InvalidArgument("the document does not exist, or its metadata lacks '@archived'")
+    batch.flags |= Flag.ARCHIVED
+    batch.put(stored.id, stored.json, stored.change_vector)
+
+
 def _add_conflict(database: Database, batch: Batch, line: ConflictLine) -> None:
     json, ticks = bytes(line.document), moment_ticks(line.last_modified, "'LastModified'")
     with closing(database.snapshot()) as snapshot:
         version = None if json == b"null" else json
-        add_items(batch, [conflict_item(snapshot, version, line.id, line.change_vector, ticks, line.collection)])
+        add_items(
+            batch,
+            [conflict_item(snapshot, version, line.id, line.change_vector, ticks, line.collection, line.is_archived)],
+        )
 
 
 def _add_revision(database: Database, batch: Batch, json: bytes) -> list[Content]:

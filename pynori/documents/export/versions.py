@@ -35,6 +35,17 @@ def with_metadata(json: bytes, changes: Mapping[str, object]) -> bytes:
     return msgspec.json.encode({**members, "@metadata": kept})
 
 
+def is_archived(json: bytes) -> bool:
+    """Whether an exported document has the flag and the mark. The mark alone may be a property of an application."""
+    if b"Archived" not in json:
+        return False
+    try:
+        metadata = members_of(members_of(json).get("@metadata", b"{}"))
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        return False
+    return b"Archived" in bytes(metadata.get("@flags", b"")) and bytes(metadata.get("@archived", b"")) == b"true"
+
+
 def heads_of(snapshot: DocumentSnapshot, kind: int) -> Iterator[StreamItem]:
     """All rows of a kind in etag order, without their bodies."""
     etag = 0
@@ -71,7 +82,13 @@ def _revision_flags(words: str, has_attachments: bool) -> int:
 
 
 def conflict_item(
-    snapshot: DocumentSnapshot, json: bytes | None, id: str, change_vector: str, ticks: int, collection: str
+    snapshot: DocumentSnapshot,
+    json: bytes | None,
+    id: str,
+    change_vector: str,
+    ticks: int,
+    collection: str,
+    archived: bool = False,
 ) -> bytes:
     """For `add_items`: a version that replaces the present document, and is in conflict with the other imported ones.
 
@@ -88,4 +105,6 @@ def conflict_item(
         entries += [each for each in parse_vector(present.change_vector) if not each[2].startswith(_IMPORTED)]
     vector = ", ".join(f"{tag}:{etag}-{format_database_id(origin)}" for tag, etag, origin in entries)
     body = b"" if json is None else blittable_bytes(json, document=True)
-    return frame_item(DOCUMENT if body else TOMBSTONE, id, b"", body, vector, collection, ticks)
+    return frame_item(
+        DOCUMENT if body else TOMBSTONE, id, b"", body, vector, collection, ticks, Flag.ARCHIVED * archived
+    )

@@ -83,7 +83,8 @@ def _conflict_lines(snapshot: DocumentSnapshot, is_wanted: Callable[[str], bool]
             begun.add(key_of(head.id))
         if is_rival == rivals:
             document = msgspec.Raw(version_json(snapshot, head) or b"null")
-            yield ConflictLine(head.id, head.collection, head.change_vector, head.last_modified, is_rival, document)
+            told = head.id, head.collection, head.change_vector, head.last_modified
+            yield ConflictLine(*told, is_rival, document, bool(head.item_flags & Flag.ARCHIVED))
 
 
 def exported_text(

@@ -37,37 +37,38 @@ class BodyBroken(BadRequest):
 
 
 class GzipDecoder:
-    """Decompress one gzip member piece by piece."""
+    """Decompress a sequence of gzip members piece by piece."""
 
-    __slots__ = ("_decoder",)
+    __slots__ = ("_decoder", "_is_streamed", "_members")
 
-    def __init__(self) -> None:
+    def __init__(self, is_streamed: bool = True) -> None:
         self._decoder = zlib.decompressobj(GZIP_WINDOW_BITS)
-
-    def feed(self, data: bytes, size_max: int = DECODE_SIZE_BYTES) -> bytes:
-        """Decompress up to so many bytes; `pending` holds what must be fed again. Raises: BadRequest."""
-        try:
-            made = self._decoder.decompress(data, size_max)
-        except zlib.error as error:
-            raise BadRequest(f"the request body is not a gzip stream: {error}") from None
-        if self._decoder.unused_data:
-            raise BadRequest("the request body continues after the end of its gzip stream")
-        return made
-
-    def check_ended(self) -> None:
-        """Raises: BadRequest when the gzip stream has no end."""
-        if not self._decoder.eof:
-            raise BadRequest("the request body ends before its gzip stream does")
-
-    @property
-    def pending(self) -> bytes:
-        return self._decoder.unconsumed_tail
+        self._is_streamed = is_streamed
+        self._members = 1
 
     def steps(self, data: bytes) -> Iterator[bytes]:
         """All that these bytes make, in pieces of bounded size, which may be empty. Raises: BadRequest."""
-        yield (made := self.feed(data))
-        while self.pending or len(made) == DECODE_SIZE_BYTES:
-            yield (made := self.feed(self.pending))
+        for offset in range(0, len(data), ZSTD_FEED_SIZE_BYTES):
+            rest, made = data[offset : offset + ZSTD_FEED_SIZE_BYTES], b""
+            while rest or (len(made) == DECODE_SIZE_BYTES and not self._decoder.eof):
+                if self._decoder.eof:
+                    self._begin_member()
+                try:
+                    yield (made := self._decoder.decompress(rest, DECODE_SIZE_BYTES))
+                except zlib.error as error:
+                    raise BadRequest(f"the request body is not a gzip stream: {error}") from None
+                rest = self._decoder.unused_data if self._decoder.eof else self._decoder.unconsumed_tail
+
+    def check_ended(self) -> None:
+        """Raises: BadRequest when the last member has no end."""
+        if not self._decoder.eof:
+            raise BadRequest("the request body ends before its gzip stream does")
+
+    def _begin_member(self) -> None:
+        self._members += 1
+        if self._members > ZSTD_FRAMES_MAX and not self._is_streamed:
+            raise LimitExceeded(f"the request body has more gzip members than ZSTD_FRAMES_MAX ({ZSTD_FRAMES_MAX})")
+        self._decoder = zlib.decompressobj(GZIP_WINDOW_BITS)
 
 
 class ZstdDecoder:
@@ -118,7 +119,7 @@ class BufferedBody:
         self.size = 0
         self.is_compressed = gzip or zstd
         self._limit = limit
-        self._decoder = GzipDecoder() if gzip else ZstdDecoder(is_streamed=False) if zstd else None
+        self._decoder = GzipDecoder(is_streamed=False) if gzip else ZstdDecoder(is_streamed=False) if zstd else None
 
     def push(self, data: bytes) -> None:
         """Take a piece. Raises: PayloadTooLarge; nothing may be pushed afterwards."""

@@ -9,7 +9,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from pynori.importer.rows import excerpt, readable
 from pynori.importer.tables.records import Record
@@ -17,6 +17,16 @@ from pynori.importer.tables.records import Record
 _FIGURE = re.compile(r"[-+]?[0-9][-+0-9.,:/ TZ]*|(?i:true|false)")
 _YEAR = re.compile(r"(19|20)[0-9]{2}")
 _DATE = re.compile(r"[0-9]+([-./])[0-9]+\1[0-9]+|[0-9]{4}-[0-9]{2}")
+# Values that nobody uses as the name of a column.
+_SHAPES = tuple(map(re.compile, (
+    r"[^@\s]+@[^@\s]+\.\w+", r"\w+://\S+|www\.\S+", r"(?i:[0-9a-f]{8}(-?[0-9a-f]{4}){3,}[0-9a-f]*)",
+    r"(/|[A-Z]:\\)\S.*[/\\].*", r"[A-Za-z]{1,12}[-_/]?(?!(19|20)[0-9]{2}$)[0-9]{3,}(-[A-Z]+)?",
+    r"[a-z]+/[0-9]+(-[A-Z]+)?", r"[$€£¥] ?[0-9][0-9.,]*|[0-9][0-9.,]* ?[$€£¥]", r"\+?\(?[0-9]{2,}\)?[-0-9 ]{6,}",
+)))  # fmt: skip
+_USUAL_NAME = re.compile(
+    r"(?i:.*name|(.*[\W_])?(id|key|code|type|title|e-?mail|url|city|country|status|category|description|text|value))"
+)
+_CELL_LENGTH_MAX = 300  # of the cells that are compared with these
 _ROWS_BELOW_COMMENT = 10  # enough to tell that the line under a comment is a heading
 # Lines that psql, mysql and Markdown draw around the rows.
 DECORATION = re.compile(r"(?=.*---)(?=.*[+|])[-+|: ]+|\([0-9]+ rows?\)")
@@ -30,6 +40,7 @@ class Heading:
     cells: list[str]  # one for each column
     support: int  # records of the sample that have this width
     question: str = ""  # why the user has to confirm it
+    is_uncertain: bool = False  # it cannot be told from a row
 
 
 def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
@@ -48,18 +59,18 @@ def find_heading(sample: Sequence[Record], line: int | None) -> Heading:
     if line is not None:
         return _heading_at(records, width)
     first, found = records[0], records[index]
-    question = ""
+    question, evidence = "", _evidence_in_text(records[index:])
     if index and not _is_title_evident(records, index):
         question = (
             f"is the header in line {first.line}, {excerpt(first.text)}, or in line {found.line}, "
             f"{excerpt(found.text)}? Set --heading-line or --separator."
         )
-    elif _looks_like_data(records[index:]):
+    elif _looks_like_data(records[index:]) or evidence == {"row"}:
         question = (
             f"line {found.line}, {excerpt(found.text)}, looks like data. Is it the header? "
             f"If so, use --heading-line {found.line}; if there is none, use --heading-line 0 and --columns."
         )
-    return _heading_at(records[index:], width, question)
+    return replace(_heading_at(records[index:], width, question), is_uncertain=evidence != {"header"})
 
 
 def field_names(cells: Sequence[str]) -> list[str]:
@@ -160,3 +171,25 @@ def _looks_like_data(records: Sequence[Record]) -> bool:
         any(kind.fullmatch(top) and not all(map(kind.fullmatch, values)) for kind in (_YEAR, _DATE))
         for top, values in columns
     )
+
+
+def _evidence_in_text(records: Sequence[Record]) -> set[str]:
+    """What speaks for the first record being a "header" or a "row", where no figures decide it."""
+    tops = [cell.strip() for cell in records[0].cells]
+    rows = [[cell.strip() for cell in each.cells] for each in records[1:] if len(each.cells) == len(tops)]
+    rows = [row for row in rows if [cell.strip('\ufeff "') for cell in row] != tops]  # joined files repeat a header
+    if not rows or any(top for top, _ in _figure_columns(records)):
+        return {"header"}
+    found = set()
+    for top, *cells in zip(tops, *rows, strict=True):
+        top, values = top[:_CELL_LENGTH_MAX], [cell[:_CELL_LENGTH_MAX] for cell in cells if cell]
+        if not top or not values:
+            continue
+        shapes = [shape for shape in _SHAPES if 10 * sum(bool(shape.fullmatch(it)) for it in values) >= 9 * len(values)]
+        if shapes:
+            found.add("row" if any(shape.fullmatch(top) for shape in shapes) else "header")
+        elif _USUAL_NAME.fullmatch(top) or (top.islower() and not any(each[0].islower() for each in values)):
+            found.add("header")
+        elif top in values and len(set(values)) > 1 and (len(top) > 1 or top.isupper()):
+            found.add("row")  # a survey may repeat the name of a column in it, but as its only value
+    return found

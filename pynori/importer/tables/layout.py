@@ -91,6 +91,6 @@ def _row(record: Record, text: str) -> Row:
     if record.problem:
         return text_row(record.line, record.text, record.problem)
     try:
-        return Row(record.line, text.encode(), "", record.text.encode())
+        return Row(record.line, text.encode(), "", record.text.encode(), cells=record.cells)
     except UnicodeEncodeError:
         return text_row(record.line, record.text, UNDECODABLE)

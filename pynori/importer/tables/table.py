@@ -91,6 +91,11 @@ class Table:
         """The guesses that the user should know of."""
         if self.heading.line > 1 and self._options.heading_line is None:
             yield f"The header is in line {self.heading.line}; the lines above it are skipped."
+        if self.heading.is_uncertain:
+            yield (
+                f"Line {self.heading.line}, {excerpt(', '.join(self.heading.cells))}, is used as the header and is not "
+                "stored. If it is data, use --heading-line 0 and --columns."
+            )
         if len(self._names) == 1 and self._options.separator is None and re.search(r"\W", self._names[0]):
             yield f"The table has only the column {excerpt(self._names[0])}. If it has more, set --separator."
         for number, (written, survey) in enumerate(zip(self._written, self._surveys, strict=True), 1):

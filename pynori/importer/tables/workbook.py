@@ -1,33 +1,49 @@
-"""The records of one sheet of an Excel workbook (.xlsx). Cells become the text that a CSV file would have for them.
-
-openpyxl streams the sheet, and holds the workbook's other parts in memory, its shared strings among them.
-"""
+"""The records of one sheet of an Excel workbook (.xlsx). Cells become the text that a CSV file would have for them."""
 
 from __future__ import annotations
 
 import csv
-import functools
 import io
 import re
-import warnings
-import zipfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from datetime import datetime, time, timedelta
-from itertools import islice
-from typing import IO, Any
+from typing import IO, NamedTuple
 
-import openpyxl
+from openpyxl.styles.numbers import BUILTIN_FORMATS, is_date_format, is_timedelta_format
+from openpyxl.utils.datetime import MAC_EPOCH, WINDOWS_EPOCH, from_excel, from_ISO8601, to_excel
 
 from pynori import limits
-from pynori.importer.rows import BrokenFile, excerpt
+from pynori.importer.rows import BrokenFile, batches, excerpt, too_long
 from pynori.importer.tables.records import Record, TextCell
 from pynori.importer.tables.values import iso_moment
+from pynori.importer.tables.xlsx import Cell, SheetPart, Workbook
 
-# It warns of styles and extensions that it would lose in saving, which an import never does.
-warnings.filterwarnings("ignore", category=UserWarning, module=r"openpyxl\.")
-_ESCAPED_CONTROL = re.compile(r"_x(00[01][0-9A-F])_")
-_SHEET_ROWS_MAX = 1_048_576  # Excel's own limit
+_ESCAPED = re.compile(r"_x(00[01][0-9A-F]|005F)_")  # a control character, or the underscore of such a text
+_LITERALS = re.compile(r'"[^"]*"|\[[^\]]*\]|\\.')  # of a format: text, colours and locales
+# The built-in dates and times of Chinese, Japanese, Korean and Thai Excel (ECMA-376, 18.8.30), which openpyxl lacks.
+_FORMATS = {
+    **BUILTIN_FORMATS,
+    **dict.fromkeys((*range(27, 37), *range(50, 59), *range(71, 82)), "yyyy-mm-dd"),
+    **dict.fromkeys((32, 33, 75, 76, 77), "yyyy-mm-dd h:mm"),
+    79: "[h]:mm:ss",
+}
+
+
+class _Format(NamedTuple):
+    """What the format of a cell says about its number."""
+
+    is_date: bool = False
+    shows_hours: bool = False
+    is_duration: bool = False
+    digits: int = 0  # to which zeros fill it, as in a postcode
+
+    @classmethod
+    def of(cls, code: str) -> _Format:
+        bare = _LITERALS.sub("", code[:255]).lower()  # Excel allows no longer ones
+        is_date = is_date_format(code[:255]) or bool(re.match("g+e+(?![a-z])", bare))  # the year of a Japanese era
+        digits = len(bare) if re.fullmatch("00+", code) else 0
+        return cls(is_date, "h" in bare, is_date and is_timedelta_format(code[:255]), digits)
 
 
 class Sheet:
@@ -35,42 +51,77 @@ class Sheet:
 
     def __init__(self, file: IO[bytes], name: str | None, decimal: str | None) -> None:
         """decimal: the mark with which numbers are written, so that they agree with numbers in cells of text."""
-        self._file = file
         self._decimal = decimal or "."
         self._width = 0
         with _reading():
-            _check_archive(file)
-            self._sheet = _choose(openpyxl.load_workbook(file, read_only=True, keep_links=False).worksheets, name)
-        self.name: str = self._sheet.title
+            self._book = book = Workbook(file)
+            self._sheet = _choose(book, name)
+        formats = {id: _Format.of(code) for id, code in (_FORMATS | book.custom_formats).items()}
+        self._formats = {style: formats[id] for style, id in enumerate(book.format_ids) if id in formats}
+        self._epoch = MAC_EPOCH if book.is_1904 else WINDOWS_EPOCH
+        self.name = self._sheet.name
         self.line = 0  # that was read last
         self.line_count: int | None = None  # known after a whole pass
-        self._width = max((len(each.cells) for each in islice(self.records(), limits.IMPORT_SAMPLE_ROWS)), default=0)
+        self._width = max((len(each.cells) for each in self.sample()), default=0)
+
+    def sample(self) -> list[Record]:
+        """The first records."""
+        size_max = limits.IMPORT_SEGMENT_SIZE_BYTES
+        found = batches(self.records(), lambda each: len(each.text), limits.IMPORT_SAMPLE_ROWS, size_max)
+        if len(first := next(found, [])) < limits.IMPORT_SAMPLE_ROWS:
+            next(found, None)  # raises the damage that has ended it
+        return first
 
     def records(self) -> Iterator[Record]:
         """The rows that have a value, filled up to the width of the first ones."""
-        results = None  # the same rows with the results of formulas, opened when one has a formula
         with _reading():
-            for line, row in _numbered_rows(self._sheet):
-                problem = ""
-                if formulas := [index for index, cell in enumerate(row) if cell.data_type == "f"]:
-                    results = results or _numbered_rows(self._sheet_of_results)
-                    row = next(cells for number, cells in results if number == line)
-                    if any(row[index].value is None and row[index].data_type == "n" for index in formulas):
-                        problem = "a formula has no saved result; open the workbook in a spreadsheet and save it"
-                cells = [_text_of(cell, self._decimal) for cell in row]
-                while cells and not cells[-1]:
-                    cells.pop()
+            for line, row in self._book.rows(self._sheet):
                 self.line = line
-                if cells or problem:
-                    cells += [""] * (self._width - len(cells))
+                cells, problem, size = [""] * self._width, "", 0
+                for cell in row:
+                    if not cell.value and cell.type == "n":
+                        problem = "a formula has no saved result; open the workbook in a spreadsheet and save it"
+                    elif value := self._text_of(cell):
+                        cells += [""] * (cell.column + 1 - len(cells))
+                        cells[cell.column], size = value, size + len(value)
+                        if size > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+                            raise BrokenFile(f"line {self.line} is {too_long()}")
+                if size or problem:
                     text = io.StringIO()
                     csv.writer(text).writerow(cells)
-                    yield Record(line, cells, text.getvalue().removesuffix("\r\n"), problem)
+                    yield Record(self.line, cells, text.getvalue().removesuffix("\r\n"), problem)
         self.line_count = self.line
 
-    @functools.cached_property
-    def _sheet_of_results(self) -> Any:
-        return openpyxl.load_workbook(self._file, read_only=True, keep_links=False, data_only=True)[self.name]
+    def _text_of(self, cell: Cell) -> str:
+        value, form = cell.value, self._formats.get(cell.style) or _Format()
+        if not value:
+            return ""
+        if cell.type == "b":
+            return "false" if value.strip() in ("0", "false") else "true"
+        if cell.type == "d":
+            return self._iso_text(value.strip(), form)
+        if cell.type != "n":
+            value = self._book.shared_string(int(value)) if cell.type == "s" else value
+            return TextCell(_ESCAPED.sub(lambda match: chr(int(match[1], 16)), value))
+        number = float(value) if re.search("[.eE]", value) else int(value)
+        if form.is_date:
+            with suppress(OverflowError, ValueError):  # a number such as 20250414 is beyond all dates, and stays
+                return _time_text(from_excel(number, self._epoch, timedelta=form.is_duration), form)
+        if form.digits and isinstance(number, int):
+            return TextCell(str(number).zfill(form.digits))
+        return repr(number).replace(".", self._decimal)
+
+    def _iso_text(self, text: str, form: _Format) -> str:
+        """Strict Open XML has no day numbers. Like those, its values are exact only to the millisecond."""
+        try:
+            value = time.fromisoformat(text) if text[2:3] == ":" else datetime.fromisoformat(text).replace(tzinfo=None)
+        except ValueError:
+            value = from_ISO8601(text)
+        if isinstance(value, datetime) and not form.is_duration:
+            rounded = value.replace(microsecond=0) + timedelta(milliseconds=round(value.microsecond / 1_000))
+            return _time_text(rounded, form._replace(shows_hours=form.shows_hours if form.is_date else "T" in text))
+        is_duration = form.is_duration or isinstance(value, timedelta)
+        return _time_text(from_excel(to_excel(value, self._epoch), self._epoch, timedelta=is_duration), form)
 
 
 @contextmanager
@@ -79,59 +130,27 @@ def _reading() -> Iterator[None]:
         yield
     except BrokenFile:
         raise
-    except Exception as error:  # openpyxl passes on whatever its parsers raise
+    except Exception as error:  # zipfile, zlib and expat each have errors of their own
         raise BrokenFile(f"the file is damaged, or is not an Excel workbook: {error}") from error
 
 
-def _check_archive(file: IO[bytes]) -> None:
-    with zipfile.ZipFile(file) as archive:
-        parts = archive.infolist()
-    if not any(re.fullmatch(r"xl/workbook\w*\.xml", part.filename) for part in parts):
-        raise BrokenFile("this is a zip archive, not an .xlsx workbook; unpack it first, or pipe it from unzip -p")
-    held = (part for part in parts if not part.filename.startswith(("xl/worksheets/", "xl/media/")))
-    if sum(part.file_size for part in held) > limits.IMPORT_WORKBOOK_SIZE_BYTES_MAX:
-        raise BrokenFile("the workbook's strings are larger than IMPORT_WORKBOOK_SIZE_BYTES_MAX; save it as CSV")
-
-
-def _choose(sheets: list[Any], name: str | None) -> Any:
+def _choose(book: Workbook, name: str | None) -> SheetPart:
+    if not (sheets := book.sheets):
+        raise BrokenFile("the workbook has no worksheet")
     if name is not None:
-        found = [sheet for sheet in sheets if sheet.title.casefold() == name.casefold()]
+        found = [sheet for sheet in sheets if sheet.name.casefold() == name.casefold()]
     else:
-        found = [sheet for sheet in sheets if sheet.sheet_state == "visible" and _has_values(sheet)] or sheets[:1]
+        found = [sheet for sheet in sheets if sheet.is_visible and any(book.rows(sheet))] or sheets[:1]
     if len(found) != 1:
-        titles = ", ".join(excerpt(sheet.title) for sheet in found or sheets)
+        titles = ", ".join(excerpt(sheet.name) for sheet in found or sheets)
         raise BrokenFile(f"the workbook has the sheets {titles}. Choose one with --sheet.")
     return found[0]
 
 
-def _has_values(sheet: Any) -> bool:
-    return any(cell.value is not None for _, row in _numbered_rows(sheet) for cell in row)
-
-
-def _numbered_rows(sheet: Any) -> Iterator[tuple[int, Any]]:
-    sheet.reset_dimensions()  # some programs state a wrong size, which would cut rows off
-    for line, row in enumerate(sheet.iter_rows(), 1):
-        if line > _SHEET_ROWS_MAX:
-            raise BrokenFile(f"the sheet has more than the {_SHEET_ROWS_MAX} rows that Excel allows; save it as CSV")
-        yield line, row
-
-
-def _text_of(cell: Any, decimal: str) -> str:
-    value = cell.value
-    if value is None:
-        return ""
-    if isinstance(value, str):
-        return TextCell(_ESCAPED_CONTROL.sub(lambda match: chr(int(match[1], 16)), value))
-    if isinstance(value, bool):
-        return str(value).lower()
-    if isinstance(value, int) and re.fullmatch("00+", cell.number_format):  # such as a postcode
-        return TextCell(str(value).zfill(len(cell.number_format)))
-    if isinstance(value, int | float):
-        return repr(value).replace(".", decimal)
+def _time_text(value: datetime | time | timedelta, form: _Format) -> str:
     if isinstance(value, datetime):
-        is_day = value.time() == time() and "h" not in cell.number_format.lower()
-        return value.date().isoformat() if is_day else iso_moment(value)
+        return value.date().isoformat() if value.time() == time() and not form.shows_hours else iso_moment(value)
     if isinstance(value, timedelta):  # as .NET writes a time span
         days, rest = divmod(abs(value), timedelta(days=1))
         return ("-" if value.days < 0 else "") + (f"{days}." if days else "") + (datetime.min + rest).time().isoformat()
-    return str(value.isoformat())
+    return value.isoformat()

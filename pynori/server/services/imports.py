@@ -16,6 +16,8 @@ from typing import Any, TypeVar
 from pynori import limits
 from pynori.documents.database import Batch, Database
 from pynori.documents.export.storing import store_lines
+from pynori.documents.export.versions import is_archived
+from pynori.documents.kinds import Flag
 from pynori.documents.numbers import exists
 from pynori.errors import OperationCanceled, Overloaded, PynoriError, StorageFailed, with_our_errors
 from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused
@@ -150,5 +152,6 @@ class LocalTarget:
 def _batch_of(documents: Sequence[tuple[str, bytes]]) -> Batch:
     batch = Batch()
     for id, body in documents:
+        batch.flags = Flag.ARCHIVED * is_archived(body)
         batch.put(id, body)
     return batch
