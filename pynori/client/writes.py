@@ -104,7 +104,10 @@ def _outcome(router: Router, database: str, node: Node, request_id: str) -> str:
     call = Call("POST", database_path(database, f"/bulk_docs/outcome?{QUERY_KEY}={request_id}"), b"")
     try:
         reply = node.send(call, min(router.options.timeout_ms, limits.NODE_CONNECT_MS))
-        return str(reply.json()["Outcome"]) if reply.status == 200 else UNKNOWN
+        if reply.status != 200:
+            return UNKNOWN
+        node.has_failed = False  # so a write that is sent again stays at the node that has the earlier ones
+        return str(reply.json()["Outcome"])
     except (NoAnswer, KeyError, msgspec.DecodeError):
         return UNKNOWN
 
@@ -114,7 +117,6 @@ def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] |
     with suppress(NoAnswer):
         reply = router.exchange(node, lost.call, {})
         if reply.status < 300:
-            node.has_failed = False
             return _results(router, node, reply)
         if isinstance(error := reply.error(), TimeoutExpired):  # they were too large to keep
             lost.request_id, lost.reason = "", str(error)

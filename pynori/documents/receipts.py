@@ -60,6 +60,11 @@ class RequestId:
             )
         return cls(parts[1], parts[2], bytes.fromhex(parts[3]))
 
+    @property
+    def etag(self) -> int:
+        """The last one that its instance had when the id was made."""
+        return int.from_bytes(self.name[:8], "big")
+
     def is_for(self, database_id: str) -> bool:
         return self.instance == database_id.translate(_IN_URL)
 

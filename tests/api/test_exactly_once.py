@@ -22,6 +22,15 @@ def test_another_member_repeats_the_first_result(relays: list[Relay]) -> None:
         assert [each.id for each in db.scan(prefix="pays/")] == [written.id]
 
 
+def test_a_lost_request_is_sent_again_to_the_same_node(relays: list[Relay]) -> None:
+    """Another one may lack the client's earlier writes."""
+    a, b, _ = relays
+    with pynori.open(made_on(b, "AB")) as db:
+        wait_until(lambda: db.put("users/1", {}) and a.count(b"/bulk_docs"))
+        a.lose = "request"
+        assert db.put("pays/", {}).id.endswith("-A")
+
+
 def test_nothing_is_guessed_when_no_member_can_know(relays: list[Relay]) -> None:
     a, b, _ = relays
     with pynori.open(made_on(b, "AB"), timeout=1.5) as db:

@@ -75,7 +75,8 @@ def test_a_request_that_is_reported_as_not_stored_is_never_applied(run: Callable
             assert (await send(api, id, [PAY])).fields["pynori-error"] == "request_id_expired"
             other = f"B.{'x' * 22}.{'0' * 48}"
             assert (await send(api, other, [PAY])).status == 409 and await outcome(api, other) == "Unknown"
-            assert await last_etag(api) == 0
+            from_a_later_state = f"{id[:-48]}{7:016x}{0:032x}"
+            assert await outcome(api, from_a_later_state) == "Unknown" and await last_etag(api) == 0
 
     run(main())
 

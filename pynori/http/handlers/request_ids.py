@@ -74,7 +74,7 @@ async def outcome(request: Request) -> Response:
     database = request.open_database().database
     text = request.required(QUERY_KEY)
     id = RequestId.parse(text)
-    if id.is_for(database.id):
+    if id.is_for(database.id) and id.etag <= database.last_etag:  # else it runs from an older copy of its files
         with suppress(InvalidArgument):  # it is used or has expired
             await database.submit(receipts.voiding(id.name))
     with closing(database.snapshot()) as snapshot:
