@@ -111,7 +111,7 @@ class HttpClient:
                 size_bytes += len(piece)
                 if size_bytes > limits.CLIENT_RESPONSE_SIZE_BYTES_MAX:
                     self.close()
-                    message = f"CLIENT_RESPONSE_SIZE_BYTES_MAX: the answer of {path} is too large"
+                    message = f"the response of {path} is larger than CLIENT_RESPONSE_SIZE_BYTES_MAX"
                     raise RequestFailed(connection.status, "", message)
         except OSError as error:
             raise self._lost(error) from error
@@ -125,7 +125,7 @@ class HttpClient:
 
     def _lost(self, error: Exception) -> ServerNotReachable:
         self.close()
-        return ServerNotReachable(f"No answer from {self.url}: {error or type(error).__name__}")
+        return ServerNotReachable(f"no response from {self.url}: {error or type(error).__name__}")
 
 
 def with_query(path: str, **query: object) -> str:
@@ -146,6 +146,8 @@ def _failure(status: int, content: bytes) -> RequestFailed:
     except (msgspec.DecodeError, UnicodeDecodeError):
         body = None
     if not isinstance(body, dict):
-        return RequestFailed(status, "", f"The server answered {status}: {content[:200].decode('utf-8', 'replace')}")
-    message = body.get("Message") or body.get("Error") or f"The server answered {status}"
+        return RequestFailed(
+            status, "", f"the server responded with {status}: {content[:200].decode('utf-8', 'replace')}"
+        )
+    message = body.get("Message") or body.get("Error") or f"the server responded with {status}"
     return RequestFailed(status, str(body.get("Type") or ""), str(message))
