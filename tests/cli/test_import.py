@@ -161,7 +161,7 @@ def test_an_interrupted_import_goes_on(
     words += ["--id-field", "n"] if ids == "field" else []
     recorder.lose_answers = 1
     first = run(recorder, *words)
-    assert first.exit_code == 3 and "No answer" in first.output
+    assert first.exit_code == 3 and "no response" in first.output
     recorder.segments = 0
     recorder.lose_answers = 0
     again = run(recorder, *words)
