@@ -210,6 +210,7 @@ LINQ_SIZE_MAX: Final = 256 * 1024  # characters of one map or reduce
 LINQ_DEPTH_MAX: Final = 64  # expressions within expressions, in the text
 LINQ_MEMBERS_MAX: Final = 1_000  # members of an object, arguments of a call, calls of a chain, clauses of a query
 LINQ_NODES_MAX: Final = 100_000  # values and operations that a definition expands to; PROGRAM_NODES_MAX of the engine
+REGEX_WORDS_MAX: Final = 100_000  # of the code of a regular expression in C#: three for each character that it takes
 LINQ_PROBLEM_SIZE_MAX: Final = 200  # characters of a definition that an error shows
 EXPRESSION_DEPTH_MAX: Final = 140  # levels of an expression's tree; the engine takes 160 (PROGRAM_DEPTH_MAX)
 
@@ -295,6 +296,7 @@ INDEX_CLOSE_POLL_MS: Final = 10  # a closing index looks for its last reader
 INDEX_TERMS_PAGE_MAX: Final = 1_024  # terms of a field that are read at a time
 INDEX_TERMS_ANSWER_MAX: Final = 262_144  # terms of a field that one request lists
 INDEX_IDLE_MS: Final = 30 * 60_000  # without a query, after which an automatic index is idle
+INDEX_SUPERSEDED_KEPT_MS: Final = 15_000  # of an automatic index, after a wider one has caught up; as in RavenDB
 INDEX_IDLE_KEPT_MS: Final = 72 * 3_600_000  # after which an idle index is deleted
 INDEX_WAKE_MS: Final = 1  # from a commit to the indexes' look at it, which covers all commits until then
 INDEX_REST_MS: Final = 10  # from a look that has found nothing to index to the next one

@@ -21,7 +21,7 @@ from neighbours import Request
 from queries import Pynori
 from steps import QUERIES, WATCHED, ask, load, measured, people
 
-INDEX = "Auto/People/ByAgeAndMailAndSearch(Mail)"
+INDEX = "Auto/People/ByAgeAndSearch(Mail)"
 PATCH = {"Script": "this.Count = (this.Count || 0) + 1"}
 
 

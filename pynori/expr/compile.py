@@ -10,7 +10,7 @@ import struct
 from collections.abc import Iterable
 from decimal import Decimal
 
-from pynori_core.expressions import FUNCTIONS, OPERATIONS, PROPERTIES, Program
+from pynori_core.expressions import FUNCTIONS, MATCH_PROPERTIES, OPERATIONS, PROPERTIES, Program
 
 from pynori.expr import tree
 from pynori.expr.fold import fold
@@ -23,6 +23,7 @@ FIRST_VARIABLE = 2  # VARIABLES_GIVEN: before it are INPUT and PARAMETERS
 INTEGER_MIN, INTEGER_MAX = -(1 << 63), (1 << 63) - 1
 DECIMAL_DIGITS = 18
 DEPTH_MAX = 160  # PROGRAM_DEPTH_MAX
+VARIABLES_MAX = 1024  # PROGRAM_VARIABLES_MAX
 
 
 class TooDeep(ValueError):
@@ -38,6 +39,7 @@ def program_bytes(node: Node) -> bytes:
     """As `compile`, unchecked."""
     writer = _Writer()
     root = writer.write(fold(node), 1)
+    writer.write_routines()
     return writer.finish(root)
 
 
@@ -53,6 +55,9 @@ class _Writer:
         self.scope: dict[str, int] = {tree.INPUT: 0, tree.PARAMETERS: 1}
         self.next_variable = FIRST_VARIABLE
         self.variables = FIRST_VARIABLE
+        self.labels: list[str] = []  # around the node at work; the place of one is its number
+        self.invoked: list[tuple[int, tree.Routine]] = []  # by the number of the node
+        self.depth_reached = 0
 
     def text(self, value: str) -> int:
         return self.texts.setdefault(value, len(self.texts))
@@ -91,6 +96,7 @@ class _Writer:
     def write(self, node: Node, depth: int) -> int:
         if depth > DEPTH_MAX:
             raise TooDeep(f"the expression is nested deeper than {DEPTH_MAX} levels")
+        self.depth_reached = max(self.depth_reached, depth)
         if isinstance(node, tree.STAGES):
             return self.stage(node, depth)
         if isinstance(node, tree.Literal):
@@ -99,9 +105,28 @@ class _Writer:
             return self.add("variable", node, number=self.scope[node.name])
         if isinstance(node, tree.Sequence):
             return self.sequence(node, depth)
-        if isinstance(node, tree.Record | tree.Array | tree.Call):
+        if isinstance(node, tree.Record | tree.Array | tree.Call | tree.Block | tree.Invoke):
             return self.listed(node, depth)
+        if isinstance(node, tree.Label):
+            self.labels.append(node.name)
+            body = self.write(node.body, depth + 1)
+            self.labels.pop()
+            return self.add("label", node, body, number=len(self.labels))
         return self.plain(node, depth)
+
+    def write_routines(self) -> None:
+        """Write each routine that is invoked once, behind the rest, and let the invocations name it."""
+        written: dict[tree.Routine, int] = {}
+        for number, routine in self.invoked:  # which grows meanwhile
+            if routine not in written:
+                bound, self.depth_reached = self.bind(tuple(routine.variables)), 0
+                body = self.write(fold(routine.body), 2)
+                self.leave(bound)
+                written[routine] = self.add("routine", routine.body, body, flags=self.depth_reached)
+            *before, _, position = NODE.unpack(self.nodes[number])
+            self.nodes[number] = NODE.pack(*before, written[routine], position)
+        if self.variables > VARIABLES_MAX:
+            raise ValueError(f"a method can have at most {VARIABLES_MAX} variables")
 
     def plain(self, node: Expression, depth: int) -> int:
         """Nodes whose operands are its children, in order."""
@@ -110,18 +135,24 @@ class _Writer:
         absent = NO_OPERAND if len(operands) < 2 else b
         match node:
             case tree.Member():
-                number = 0 if node.every else PROPERTIES.get(node.name, 0)
+                number = 0 if node.every else PROPERTIES.get(node.name) or MATCH_PROPERTIES.get(node.name, 0)
                 return self.add("member", node, a, self.text(node.name), number=number, flags=int(node.every))
             case tree.Arithmetic():
                 flags = tree.ARITHMETIC[node.operator]
-                return self.add("arithmetic", node, a, b, number=int(node.null_is_zero), flags=flags)
+                return self.add("arithmetic", node, a, b, node.is_typed, number=int(node.null_is_zero), flags=flags)
             case tree.Compare():
                 flags = int(node.ignore_case) | int(node.terms) << 1
-                return self.add("compare", node, a, b, number=tree.COMPARISONS[node.operator], flags=flags)
+                return self.add(
+                    "compare", node, a, b, node.is_typed, number=tree.COMPARISONS[node.operator], flags=flags
+                )
             case tree.Cast():
                 return self.add("cast", node, a, flags=tree.CASTS[node.type])
             case tree.Load():
-                return self.add("load", node, a, absent)
+                return self.add("load", node, a, absent, flags=not node.is_followed)
+            case tree.Assign():
+                return self.add("assign", node, a, number=self.scope[node.name])
+            case tree.Jump():
+                return self.add("jump", node, a, number=self.labels.index(node.name))
             case tree.Mark():
                 return self.add("mark", node, a, absent, flags=tree.MARKS[node.kind])
         return self.add(_PLAIN[type(node)], node, a, b, c)
@@ -144,18 +175,21 @@ class _Writer:
             return self.add("integer", node, value & 0xFFFFFFFF, value >> 32 & 0xFFFFFFFF)
         return self.add("double", node, *struct.unpack("<II", struct.pack("<d", float(value))))
 
-    def listed(self, node: tree.Record | tree.Array | tree.Call, depth: int) -> int:
+    def listed(self, node: tree.Record | tree.Array | tree.Call | tree.Block | tree.Invoke, depth: int) -> int:
         if isinstance(node, tree.Record):
             words = []
             for name, child in node.fields:
                 words += [self.text(name), self.write(child, depth + 1)]
             shape = self.shapes.setdefault(tuple(words[::2]), len(self.shapes))
             return self.add("record", node, self.list(words)[0], len(node.fields), shape)
-        children = node.items if isinstance(node, tree.Array) else node.arguments
+        children = node.items if isinstance(node, tree.Array | tree.Block) else node.arguments
         operands = [self.write(child, depth + 1) for child in children]
         start, count = self.list(operands)
-        if isinstance(node, tree.Array):
-            return self.add("array", node, start, count)
+        if isinstance(node, tree.Array | tree.Block):
+            return self.add("array" if isinstance(node, tree.Array) else "block", node, start, count)
+        if isinstance(node, tree.Invoke):
+            self.invoked.append((len(self.nodes), node.routine))
+            return self.add("invoke", node, start, count, flags=node.routine.is_constant)
         number = FUNCTIONS[node.function][0]
         return self.add("call", node, start, count, number=number, flags=int(node.ignore_case) | int(node.terms) << 1)
 
@@ -210,7 +244,7 @@ def _moved(node: bytes, words: int) -> bytes:
     return NODE.pack(operation, flags, number, a + words, b, c, position)
 
 
-_LISTED = {OPERATIONS[name][0] for name in ("record", "array", "call", "output")}
+_LISTED = {OPERATIONS[name][0] for name in ("record", "array", "call", "output", "block", "invoke")}
 _PLAIN: dict[type, str] = {
     tree.Index: "index",
     tree.Metadata: "metadata",
@@ -221,4 +255,5 @@ _PLAIN: dict[type, str] = {
     tree.Or: "or",
     tree.Conditional: "conditional",
     tree.Coalesce: "coalesce",
+    tree.Repeat: "repeat",
 }

@@ -74,6 +74,8 @@ def _call_text(node: Expression) -> str:
             return f"{expression_text(node.source)}.{node.function}({'; '.join(bodies)})"
     if isinstance(node, tree.Call):
         name = node.function + ("~" if node.ignore_case else "")
+    elif isinstance(node, tree.Invoke):
+        name = node.routine.name
     elif isinstance(node, tree.Mark):
         name = node.kind
     else:

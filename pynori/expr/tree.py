@@ -150,13 +150,17 @@ class Coalesce:
 
 @dataclass(frozen=True, slots=True)
 class Arithmetic:
-    """operator: one of ARITHMETIC. null_is_zero: on the right of a number, null and missing count as 0."""
+    """operator: one of ARITHMETIC. null_is_zero: on the right of a number, null and missing count as 0.
+
+    is_typed: as in code with static types. A character is its code, unless a string is joined with it.
+    """
 
     operator: str
     left: Expression
     right: Expression
     position: int = field(default=0, compare=False)
     null_is_zero: bool = False
+    is_typed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -164,7 +168,7 @@ class Compare:
     """operator: one of COMPARISONS.
 
     terms: compare as an index compares its terms. An array on the left fulfils the comparison when one of its items
-    does. A missing value equals nothing, and is not unequal either.
+    does. A missing value equals nothing, and is not unequal either. is_typed: beside a number, a character is its code.
     """
 
     operator: str
@@ -173,6 +177,7 @@ class Compare:
     ignore_case: bool = False
     terms: bool = False
     position: int = field(default=0, compare=False)
+    is_typed: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -227,18 +232,21 @@ class Sequence:
     position: int = field(default=0, compare=False)
 
 
-# As the collection of a Load: an index does not follow what is loaded; the id is a key of compare-exchange values.
-UNFOLLOWED: Final = "@unfollowed"
+# As the collection of a Load: the id is a key of compare-exchange values.
 COMPARE_EXCHANGE: Final = "@compare-exchange"
 
 
 @dataclass(frozen=True, slots=True)
 class Load:
-    """Another document by its id, or several by a list of ids; the reference is reported with the collection."""
+    """Another document by its id, or several by a list of ids. One of another collection is missing.
+
+    is_followed: the reference is reported with the collection.
+    """
 
     id: Expression
     collection: Expression | None = None
     position: int = field(default=0, compare=False)
+    is_followed: bool = True
 
 
 @dataclass(frozen=True, slots=True)
@@ -248,6 +256,74 @@ class Mark:
     kind: str
     value: Expression
     second: Expression | None = None
+    position: int = field(default=0, compare=False)
+
+
+# ---------------------------------------------------------------- statements: values that are computed for what they do
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """One after the other; the value is that of the last."""
+
+    items: tuple[Expression, ...]
+    position: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Assign:
+    """Give a variable of a routine another value, which is the value of this too."""
+
+    name: str
+    value: Expression
+    position: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Repeat:
+    """The body again and again, until it jumps."""
+
+    body: Expression
+    position: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Label:
+    """The value of the body, or that of a Jump to this name within it."""
+
+    name: str
+    body: Expression
+    position: int = field(default=0, compare=False)
+
+
+@dataclass(frozen=True, slots=True)
+class Jump:
+    """Leave the Label of this name, with a value."""
+
+    name: str
+    value: Expression
+    position: int = field(default=0, compare=False)
+
+
+@dataclass(eq=False, slots=True)
+class Routine:
+    """What an Invoke runs. It is no part of a tree, and is filled after it is made, so that it can invoke itself.
+
+    variables: its parameters, then its locals. is_constant: it runs once for an input, and keeps its value.
+    """
+
+    name: str
+    variables: list[str] = field(default_factory=list)
+    body: Expression = field(default=Literal(None), repr=False)
+    is_constant: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Invoke:
+    """The value of a routine for these arguments."""
+
+    routine: Routine
+    arguments: tuple[Expression, ...]
     position: int = field(default=0, compare=False)
 
 
@@ -295,6 +371,7 @@ class Output:
 Expression: TypeAlias = (
     Literal | Variable | Member | Index | Metadata | DocumentId | Not | Negate | And | Or | Conditional | Coalesce
     | Arithmetic | Compare | Cast | Record | Array | Call | Sequence | Load | Mark
+    | Block | Assign | Repeat | Label | Jump | Invoke
 )  # fmt: skip
 Stage: TypeAlias = Let | Filter | Each | Output
 Node: TypeAlias = Expression | Stage
@@ -336,11 +413,15 @@ def children(node: Node) -> Iterator[Node]:
 
 
 def walk(node: Node) -> Iterator[Node]:
-    """The node and everything below it, parents first."""
+    """The node and everything below it, parents first; also the body of each routine that is invoked, once."""
     waiting: list[Node] = [node]
+    entered: set[Routine] = set()
     while waiting:
         here = waiting.pop()
         yield here
+        if isinstance(here, Invoke) and here.routine not in entered:
+            entered.add(here.routine)
+            waiting.append(here.routine.body)
         waiting.extend(reversed(list(children(here))))
 
 
@@ -366,5 +447,6 @@ def rewrite(node: Node, change: Callable[[Node], Node]) -> Node:
 NODES: Final = (
     Literal, Variable, Member, Index, Metadata, DocumentId, Not, Negate, And, Or, Conditional, Coalesce, Arithmetic,
     Compare, Cast, Record, Array, Call, Sequence, Load, Mark, Let, Filter, Each, Output,
+    Block, Assign, Repeat, Label, Jump, Invoke,
 )  # fmt: skip
 STAGES: Final = (Let, Filter, Each, Output)

@@ -207,6 +207,7 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/databases/{db}/indexes", indexes.get, READ),
     audited(whole("PUT", "/databases/{db}/indexes", indexes.put_scripts, WRITE)),
     audited(Route("RESET", "/databases/{db}/indexes", indexes.reset, WRITE)),
+    Route("GET", "/databases/{db}/indexes/c-sharp-index-definition", indexes.csharp_definition, READ),
     audited(Route("DELETE", "/databases/{db}/indexes/errors", index_statistics.clear_errors, WRITE)),
     Route("GET", "/databases/{db}/indexes/errors", index_statistics.errors, READ),
     whole("POST", "/databases/{db}/indexes/has-changed", indexes.has_changed, READ),

@@ -90,10 +90,7 @@ class AutoField:
             ("Suggestions", self.suggestions),
         )
         parts = [f"{kind}({self.name})" for kind, asked in kinds if asked]
-        # Two definitions of one name would be taken for one index.
-        if not parts or (self.plain and (self.search or self.exact or self.highlighting)):
-            parts.insert(0, self.name)
-        return "And".join(parts)
+        return "And".join(parts) or self.name
 
     def to_json(self) -> dict[str, Any]:
         words = [
@@ -163,7 +160,10 @@ class AutoGroup:
 
 @dataclass(frozen=True, slots=True)
 class AutoIndexDefinition:
-    """What an auto index holds. collection: as documents spell it, or `@all_docs`."""
+    """What an auto index holds. collection: as documents spell it, or `@all_docs`.
+
+    given_name: the name under which it is stored; empty: the one that its fields make.
+    """
 
     collection: str
     fields: Mapping[str, AutoField] = field(default_factory=dict)
@@ -171,6 +171,7 @@ class AutoIndexDefinition:
     lock_mode: str = "Unlock"
     priority: str = "Normal"
     state: str = "Normal"
+    given_name: str = field(default="", compare=False)
 
     @classmethod
     def of(
@@ -186,17 +187,32 @@ class AutoIndexDefinition:
     @property
     def name(self) -> str:
         """`Auto/Users/ByAgeAndName`, `Auto/Users/ByCountReducedByCity`."""
+        if self.given_name:
+            return self.given_name
         collection = "AllDocs" if self.collection.lower() == ALL_DOCUMENTS else self.collection
-        parts = sorted((each.part_of_name for each in self.fields.values()), key=_order)
+        parts = [self.fields[name].part_of_name for name in sorted(self.fields)]
         if parts:
             name = f"{AUTO_PREFIX}{collection}/By{'And'.join(parts)}"
         else:
             name = f"{AUTO_PREFIX}{collection}" + ("" if self.group_by else "/ById()")
         if self.group_by:
-            name += "ReducedBy" + "And".join(sorted((each.part_of_name for each in self.group_by), key=_order))
+            name += "ReducedBy" + "And".join(sorted(each.part_of_name for each in self.group_by))
         if len(name) <= NAME_CHARACTERS_MAX:
             return name
         return f"{name[:NAME_CHARACTERS_MAX]}...{blake2b(name.encode(), digest_size=8).hexdigest()}"
+
+    def named_among(self, taken: Mapping[str, object]) -> AutoIndexDefinition:
+        """This definition with a name of its own. taken: other definitions by lower-case name.
+
+        Different definitions may make one name: fields that differ in case alone, or a field with and without `search`.
+        """
+        name, number = self.name, 1
+        while (other := taken.get(name.lower())) is not None:
+            if isinstance(other, AutoIndexDefinition) and self.same_content(other):
+                break
+            number += 1
+            name = f"{self.name}/{number}"
+        return replace(self, given_name=name)
 
     @property
     def type(self) -> str:
@@ -240,7 +256,7 @@ class AutoIndexDefinition:
         fields = dict(self.fields)
         for name, each in other.fields.items():
             fields[name] = fields[name].merged(each) if name in fields else each
-        return replace(self, fields=fields)
+        return replace(self, fields=fields, given_name="")
 
     @property
     def archived(self) -> str:
@@ -273,6 +289,7 @@ class AutoIndexDefinition:
             given["LockMode"],
             given["Priority"],
             given["State"],
+            given.get("Name") or "",
         )
 
     def shown(self) -> dict[str, Any]:
@@ -333,10 +350,6 @@ def _shown_field(each: AutoField) -> dict[str, Any]:
         "Analyzer": None,
         "Suggestions": each.suggestions or None,
     }
-
-
-def _order(part: str) -> tuple[str, str]:
-    return part.lower(), part
 
 
 def _upper_first(text: str) -> str:

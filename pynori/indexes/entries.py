@@ -36,6 +36,7 @@ Entry = Mapping[str, Any]
 Field = tuple[str, Any, FieldOptions | None]
 # Behind a field's name: the field, of which no query speaks, that holds how many times an entry's value of it counts.
 BOOST = "#boost"
+LISTS_KEY = "lists"  # in the index's meta: the names of the fields to which an entry from here has given a list
 CREATED = (DynamicField, WithOptions)  # what CreateField gives
 _NESTED = (dict, list)
 INTEGER_MIN, INTEGER_MAX = -(2**63), 2**63 - 1
@@ -86,6 +87,7 @@ class EntryWriter:
         self._named: NamedFields | None = None
         self._told = 0  # how many of `_options` it knows
         self._spatial: dict[str, SpatialOptions] = {}
+        self._listed: set[str] | None = None  # as under LISTS_KEY, once it is read
 
     def put(self, document_id: str, entries: Sequence[Entry]) -> None:
         """Replace the entries of a document."""
@@ -191,6 +193,8 @@ class EntryWriter:
                     factor *= boost
             value = plain
         options = self.options(name)
+        if isinstance(value, list) and (self._listed is None or name not in self._listed):
+            self._note_list(name)
         if options.vector is not None or (isinstance(value, _NESTED) and is_created(value)):
             self.vectors.add(name, value, options.vector, taken)
             return
@@ -204,6 +208,13 @@ class EntryWriter:
             number = self._number(name, options)
             given = plain_value(value)
             taken[number] = _joined(taken[number], given) if number in taken else given
+
+    def _note_list(self, name: str) -> None:
+        if self._listed is None:
+            self._listed = set(msgspec.json.decode(self._writer.meta(LISTS_KEY) or b"[]"))
+        if name not in self._listed:
+            self._listed.add(name)
+            self._writer.set_meta(LISTS_KEY, encode(sorted(self._listed)))
 
     def _dynamic(
         self, field: DynamicField | WithOptions, factor: float, taken: dict[int, FieldInput], stored: dict[str, Any]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Any
 
+from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.auto_feeder import AutoMapFeeder
 from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
@@ -48,6 +49,17 @@ def make_feeder(definition: IndexDefinition | AutoIndexDefinition, database: Dat
         )  # fmt: skip
     reducer = make_reducer(definition, maps, runner, database.id)
     return for_source(maps, StaticReduceFeeder(definition, maps, reducer, output, embedder))
+
+
+def check_new(definition: IndexDefinition) -> None:
+    """Refuse what only a definition may have that was stored before. Raises: InvalidArgument, CompilationError."""
+    from pynori.indexes.reducers import check_key
+
+    if "//" in definition.name:
+        raise InvalidArgument(  # in RavenDB's words
+            f"Index name '{definition.name}' is not permitted. Index name cannot contain // (double slashes)"
+        )
+    check_key(definition)
 
 
 def content_of(definition: IndexDefinition | AutoIndexDefinition) -> dict[str, Any]:

@@ -96,6 +96,8 @@ class Index:
         self.batch_failure: str | None = None  # why the last batch failed; it is tried again
         self.was_current = False  # queries have seen it up to date since it was opened
         self.is_idle = False  # an automatic one that nobody has asked for a while
+        self.is_superseded = False  # an automatic one that a wider one has caught up with; it is deleted soon
+        self.has_replaced = False  # it took the place of an earlier definition without being built beside it
         self.successor: Index | None = None
         self.last_query: datetime | None = None
         self.queried_ms = clock.monotonic_ms()  # when it was last asked, or made

@@ -9,6 +9,7 @@ way.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -18,18 +19,19 @@ from pynori import limits
 from pynori.errors import DatabaseClosed, IndexDoesNotExist, InvalidArgument, InvalidQuery, PynoriError, TimeoutExpired
 from pynori.indexes.auto import AutoIndexDefinition, to_build
 from pynori.indexes.definition import LOCK_MODES, PRIORITIES, REPLACEMENT_PREFIX, IndexDefinition
-from pynori.indexes.feeders import content_of, make_feeder
+from pynori.indexes.feeders import check_new, content_of, make_feeder
 from pynori.indexes.feeding import Feeder
 from pynori.indexes.fields import choice
-from pynori.indexes.folders import FORMAT, Owner
+from pynori.indexes.folders import Owner
 from pynori.indexes.index import Index
 from pynori.indexes.opening import Environment, IndexOpener
+from pynori.indexes.outdated import is_outdated
 from pynori.indexes.output import check_no_others, check_output
 from pynori.indexes.record import Definitions, IndexRecord
 from pynori.indexes.tables import Definition, definitions_of
 from pynori.indexes.worker import IndexThreads, IndexWorker
 from pynori.runtime import log
-from pynori.runtime.clock import Clock
+from pynori.runtime.clock import Clock, wire_time
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.text.filters import lower
 from pynori.vectors.embedder import NO_EMBEDDER
@@ -59,6 +61,7 @@ class Indexes:
         self._housekeeper = Tasks()
         self._doomed: set[Index] = set()  # on their way out
         self._rebuilds: Counter[str] = Counter()  # of automatic indexes whose files were damaged, by lower-case name
+        self._opened = wire_time(clock.now())
         self._seen_etag = -1
         self._look: asyncio.TimerHandle | None = None
         self._rests_until_s = 0.0  # of the loop; whoever waits for an index wakes it sooner
@@ -91,11 +94,11 @@ class Indexes:
         return [each for each in self._indexes.values() if each.is_auto]
 
     def covering(self, need: AutoIndexDefinition) -> Index | None:
-        """The automatic index that covers a need. Indexes that are up to date come first, then small ones."""
+        """The automatic index that covers a need. Of several, one that no wider one has caught up with."""
         found = [each for each in self.automatic() if _serves(each, need)]
         if len(found) < 2:
             return found[0] if found else None
-        return min(found, key=lambda each: (each.is_stale(), len(each.definition.fields)))
+        return min(found, key=lambda each: (each.is_superseded, each.is_stale(), len(each.definition.fields)))
 
     async def for_need(self, need: AutoIndexDefinition) -> Index:
         """The automatic index for a query. It is made when there is none, and may still be building."""
@@ -107,15 +110,16 @@ class Indexes:
                 return found
             existing = [each.definition for each in self.automatic()]
             definition = to_build(need, [each for each in existing if isinstance(each, AutoIndexDefinition)])
+            definition = definition.named_among(self._record.wanted())
             # It raises when there can be no such index. The first grouping loads modules for a tenth of a second.
             await asyncio.get_running_loop().run_in_executor(None, make_feeder, definition, self._database)
             self._check_room([definition.name])
             await self._record.put_automatic(definition)
             await self.reconcile()
             made = self.get(definition.name)
-            if made is not None:
+            if made is not None and _same_content(made.definition, definition):
                 return made
-            # One that another query needed has taken its place already.
+            # One that another query needed has taken its place, or its name.
         raise IndexDoesNotExist(f"There is no index with '{definition.name}' name.")
 
     def sorters(self) -> Mapping[str, str]:
@@ -138,6 +142,8 @@ class Indexes:
                     f"Index '{definition.name}' is not written in JavaScript: only an administrator may deploy it"
                 )
             feeder = await asyncio.get_running_loop().run_in_executor(None, make_feeder, definition, self._database)
+            if source != "import" and not self._is_stored(definition):
+                await asyncio.get_running_loop().run_in_executor(None, check_new, definition)
             if definition.output_collection is not None:
                 self._check_output(definition, feeder, writers)
                 writers.append((definition, feeder))
@@ -146,6 +152,11 @@ class Indexes:
         raft_index = await self._record.put(definitions, source)
         await self.reconcile()
         return raft_index
+
+    def _is_stored(self, definition: IndexDefinition) -> bool:
+        """Applications deploy equal definitions at each start."""
+        found = (each.get(definition.name.lower()) for each in (self._indexes, self._replacements))
+        return any(each is not None and _same_content(each.definition, definition) for each in found)
 
     def _check_size(self, definitions: list[IndexDefinition]) -> None:
         """Raises: DiskFull when a full database would build one. Applications deploy equal ones at each start."""
@@ -226,6 +237,7 @@ class Indexes:
         index.is_paused = False
         index.wake()
         index.move()
+        self._moved(index)
 
     async def while_still(self, path: Path, call: Callable[[], object]) -> bool:
         """Make a call in a thread while the files of an index do not change. False: no sound index has them."""
@@ -338,9 +350,9 @@ class Indexes:
         content = content_of(definition)
         # The newest first: an earlier one of the same content was on its way out.
         found = sorted(found, key=lambda each: each.owner.created, reverse=True)
-        own = next((each for each in found if each.owner.definition == content and not _is_outdated(each.owner)), None)
+        own = next((each for each in found if each.owner.definition == content and not is_outdated(each.owner)), None)
         others = [each for each in found if each is not own and not isinstance(each.store, str)]
-        old = next((each for each in others if each.owner.definition != content or _is_outdated(each.owner)), None)
+        old = next((each for each in others if each.owner.definition != content or is_outdated(each.owner)), None)
         for each in others:
             if each is not old:
                 await self._opener.discard(each)
@@ -350,7 +362,7 @@ class Indexes:
             return
         is_same = old.owner.definition == content
         before = await self._opener.open(definition if is_same else _definition_of(old.owner), old)
-        before.is_outdated = _is_outdated(old.owner)
+        before.is_outdated = is_outdated(old.owner)
         self._add(key, before)
         self._add_replacement(key, fresh)
 
@@ -402,7 +414,9 @@ class Indexes:
         await self._drop_replacement(key)
         current = self._indexes[key]
         fresh = await self._opener.make(definition)
-        if current.store is None or current.progress.failure is not None or not current.progress.map_attempts:
+        is_empty = not current.progress.map_attempts and not self.is_paused
+        if current.store is None or current.progress.failure is not None or is_empty:
+            fresh.has_replaced = True
             self._exchange(key, fresh)
         else:
             self._add_replacement(key, fresh)
@@ -484,7 +498,7 @@ class Indexes:
             return
         has_failed = index.broken is not None or index.progress.failure is not None
         # One that has failed takes the place too: that is what was asked for, and it says why.
-        if self._replacements.get(key) is index and (has_failed or not index.is_stale()):
+        if self._replacements.get(key) is index and (has_failed or not (index.is_paused or index.is_stale())):
             del self._replacements[key]
             self._exchange(key, index)
         if self._rolls(index) and self._indexes.get(key) is index and not index.is_stale():
@@ -492,8 +506,11 @@ class Indexes:
             node = self._database.options.node_tag
             self._tasks.start(f"deployment of {index.name}", self._record.note_rolled(index.definition.name, node))
         elif index.is_auto and self._indexes.get(key) is index and not index.is_stale():
-            covered = [each for each in self.automatic() if each is not index and _covers(index, each)]
-            if covered:
+            others = (each for each in self.automatic() if each is not index and not each.is_superseded)
+            if not index.is_superseded and (covered := [each for each in others if _covers(index, each)]):
+                for each in covered:
+                    each.is_superseded = True
+                self._tell_watcher()
                 self._tasks.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
 
     @staticmethod
@@ -504,8 +521,22 @@ class Indexes:
         )
 
     async def _replace_covered(self, index: Index, covered: list[Index]) -> None:
+        """Delete automatic indexes after a while, in which clients can still name them."""
+        kept_ms = index.settings.superseded_kept_ms if index.created >= self._opened else 0
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(kept_ms / 1_000):
+                await self._closing.wait()
+        try:
+            if not self._closed:
+                await self._delete_covered(index, covered)
+        finally:
+            for each in covered:  # one that has stayed is looked at again after the next batch
+                each.is_superseded = False
+
+    async def _delete_covered(self, index: Index, covered: list[Index]) -> None:
         for each in covered:
-            await self._record.delete(each.name)
+            if any(other is not each and _covers(other, each) for other in self.automatic()):
+                await self._record.delete(each.name)
         async with self._turn:
             for each in covered:
                 key = each.definition.name.lower()
@@ -636,11 +667,6 @@ def _definition_of(owner: Owner) -> Definition:
     table = {owner.name: owner.definition}
     static, automatic = ({}, table) if owner.definition["Type"].startswith("Auto") else (table, {})
     return definitions_of(static, automatic, owner.definition.get("Analyzers", {}))[owner.name.lower()]
-
-
-def _is_outdated(owner: Owner) -> bool:
-    """Whether indexes hold other terms since this one was made. It answers until it is built anew."""
-    return owner.format < FORMAT
 
 
 def _holder(index: Index) -> str:

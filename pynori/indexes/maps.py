@@ -6,6 +6,7 @@ output is the fields of an entry. For one with a reduce it is bytes in the langu
 
 from __future__ import annotations
 
+import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from decimal import Decimal
@@ -28,7 +29,6 @@ from pynori.errors import (
 )
 from pynori.expr.tree import (
     COMPARE_EXCHANGE,
-    UNFOLLOWED,
     Cast,
     Coalesce,
     Conditional,
@@ -61,6 +61,10 @@ if TYPE_CHECKING:
 
 # Name spaces of assemblies whose types a map may name; nothing of them is run.
 KNOWN_ASSEMBLIES = ("System", "Microsoft", "netstandard", "mscorlib")
+# Any mention of `load` or `loadPath`; with the collection, if it is a call that ends with one in quotes.
+_SCRIPT_LOAD = re.compile(
+    r"""\bload(?:Path)?\b(?:(?<=load)\s*\((?:[^(),]|\((?:[^()]|\([^()]*\))*\)){1,200},\s*(['"])([^'"\\]+)\1\s*\))?"""
+)
 
 
 class MapInput(Protocol):
@@ -118,7 +122,9 @@ class LinqMaps:
         for name in assemblies:
             if name and not name.startswith(KNOWN_ASSEMBLIES):
                 raise CompilationError(f"Cannot load assembly '{name}'.", "AdditionalAssemblies", name)
-        self.maps = [parse_map(text, assemblies=assemblies) for text in definition.maps]
+        self.maps = [
+            parse_map(text, assemblies=assemblies, sources=definition.additional_sources) for text in definition.maps
+        ]
         self.source: str = self.maps[0].kind.value
         self._check_shapes(definition)
         self.collections = _joined([name for each in self.maps for name in (each.collection, *each.more_collections)])
@@ -203,9 +209,7 @@ class ScriptMaps:
         self.collections = None if found is None else tuple(found)
         self._value_of = value_of
         self.reads_values = any("cmpxchg" in text for text in (*definition.maps, *sources))
-        loads = any("load" in text.replace("loadAttachment", "") for text in (*definition.maps, *sources))
-        # Which collections a script loads from is known only when it runs.
-        self.loaded_collections: frozenset[str | None] = frozenset((None,)) if loads else frozenset()
+        self.loaded_collections = _loaded_by_scripts((*definition.maps, *sources))
         self.declared_fields: frozenset[str] | None = None
 
     def run(
@@ -317,7 +321,7 @@ def _run_once(
 
 def followed(references: Iterable[tuple[str, str | None]]) -> list[str]:
     """The ids of loaded documents whose changes an index follows, from (id, collection) as programs report them."""
-    return [id for id, collection in references if id and collection not in (UNFOLLOWED, COMPARE_EXCHANGE)]
+    return [id for id, collection in references if id and collection != COMPARE_EXCHANGE]
 
 
 def _script_field(each: EntryField) -> Field:
@@ -371,13 +375,20 @@ def creates_fields(stages: Stage) -> bool:
 
 def _loaded_by(each: MapDefinition) -> Collection[str | None]:
     """The collections that a map loads from, in lower case; None among them: any."""
-    loads = [node for node in walk(each.stages) if isinstance(node, LoadNode)]
-    named = [node.collection for node in loads]
-    found: set[str | None] = set()
-    for node in named:
-        is_text = isinstance(node, Literal) and isinstance(node.value, str)
-        found.add(lower(str(node.value)) if is_text and isinstance(node, Literal) else None)
-    return found - {UNFOLLOWED, COMPARE_EXCHANGE}
+    named = [node.collection for node in walk(each.stages) if isinstance(node, LoadNode) and node.is_followed]
+    texts = [node.value if isinstance(node, Literal) and isinstance(node.value, str) else None for node in named]
+    return _to_follow(name for name in texts if name != COMPARE_EXCHANGE)
+
+
+def _loaded_by_scripts(texts: Iterable[str]) -> frozenset[str | None]:
+    """As `_loaded_by`. Unless each `load` names its collection in quotes, they are known only when a script runs."""
+    return _to_follow(found[2] for text in texts for found in _SCRIPT_LOAD.finditer(text))
+
+
+def _to_follow(named: Iterable[str | None]) -> frozenset[str | None]:
+    """A load gives the documents of the collection that it names, and those without a collection."""
+    found = {None if name is None or lower(name) == "@all_docs" else lower(name) for name in named}
+    return frozenset(found and {*found, "@empty"})
 
 
 def _reads(each: MapDefinition, collection: str) -> bool:

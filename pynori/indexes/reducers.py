@@ -16,13 +16,14 @@ from pynori_core.encoding import Document
 from pynori_core.reduce import ProgramReduce, ProgramRows
 
 from pynori.errors import CompilationError, JavaScriptError, OperationFailed, PynoriError, from_engine
+from pynori.expr import tree
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.maps import LinqMaps, Maps, creates_fields
 from pynori.js.engine import ProgramRunner
 from pynori.js.index_scripts import JavaScriptReduce
 from pynori.linq.lower import parse_reduce
 from pynori.linq.marks import with_marks
-from pynori.linq.reduces import RESULTS_FIELD
+from pynori.linq.reduces import INPUT, RESULTS_FIELD
 
 if TYPE_CHECKING:
     from pynori_core.expressions import Program
@@ -59,7 +60,8 @@ class LinqReducer:
 
     def __init__(self, definition: IndexDefinition, maps: Maps) -> None:
         assert definition.reduce is not None
-        self._reduce = parse_reduce(definition.reduce)
+        nested = [name for name, options in definition.fields.items() if options.vector or options.spatial]
+        self._reduce = parse_reduce(definition.reduce, sources=definition.additional_sources, nested=nested)
         if isinstance(maps, LinqMaps):
             given, taken = set(maps.maps[0].fields), set(self._reduce.fields)
             if given != taken:
@@ -135,6 +137,21 @@ class ScriptReducer:
 
     def entries(self, row: bytes) -> list[Result]:
         return [self.entry(row)]
+
+
+def check_key(definition: IndexDefinition) -> None:
+    """Refuse a reduce in C# that groups by a field which the maps lack. Raises: CompilationError."""
+    if definition.reduce is None or definition.type.startswith("JavaScript"):
+        return
+    reduce = parse_reduce(definition.reduce, sources=definition.additional_sources)
+    for node in tree.walk(reduce.key):
+        if isinstance(node, tree.Member) and node.source == INPUT and node.name not in reduce.fields:
+            raise CompilationError(  # in RavenDB's words
+                f"Failed to compile index '{definition.name}': Group by field '{node.name}' was not found on the list "
+                f"of index fields ({', '.join(reduce.fields)})",
+                "Reduce",
+                definition.reduce,
+            )
 
 
 def make_reducer(definition: IndexDefinition, maps: Maps, runner: ProgramRunner, realm: str = "") -> Reducer:

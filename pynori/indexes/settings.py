@@ -18,6 +18,7 @@ from pynori.errors import IndexNotCreated, InvalidArgument
 
 _CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
 _SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
+_SUPERSEDED: Final = "indexing.timebeforedeletionofsupersededautoindexinsec"
 # Whole numbers about the work of an index: least and most.
 _NUMBERS: Final[dict[str, tuple[int, int]]] = {
     "indexing.mapbatchsize": (1, limits.INDEX_BATCH_DOCUMENTS_MAX),
@@ -25,6 +26,7 @@ _NUMBERS: Final[dict[str, tuple[int, int]]] = {
     "indexing.throttling.timeintervalinms": (0, 3_600_000),
     "indexing.timetowaitbeforemarkingautoindexasidleinmin": (1, 525_600),
     "indexing.timetowaitbeforedeletingautoindexmarkedasidleinhrs": (1, 87_600),
+    _SUPERSEDED: (0, 86_400),
     _CANDIDATES: (1, limits.VECTOR_CANDIDATES_MAX),
 }
 INCLUDE_SCORE: Final = "indexing.corax.includedocumentscore"
@@ -48,6 +50,7 @@ class WorkSettings:
     idle_kept_ms: int = limits.INDEX_IDLE_KEPT_MS
     always_scores: bool = False  # results have a score also where the query ranks nothing
     vector_defaults: tuple[float, int] = (0.0, limits.VECTOR_CANDIDATES_DEFAULT)  # least similarity, candidates
+    superseded_kept_ms: int = limits.INDEX_SUPERSEDED_KEPT_MS
     changed_bytes_max: int | None = None  # of changed pages, after which a batch reads no more; None: no limit
     documents_enough: int = limits.INDEX_BATCH_DOCUMENTS_ENOUGH  # a batch takes more only while that pays
 
@@ -75,6 +78,7 @@ def work_settings(
         limits.INDEX_IDLE_KEPT_MS if hours is None else hours * 3_600_000,
         engine == "lucene" or words.get(INCLUDE_SCORE) == "true",
         (_share(words.get(_SIMILARITY, "")) or 0.0, found.get(_CANDIDATES, limits.VECTOR_CANDIDATES_DEFAULT)),
+        found[_SUPERSEDED] * 1_000 if _SUPERSEDED in found else limits.INDEX_SUPERSEDED_KEPT_MS,
     )
 
 
@@ -118,7 +122,11 @@ def _why_unusable(key: str, value: object) -> str:
 def check_configuration(index: str, configuration: Mapping[str, str]) -> None:
     """Refuse values of a definition that cannot be obeyed. Raises: InvalidArgument."""
     for key, value in configuration.items():
-        if key.lower() not in (_CANDIDATES, _SIMILARITY):  # a stored definition may hold any value for these
+        if key.lower() not in (
+            _CANDIDATES,
+            _SIMILARITY,
+            _SUPERSEDED,
+        ):  # a stored definition may hold any value for these
             _check_value(index, key, value)
 
 

@@ -21,6 +21,7 @@ const fetch = globalThis.__fetch;   // (part of the input, JSON of an id or key)
 delete globalThis.__fetch;
 
 let program = null;   // compiled: call(input) -> text
+let is_map = false;
 let call = null;      // what the running call has noted
 let exact = null;     // of the running call when it is exact
 
@@ -235,7 +236,14 @@ function find(id, collection, tracked) {
     return null;
   }
   const found = call.loaded[id];
-  return found === null ? null : named(found, id);
+  return found === null || !belongs(found, collection) ? null : named(found, id);
+}
+
+// An index follows the collections that its maps name, and documents without one. So a map must not see any other.
+function belongs(document, collection) {
+  if (!is_map || typeof collection !== 'string') return true;
+  const own = keyOf(document['@metadata']?.['@collection'] || '@empty');
+  return own === '@empty' || keyOf(collection) === own || keyOf(collection) === '@all_docs';
 }
 
 function named(document, id) {
@@ -678,6 +686,7 @@ function define(text) {
     ends = now() + time_ms;
   }
   texts = [...sources, ...names];
+  is_map = kind === 'map';
   const made = kinds[kind](sources, names);
   program = typeof made === 'function' ? made : made.run;
   return stringify({ described: made.describe ?? null });
@@ -749,7 +758,7 @@ give('getMetadata', getMetadata);
 give('metadataFor', getMetadata);
 give('load', load);
 give('loadPath', loadPath);
-give('noTracking', Object.freeze({ load: id => find(id, null, false) }));
+give('noTracking', Object.freeze({ load: (id, collection) => find(id, collection, false) }));
 give('cmpxchg', cmpxchg);
 give('put', put);
 give('del', del);

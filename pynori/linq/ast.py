@@ -236,8 +236,117 @@ class Query:
     place: Place
 
 
+# ---- only in helper methods. A statement is an expression whose value nobody uses.
+
+
+@dataclass(frozen=True, slots=True)
+class Block:
+    """`{ statements }`."""
+
+    statements: tuple[Expression, ...]
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Body:
+    """The block of a lambda."""
+
+    block: Block
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Discard:
+    """An expression as a statement."""
+
+    value: Expression
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Declaration:
+    """`Type a = value, b`."""
+
+    type: str
+    variables: tuple[tuple[str, Expression | None], ...]
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Assignment:
+    """`target operator= value`; `++` adds 1. gives_old: the operator follows the target."""
+
+    target: Expression
+    operator: str
+    value: Expression
+    place: Place
+    gives_old: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Out:
+    """The argument `out Type name`; type is empty for a variable that exists."""
+
+    type: str
+    name: str
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class If:
+    """`if` with each `else if` as conditions and statements, and its `else`."""
+
+    branches: tuple[tuple[Expression, Expression], ...]
+    otherwise: Expression
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Switch:
+    """The statement, the expression, or `is`: conditions over the subject, and what each leads to."""
+
+    subject: Expression
+    cases: tuple[tuple[Expression, Expression], ...]
+    otherwise: Expression
+    place: Place
+    is_statement: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class Loop:
+    """`for (first; condition; steps) body`, `while` and `do`."""
+
+    first: tuple[Expression, ...]
+    condition: Expression
+    steps: tuple[Expression, ...]
+    body: Expression
+    place: Place
+    tests_first: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class ForEach:
+    """`foreach (Type name in source) body`."""
+
+    type: str
+    name: str
+    source: Expression
+    body: Expression
+    place: Place
+
+
+@dataclass(frozen=True, slots=True)
+class Leave:
+    """kind: `return`, `break`, `continue`, `yield`, or `throw` with its message."""
+
+    kind: str
+    value: Expression | None
+    place: Place
+
+
 Clause: TypeAlias = From | LetClause | Where | OrderBy | Join | SelectInto | GroupInto
 Expression: TypeAlias = (
     Name | Constant | Access | Item | Invocation | Lambda | NewObject | NewArray | NewInstance | Unary | Binary
     | Ternary | CastTo | Default | TypeOf | Named | Query
+    | Block | Body | Discard | Declaration | Assignment | Out | If | Switch | Loop | ForEach | Leave
 )  # fmt: skip

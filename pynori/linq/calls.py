@@ -9,13 +9,14 @@ import re
 from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import replace
-from typing import Final
+from typing import Final, cast
 
 from pynori_core.base import ExpressionError
 from pynori_core.encoding import Document
 
-from pynori.expr import tree
+from pynori.expr import regex, tree
 from pynori.expr.compile import compile
+from pynori.expr.fold import fold
 from pynori.expr.tree import Expression, Literal, Member, Variable
 from pynori.linq import functions, library
 from pynori.linq.ast import Place
@@ -43,12 +44,14 @@ class CallLowering(Scope):
         self.loaded: dict[str, None] = {}
         self.group: Variable | None = None
         self.count: Expression | None = None
+        self.has_regex = "Regex" in text  # so any value may be one
         self.later_keys: set[str] = set()  # the parameters of ThenBy
 
     # ---- the library
 
     def from_library(self, name: str, arguments: Sequence[Value], place: Place) -> Value | None:
-        method = library.METHODS.get((name, *map(_kind, arguments)))
+        key = (name, *map(_kind, arguments))
+        method = library.METHODS.get(key) or library.INNER_METHODS.get(key)
         return None if method is None else self.expand(method, arguments, place)
 
     def expand(self, method: library.Method, arguments: Sequence[Value], place: Place) -> Value:
@@ -63,7 +66,11 @@ class CallLowering(Scope):
             else:
                 name = self.fresh(parameter)
                 given[parameter], computed[name] = Variable(name), self.force(argument)
-        made = self.lower(parse_at(method.body, place), given)
+        return self.once(computed, self.lower(parse_at(method.body, place), given), place)
+
+    def once(self, computed: dict[str, Expression], body: Value, place: Place) -> Value:
+        """The body, with these values in variables of their names."""
+        made = body
         for name, value in computed.items():
             once = tree.Sequence("select", tree.Array((value,)), (name, "", ""), self.force(made), None, place.position)
             made = tree.Index(once, Literal(0), place.position)
@@ -92,14 +99,18 @@ class CallLowering(Scope):
             return self.culture(arguments, place)
         if name in ("Parse", "ParseExact") and arguments[1:] and arguments[-1] in (ENGLISH, Literal(None)):
             arguments = arguments[:-1]
+        if class_ == "Regex":
+            return self.regex_method(name, arguments, place)
         if made := self.from_library(path, arguments, place):
             return made
         if is_extension and arguments and path not in functions.STATIC:
             return self.method(name, arguments[0], arguments[1:], place)
         values = self.plain_arguments(path, arguments, place)
         match path, values:
-            case "NoTracking.LoadDocument", (id, *_):
-                return tree.Load(id, Literal(tree.UNFOLLOWED), place.position)
+            case "NoTracking.LoadDocument", (id, *collection):
+                return tree.Load(id, collection[0] if collection else None, place.position, is_followed=False)
+            case "Guid.NewGuid", ():
+                return tree.Call("guid", (Variable(tree.INPUT),), position=place.position)
             case "DateTime.ParseExact", (_, Literal(str(pattern))):
                 parser = library.exact_parser(pattern)
                 if parser is None:
@@ -128,6 +139,32 @@ class CallLowering(Scope):
         if name == "ToString" and values and isinstance(values[0], Literal) and not _is_format(values[0]):
             self.fail(f"the format '{values[0].value}' is not supported", place)
         return self.found(functions.plain_call(name, source, values, place.position), name, place)
+
+    # ---- regular expressions
+
+    def regex(self, arguments: Sequence[Value], place: Place) -> Literal:
+        """The code for a pattern, perhaps options, and perhaps a time limit, in whose place the steps count."""
+        pattern = fold(self.force(arguments[0])) if arguments else None
+        options = arguments[1] if arguments[1:] else Option("RegexOptions", 0)
+        if not (isinstance(pattern, Literal) and isinstance(pattern.value, str) and _kind(options) == "RegexOptions"):
+            self.fail("the pattern and the options of a Regex must be constants", place)
+        try:
+            return Literal(regex.regex_code(pattern.value, int(cast("Option", options).value)), place.position)
+        except ValueError as error:
+            self.fail(str(error), place)
+
+    def regex_method(self, name: str, arguments: Sequence[Value], place: Place) -> Value:
+        """A static method of Regex: the input, the pattern, of Replace the replacement, then options."""
+        if name == "Escape" and len(arguments) == 1:
+            text = fold(self.force(arguments[0]))
+            if isinstance(text, Literal) and isinstance(text.value, str):
+                return Literal(regex.escaped(text.value), place.position)
+        count = 3 if name == "Replace" else 2
+        made = None
+        if len(arguments) >= count:
+            code = self.regex([arguments[1], *arguments[count:]], place)
+            made = self.from_library(f"regex {name}", [code, arguments[0], *arguments[2:count]], place)
+        return made or self.found("", f"Regex.{name}", place)
 
     def culture(self, arguments: Sequence[Value], place: Place) -> Option:
         if list(arguments) not in ([Literal("en-US")], [Literal("en")]):

@@ -7,7 +7,7 @@ value on are that value. A method that needs all items at once, such as GroupBy,
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass
 from itertools import islice
 
@@ -19,9 +19,9 @@ from pynori.expr.tree import Expression, Literal, Member, Stage, Variable
 from pynori.limits import LINQ_NODES_MAX
 from pynori.linq import ast, functions
 from pynori.linq.clauses import as_methods
+from pynori.linq.helpers import HelperLowering
 from pynori.linq.scope import Closure, Known, Option, Value
 from pynori.linq.shapes import shapes_of
-from pynori.linq.values import ValueLowering
 
 
 @dataclass(frozen=True, slots=True)
@@ -46,11 +46,11 @@ class Step:
         return last.node.body.place if isinstance(last, Closure) else self.place
 
 
-class ChainLowering(ValueLowering):
+class ChainLowering(HelperLowering):
     """One definition, and its stages so far."""
 
-    def __init__(self, text: str, property_name: str, assemblies: Collection[str]) -> None:
-        super().__init__(text, property_name, assemblies)
+    def __init__(self, text: str, property_name: str, assemblies: Collection[str], sources: Mapping[str, str]) -> None:
+        super().__init__(text, property_name, assemblies, sources)
         self.stages: list[Callable[[Stage], Stage]] = []
 
     def chain(self, node: ast.Expression) -> tuple[ast.Expression, list[Step]]:
@@ -103,6 +103,8 @@ class ChainLowering(ValueLowering):
         if isinstance(value, Variable | Option):
             return value
         made, computed = self.fresh(name), self.force(value)
+        if self.is_string(computed):
+            self.strings.add(made)
         self.stages.append(lambda following: tree.Let(made, computed, following, computed.position))
         return Variable(made, computed.position)
 

@@ -10,7 +10,7 @@ import sys
 from decimal import Decimal
 from typing import Final
 
-from pynori.expr import tree
+from pynori.expr import regex, tree
 from pynori.expr.tree import Call, Cast, Coalesce, Compare, Expression, Index, Literal, Mark
 
 # Methods that are a function of the program with the value as its first argument: name -> (function, fewest, most).
@@ -82,6 +82,11 @@ LAMBDAS: Final[dict[str, tuple[str, bool]]] = {
     "OrderBy": ("order", True),
     "OrderByDescending": ("order_descending", True),
 }
+# What a definition calls without a class, beside the `this.` methods of the library.
+INDEX_FUNCTIONS: Final = frozenset((
+    "Id", "MetadataFor", "LoadDocument", "LoadCompareExchangeValue", "CreateSpatialField", "SpatialGenerate",
+    "CreateVector", "CreateField", "TryConvert", "Recurse", "nameof",
+))  # fmt: skip
 # Classes whose static methods take the sequence or the text as their first argument.
 EXTENSION_CLASSES: Final = frozenset(("Enumerable", "DynamicEnumerable", "Queryable", "Array"))
 
@@ -104,7 +109,6 @@ STATIC: Final[dict[str, tuple[str, int, int]]] = {
     "String.Concat": ("concat_text", 1, 64),
     "String.IsNullOrEmpty": ("is_null_or_empty", 1, 1),
     "String.IsNullOrWhiteSpace": ("is_null_or_white_space", 1, 1),
-    "String.Compare": ("compare", 2, 2),
     "Math.Abs": ("abs", 1, 1),
     "Math.Round": ("round", 1, 2),
     "Math.Floor": ("floor", 1, 1),
@@ -146,6 +150,7 @@ OPTIONS: Final[dict[str, tuple[str, int | str]]] = {
     "MidpointRounding.AwayFromZero": ("AwayFromZero", "AwayFromZero"),
     **{f"StringSplitOptions.{name}": ("StringSplitOptions", number)
        for number, name in enumerate(("None", "RemoveEmptyEntries", "TrimEntries"))},
+    **{f"RegexOptions.{name}": ("RegexOptions", bits) for name, bits in regex.OPTIONS.items()},
     # The value is how many days of the new year its first week has at least.
     **{f"CalendarWeekRule.{name}": ("CalendarWeekRule", days)
        for name, days in (("FirstDay", 1), ("FirstFourDayWeek", 4), ("FirstFullWeek", 7))},
@@ -175,6 +180,9 @@ CONSTANTS: Final[dict[str, Expression]] = {
     "String.Empty": Literal(""),
     "Guid.Empty": Literal("00000000-0000-0000-0000-000000000000"),
     "Decimal.Zero": Literal(Decimal(0)),
+    **{f"{type_}.{name}": Literal(value) for type_ in ("Double", "Single") for name, value in (
+        ("NaN", math.nan), ("PositiveInfinity", math.inf), ("NegativeInfinity", -math.inf))},
+    "Environment.NewLine": Literal("\n"),
     "Math.PI": Literal(math.pi),
     "Math.E": Literal(math.e),
     "TimeSpan.Zero": _span(0),

@@ -22,8 +22,11 @@ _STRINGS: Final = {
     "Object.Equals(a, b)": "a == b",
     "this.Equals(a, b)": "a == b",
     "String.Equals(a, b, IgnoreCase c)": "Native.compare(a, b, c) == 0",
-    "String.Compare(a, b, IgnoreCase c)": "Native.compare(a, b, c)",
-    "String.Compare(a, b, fold)": "fold ? a.ToLower().CompareTo(b.ToLower()) : a.CompareTo(b)",
+    "String.Compare(a, b)": "Native.compare(Native.culture_key(a), Native.culture_key(b))",
+    "String.Compare(a, b, IgnoreCase c)": "Native.compare(Native.culture_key(a, c), Native.culture_key(b, c))",
+    "String.Compare(a, b, fold)":
+        "fold ? String.Compare(a, b, StringComparison.InvariantCultureIgnoreCase) : String.Compare(a, b)",
+    "String.CompareOrdinal(a, b, IgnoreCase c)": "a.ToUpper().CompareTo(b.ToUpper())",
     "String.CompareOrdinal(a, b)": "a.CompareTo(b)",
     "IndexOf(s, part, start)": "s.Substring(start).Contains(part) ? start + s.Substring(start).IndexOf(part) : -1",
     "IndexOf(s, part, start, IgnoreCase c)": "s.ToLower().IndexOf(part.ToLower(), start)",
@@ -69,7 +72,10 @@ _NUMBERS: Final = {
     **{f"{name}.Parse(s)": f"""({name}) ((string) s).Replace(",", "")""" for name in ("Decimal", "Double", "Single")},
     "Decimal.ToDouble(x)": "(double) x",
     "new Decimal(x)": "(decimal) x",
-    "Double.IsNaN(x)": '(string) x == "NaN"',
+    **{f"{type_}.Is{name}(x)": f"new[] {{ {names} }}.Contains((string) x)" for type_ in ("Double", "Single")
+       for name, names in (("NaN", '"NaN"'), ("PositiveInfinity", '"Infinity"'), ("NegativeInfinity", '"-Infinity"'),
+                           ("Infinity", '"Infinity", "-Infinity"'))},
+    **{f"{type_}.IsFinite(x)": "!Double.IsNaN(x) && !Double.IsInfinity(x)" for type_ in ("Double", "Single")},
     "HasFlag(x, flag)": "(x & flag) == flag",
     **{f"Convert.To{name}(x)": "(double) x % 1 == 0 ? (long) x : (long) Math.Round((double) x)"
        for name, type_ in CASTS.items() if type_ == "integer" and name[0].isupper()},
@@ -192,6 +198,70 @@ _EXTENSIONS: Final = {
         "\u0001[\"attachmentVector\",\"" + a.Hash + "\"," + a.Size + "]"))""",
 }  # fmt: skip
 
+# `r` is the code of a regular expression. Every second one of its pieces is a match.
+_REGEX: Final = {
+    "regex IsMatch(r, s)": "Native.match(r, s).Success",
+    "regex Match(r, s)": "Native.match(r, s)",
+    "regex Matches(r, s)": "Native.match_pieces(r, s).Where((x, i) => i % 2 == 1)",
+    "regex Count(r, s)": "Native.match_pieces(r, s).Count / 2",
+    "regex Split(r, s)": """Native.match_pieces(r, s)
+        .SelectMany((x, i) => i % 2 == 0 ? new[] { x } : x.Groups.Skip(1).Where(g => g.Success))""",
+    **{f"regex Replace(r, s, {parameter})": f"""s == null ? s : (string) Native.match_pieces(r, s)
+        .Select((x, i) => i % 2 == 1 ? {made} : x).Aggregate(Native.mutable(null, 3), (all, x) => Native.add(all, x))"""
+       for parameter, made in (("by", "Native.match_result(x, by)"), ("Func1 by", "by(x)"))},
+    "regex NextMatch(m)": "Native.next_match(m)",
+    "regex Result(m, by)": "Native.match_result(m, by)",
+}  # fmt: skip
+
+# Methods in helpers. Where several classes have one name, the kind of collection decides: 3 is a StringBuilder.
+_HELPERS: Final = {
+    "helper ToList(items)": "items == null ? items : Native.mutable(items, 0)",
+    "helper ToArray(items)": "items == null ? items : items.Select(x => x)",
+    "helper ToHashSet(items)": "Native.mutable(items, 1)",
+    "helper ToHashSet(items, IgnoreCase c)": "Native.mutable(items, 1, c)",
+    **{f"helper ToDictionary(items, {declared}{option})": f"Native.mutable(items.ToDictionary({passed}), 2{c})"
+       for declared, passed in (("Func1 key", "key"), ("Func1 key, Func1 value", "key, value"))
+       for option, c in (("", ""), (", IgnoreCase c", ", c"))},
+    "helper FindAll(items, Func1 holds)": "Native.mutable(items.Where(holds), 0)",
+    "helper GetRange(items, start, count)": "Native.mutable(items.Skip(start).Take(count), 0)",
+    "helper Add(to, x)":
+        "Native.mutable_kind(to) == null && TryConvert<TimeSpan>(x) != null ? to.Add(x) : Native.add(to, x)",
+    "helper Add(to, key, value)": """Native.add(to, Native.pair(key, value))
+        || Native.fail("an item with the same key has already been added")""",
+    "helper TryAdd(to, key, value)": "Native.add(to, Native.pair(key, value))",
+    **{f"helper {name}(to, items)": "items.Count(x => Native.add(to, x))" for name in ("AddRange", "UnionWith")},
+    "helper ExceptWith(set, items)": "items.Select(x => x).Count(x => Native.remove(set, x))",
+    "helper GetValueOrDefault(items, key, otherwise)": "items.ContainsKey(key) ? items[key] : otherwise",
+    "helper Clear(items)": "Native.refill(items, null)",
+    "helper RemoveAt(items, at)": "Native.remove_at(items, at)",
+    "helper RemoveAll(items, Func1 holds)": "items.Count - Native.refill(items, items.Where(x => !holds(x))).Count",
+    "helper RemoveRange(items, at, count)": "Native.refill(items, items.Take(at).Concat(items.Skip(at + count)))",
+    "helper Remove(s, x)": "Native.mutable_kind(s) == null ? s.Remove(x) : Native.remove(s, x)",
+    **{f"helper {name}(s, a, b)":
+        f"Native.mutable_kind(s) == null ? s.{name}(a, b) : Native.refill(s, ((string) s).{name}(a, b))"
+       for name in ("Remove", "Replace")},
+    "helper Insert(s, at, x)": """Native.mutable_kind(s) == null ? s.Insert(at, x) : Native.refill(s,
+        Native.mutable_kind(s) == 3 ? ((string) s).Insert(at, (string) x) : s.Take(at).Append(x).Concat(s.Skip(at)))""",
+    "helper Append(to, x)": "Native.mutable_kind(to) == 3 ? Native.add(to, x) : to.Append(x)",
+    "helper Append(to, c, count)": "Native.add(to, new string(c, count))",
+    "helper AppendLine(to)": r"""Native.add(to, "\n")""",
+    "helper AppendLine(to, x)": r"""Native.add(Native.add(to, x), "\n")""",
+    "helper AppendJoin(to, separator, items)": "Native.add(to, string.Join(separator, items))",
+    **{f"helper AppendFormat(to, format, {values})": f"Native.add(to, string.Format(format, {values}))"
+       for values in ("a", "a, b", "a, b, c", "a, b, c, d")},
+    "helper ForEach(items, Func1 action)": "items.Count(action)",
+    "helper $CultureKey(x)": "Native.culture_key(x)",
+    "helper CompareTo(a, b)": "String.Compare(a, b)",
+    "helper Order(items)": "items.OrderBy(x => Native.culture_key(x))",
+    "helper OrderDescending(items)": "items.OrderByDescending(x => Native.culture_key(x))",
+    **{f"in place {name}(items)": f"items.{made}.Count((x, i) => Native.set_item(items, i, x))"
+       for name, made in (("Sort", "OrderBy(x => Native.culture_key(x))"), ("Reverse", "Reverse()"))},
+    **{f"try {name}(s)": f"s.Parse{method}(null)" for name, method in (("Int32", "Int"), ("Int16", "Short"))},
+    **{f"try {name}(s)": f"""TryConvert<{name}>(((string) s).Replace({change}))"""
+       for name, change in (("Double", '",", ""'), ("Decimal", '",", ""'))},
+    "try DateTime(s)": "TryConvert<DateTime>(s) ?? TryConvert<DateTime>(s.Replace(' ', 'T'))",
+}  # fmt: skip
+
 
 @dataclass(frozen=True, slots=True)
 class Method:
@@ -215,6 +285,8 @@ def _declared(declaration: str, body: str) -> tuple[tuple[str, ...], Method]:
 # By the name, and the kind of each argument: "" for a value.
 METHODS: Final = dict(_declared(*each) for each in (_STRINGS | _NUMBERS | _TIMES | _SEQUENCES | _EXTENSIONS).items())
 NAMES: Final = frozenset(name for name, *_ in METHODS)
+# Those that the lowering asks for itself, under a name with a space.
+INNER_METHODS: Final = dict(_declared(*each) for each in (_REGEX | _HELPERS).items())
 
 _DATE_PARTS: Final = {"yyyy": "1", "MM": "1", "dd": "1", "HH": "0", "mm": "0", "ss": "0", "fff": "0"}
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from enum import Enum
@@ -64,19 +64,34 @@ class MapDefinition:
     more_collections: tuple[str, ...] = ()
 
 
-def parse_map(text: str, property_name: str = "Maps", *, assemblies: Collection[str] = ()) -> MapDefinition:
+def parse_map(
+    text: str,
+    property_name: str = "Maps",
+    *,
+    assemblies: Collection[str] = (),
+    sources: Mapping[str, str] | None = None,
+) -> MapDefinition:
     """Read a map. Raises CompilationError, with place and line, for what is not in the subset.
 
-    assemblies: names of AdditionalAssemblies. `typeof` may name the types of their name spaces.
+    assemblies: names of AdditionalAssemblies. `typeof` may name the types of their name spaces. sources: the
+    AdditionalSources by name.
     """
     with _bounded(text, property_name):
-        return _MapLowering(text, property_name, assemblies).definition(parse(text, property_name))
+        return _MapLowering(text, property_name, assemblies, sources or {}).definition(parse(text, property_name))
 
 
-def parse_reduce(text: str, property_name: str = "Reduce", *, assemblies: Collection[str] = ()) -> ReduceDefinition:
-    """Read a reduce. Raises: CompilationError."""
+def parse_reduce(
+    text: str,
+    property_name: str = "Reduce",
+    *,
+    assemblies: Collection[str] = (),
+    sources: Mapping[str, str] | None = None,
+    nested: Collection[str] = (),
+) -> ReduceDefinition:
+    """Read a reduce. nested: the fields whose lists are not laid flat. Raises: CompilationError."""
     with _bounded(text, property_name):
-        return ReduceLowering(text, property_name, assemblies).definition(parse(text, property_name))
+        lowering = ReduceLowering(text, property_name, assemblies, sources or {})
+        return lowering.definition(parse(text, property_name), nested)
 
 
 def is_linq(text: str) -> bool:

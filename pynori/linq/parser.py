@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
+from functools import cached_property
 from typing import Final, NoReturn
 
 from pynori.errors import CompilationError
@@ -27,28 +28,29 @@ CAST_TYPES: Final = frozenset((
 ))  # fmt: skip
 QUERY_END: Final = frozenset(("select", "group", "from", "where", "let", "orderby", "join", "into"))
 # Words that follow a value, so that `(x)` before them is no cast.
-BEHIND_VALUE: Final = QUERY_END | {"by", "in", "on", "equals", "ascending", "descending", "is", "as"}
+BEHIND_VALUE: Final = QUERY_END | {"switch", "when", "by", "in", "on", "equals", "ascending", "descending", "is", "as"}
 
 
 def parse(text: str, property_name: str) -> Expression:
     """The one expression or query of a definition; a final `;` is allowed. Raises: CompilationError."""
-    return _Parser(text, property_name).whole()
+    return Parser(text, property_name).whole()
 
 
 def parse_at(text: str, place: Place) -> Expression:
     """An expression of the library, whose nodes all have the place of the call that it stands for."""
-    parser = _Parser(text, "")
+    parser = Parser(text, "")
     parser.fixed_place = place
     return parser.whole()
 
 
-class _Parser:
+class Parser:
     """Position in the tokens; one method for each form."""
 
-    def __init__(self, text: str, property_name: str) -> None:
+    def __init__(self, text: str, property_name: str, origin: str = "") -> None:
+        self.origin = origin  # as in `failure`
         self.text = text
         self.property_name = property_name
-        self.tokens = tokenize(text, property_name)
+        self.tokens = tokenize(text, property_name, origin)
         self.at = 0
         self.depth = 0
         self.fixed_place: Place | None = None
@@ -58,6 +60,18 @@ class _Parser:
     @property
     def token(self) -> Token:
         return self.tokens[self.at]
+
+    @cached_property
+    def closers(self) -> dict[int, int]:
+        """The index of the token that closes each bracket, by that of the bracket."""
+        found: dict[int, int] = {}
+        opened: list[int] = []
+        for at, token in enumerate(self.tokens):
+            if token.kind == SYMBOL and token.text in ("(", "[", "?[", "{"):
+                opened.append(at)
+            elif token.kind == SYMBOL and token.text in (")", "]", "}") and opened:
+                found[opened.pop()] = at
+        return found
 
     def ahead(self, count: int = 1) -> Token:
         return self.tokens[min(self.at + count, len(self.tokens) - 1)]
@@ -69,7 +83,7 @@ class _Parser:
         return token
 
     def error(self, message: str, token: Token | None = None) -> CompilationError:
-        return failure(self.text, (token or self.token).offset, message, self.property_name)
+        return failure(self.text, (token or self.token).offset, message, self.property_name, self.origin)
 
     def fail(self, message: str, token: Token | None = None) -> NoReturn:
         raise self.error(message, token)
@@ -191,13 +205,32 @@ class _Parser:
         lambda_ = self.lambda_expression()
         if lambda_ is not None:
             return lambda_
-        test = self.binary(1)
-        place = self.place()
-        if not self.take("?"):
-            return test
-        yes = self.expression()
-        self.expect(":")
-        return ast.Ternary(test, yes, self.expression(), place)
+        # A chain of conditions is read as a row, also with parentheses around each rest, so it may be long.
+        cases: list[tuple[Expression, Expression, Place]] = []
+        open_count = 0
+        made = self.binary(1)
+        while self.is_symbol("?"):
+            if len(cases) >= LINQ_MEMBERS_MAX:
+                self.fail(f"more than {LINQ_MEMBERS_MAX} conditions in a row")
+            place = self.place(self.next())
+            cases.append((made, self.expression(), place))
+            self.expect(":")
+            while self.is_whole_rest():
+                self.next()
+                open_count += 1
+            made = self.expression() if self.is_query() else self.lambda_expression() or self.binary(1)
+        for _ in range(open_count):
+            self.expect(")")
+        for test, yes, place in reversed(cases):
+            made = ast.Ternary(test, yes, made, place)
+        return made
+
+    def is_whole_rest(self) -> bool:
+        """Whether a parenthesis opens here behind which the expression ends."""
+        if not self.is_symbol("(") or self.at not in self.closers:
+            return False
+        behind = self.tokens[self.closers[self.at] + 1]
+        return behind.kind == END or (behind.kind == SYMBOL and behind.text in (")", ",", "}", "]", ";"))
 
     def binary(self, least: int) -> Expression:
         left = self.unary()
@@ -207,8 +240,9 @@ class _Parser:
             # Two tokens make `>>`, since they may also end type arguments.
             operator = ">>" if self.text.startswith(">>", token.offset) and self.ahead().text == ">" else token.text
             precedence = PRECEDENCE.get(operator, 0) if token.kind == SYMBOL else 0
-            if self.is_word("is") or self.is_word("as"):
-                self.fail(f"'{token.text}' is not supported; use a cast or a comparison")
+            if (self.is_word("is") or self.is_word("as")) and least <= PRECEDENCE["<"]:
+                left = self.type_test(left)
+                continue
             if precedence < least:
                 return left
             links += 1
@@ -221,6 +255,9 @@ class _Parser:
             right = self.binary(precedence if token.text == "??" else precedence + 1)
             self.depth -= 1
             left = ast.Binary(operator, left, right, self.place(token))
+
+    def type_test(self, subject: Expression) -> Expression:
+        self.fail(f"'{self.token.text}' is not supported; use a cast or a comparison")
 
     def unary(self) -> Expression:
         token = self.token
@@ -470,6 +507,9 @@ class _Parser:
         else:
             return None
         self.expect("=>")
+        return ast.Lambda(tuple(names), self.lambda_body(), place)
+
+    def lambda_body(self) -> Expression:
         if self.is_symbol("{"):
-            self.fail("lambdas with statements are not supported")
-        return ast.Lambda(tuple(names), self.expression(), place)
+            self.fail("lambdas with statements are supported only in helper methods")
+        return self.expression()

@@ -7,7 +7,7 @@ of its rows, and the definition runs once over all rows of a group.
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -70,7 +70,7 @@ class ReduceDefinition:
 class ReduceLowering(ChainLowering):
     """One reduce."""
 
-    def definition(self, node: ast.Expression) -> ReduceDefinition:
+    def definition(self, node: ast.Expression, nested: Collection[str]) -> ReduceDefinition:
         root, steps = self.chain(node)
         if not (isinstance(root, ast.Name) and root.name == "results"):
             self.fail("a reduce must begin with results: 'from result in results', or results.GroupBy", root.place)
@@ -78,13 +78,33 @@ class ReduceLowering(ChainLowering):
         in_parts = self.in_parts(steps)
         names, stages, partial = in_parts or self.keeping_rows(steps)
         whole = tree.rewrite(stages, mark_as_object)
-        program = self.compile(whole, node.place)
+        program = self.compile(self.flattened(whole, names, nested), node.place)
         if program.loads:
             self.fail("a reduce cannot load documents", node.place)
         return ReduceDefinition(
             key, _key_fields(key), names, stages, _aggregates(stages), program, self.compile(partial, node.place),
             self.compile(key, node.place), keeps_rows=in_parts is None, has_marks=whole != stages,
         )  # fmt: skip
+
+    def flattened(self, stages: tree.Node, names: Sequence[str], nested: Collection[str]) -> tree.Node:
+        """The stages with the lists within the list of each field laid flat, as RavenDB's results have them."""
+
+        def flat(name: str, value: Expression) -> tuple[str, Expression]:
+            is_number = isinstance(value, tree.Sequence) and value.function in ("sum", "count", "average")
+            return name, value if is_number or name in nested else tree.Call("flat", (value,), position=value.position)
+
+        def change(node: tree.Node) -> tree.Node:
+            if not isinstance(node, tree.Output):
+                return node
+            if node.fields[0][0] != RESULTS_FIELD:
+                return replace(node, fields=tuple(flat(*each) for each in node.fields))
+            result = Variable(self.fresh("result"))
+            made = tree.Record(tuple(flat(name, Member(result, name)) for name in names))
+            each = tree.Conditional(tree.Compare("==", result, Literal(None)), result, made)
+            results = tree.Sequence("select", node.fields[0][1], (result.name, "", ""), each)
+            return replace(node, fields=((RESULTS_FIELD, results),))
+
+        return tree.rewrite(stages, change)
 
     def key_of(self, steps: Sequence[Step], place: ast.Place) -> Expression:
         """The key of the first grouping for one row, which is INPUT."""
@@ -140,15 +160,22 @@ def _needs_all_rows(stages: Stage, group: Variable) -> bool:
     for node in tree.walk(stages):
         match node:
             case tree.Sequence("count" | "average", source) | Member(source, "Count" | "Length"):
-                while isinstance(source, tree.Sequence) and source.function in ROW_BY_ROW:
-                    source = source.source
-                if source == group:
+                if _rows_of(source) == group:
                     return True
+            case tree.Invoke(_, arguments) if group in map(_rows_of, arguments):
+                return True
             case tree.Sequence("any" | "all", source, (item, _, _), body) if source == group:
                 # `Done = g.All(x => x.Done)` holds for partial results as it does for rows.
                 if not (isinstance(body, Member) and body.source == Variable(item) and (body.name, node) in outputs):
                     return True
     return False
+
+
+def _rows_of(source: Expression) -> Expression:
+    """The sequence of whose items these stand for one each."""
+    while isinstance(source, tree.Sequence) and source.function in ROW_BY_ROW:
+        source = source.source
+    return source
 
 
 def _key_fields(key: Expression) -> tuple[str, ...]:

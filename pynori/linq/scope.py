@@ -53,6 +53,7 @@ class Scope(ABC):
     def __init__(self, text: str, property_name: str) -> None:
         self.text = text
         self.property_name = property_name
+        self.origin = ""  # as in `failure`
         self.names: Counter[str] = Counter()
         self.node_count = 0
 
@@ -64,7 +65,7 @@ class Scope(ABC):
         return self.force(self.lower(node, environment))
 
     def error(self, message: str, place: ast.Place) -> CompilationError:
-        return failure(self.text, place.offset, message, self.property_name)
+        return failure(self.text, place.offset, message, self.property_name, self.origin)
 
     def fail(self, message: str, place: ast.Place) -> NoReturn:
         raise self.error(message, place)

@@ -49,8 +49,11 @@ class Token:
     value: int | float | Decimal | str | None = None
 
 
-def failure(text: str, offset: int, message: str, property_name: str) -> CompilationError:
-    """The error of a definition that is not in the subset: place, what is wrong, and the line where it stands."""
+def failure(text: str, offset: int, message: str, property_name: str, origin: str = "") -> CompilationError:
+    """The error of a definition that is not in the subset: place, what is wrong, and the line where it stands.
+
+    origin: the name of the additional source that the text is.
+    """
     line = text.count("\n", 0, offset) + 1
     start = text.rfind("\n", 0, offset) + 1
     end = text.find("\n", offset)
@@ -58,10 +61,11 @@ def failure(text: str, offset: int, message: str, property_name: str) -> Compila
     if len(shown) > LINQ_PROBLEM_SIZE_MAX:
         shown = text[offset : offset + LINQ_PROBLEM_SIZE_MAX]
     where = f"line {line}, column {offset - start + 1}"
-    return CompilationError(f"The index does not compile ({where}): {message}", property_name, shown)
+    what = f"additional source '{origin}'" if origin else "index"
+    return CompilationError(f"The {what} does not compile ({where}): {message}", property_name, shown)
 
 
-def tokenize(text: str, property_name: str) -> list[Token]:
+def tokenize(text: str, property_name: str, origin: str = "") -> list[Token]:
     """The tokens of a definition, END last. Raises: CompilationError."""
     if len(text) > LINQ_SIZE_MAX:
         raise CompilationError(f"a definition can have at most {LINQ_SIZE_MAX} characters", property_name, text[:80])
@@ -70,7 +74,7 @@ def tokenize(text: str, property_name: str) -> list[Token]:
         while scanner.offset < len(text):
             scanner.scan(0)
     except ValueError as error:
-        raise failure(text, scanner.offset, str(error), property_name) from None
+        raise failure(text, scanner.offset, str(error), property_name, origin) from None
     scanner.add(END, "")
     return scanner.tokens
 

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
-from typing import Final
+from collections.abc import Collection, Sequence
+from dataclasses import replace
+from typing import Final, cast
 
-from pynori.expr import tree
+from pynori.expr import regex, tree
 from pynori.expr.tree import Expression, Literal, Variable
-from pynori.limits import EXPRESSION_DEPTH_MAX
+from pynori.limits import EXPRESSION_DEPTH_MAX, LINQ_DEPTH_MAX
 from pynori.linq import ast, functions
 from pynori.linq.calls import COUNT_FIELD, FIELD_OPTIONS, CallLowering, compare_exchange_value, in_library
 from pynori.linq.clauses import as_methods
@@ -26,13 +27,25 @@ class ValueLowering(CallLowering):
         super().__init__(text, property_name)
         self.assemblies = assemblies
         self.depth = 0
+        self.strings: set[str] = set()  # variables that C# knows to be strings
+
+    def is_typed(self, environment: Environment) -> bool:
+        """Whether this is the code of a helper method."""
+        return False
+
+    def is_string(self, value: Value) -> bool:
+        """Whether C# has a string here, and not the dynamic value of a document, which compares by its bytes."""
+        match value:
+            case Literal(str()) | tree.Cast("string") | tree.Call() | tree.Arithmetic("+"):
+                return True
+        return isinstance(value, Variable) and value.name in self.strings
 
     def lower(self, node: ast.Expression, environment: Environment) -> Value:
         self.spend(node.place)
         self.depth += 1
         if self.depth > EXPRESSION_DEPTH_MAX:
             self.fail(f"the expression is nested deeper than {EXPRESSION_DEPTH_MAX} levels", node.place)
-        made = _LOWER[type(node)](self, node, environment)
+        made: Value = getattr(self, _LOWER[type(node)])(node, environment)
         self.depth -= 1
         return made
 
@@ -48,7 +61,7 @@ class ValueLowering(CallLowering):
         return Literal(node.value, node.place.position)
 
     def access(self, node: ast.Access, environment: Environment) -> Value:
-        class_ = _class_of(node.target, environment)
+        class_ = class_of(node.target, environment)
         if class_ is None:
             return self.member(self.lower(node.target, environment), node.name, node.place)
         path = f"{class_}.{node.name}"
@@ -81,23 +94,42 @@ class ValueLowering(CallLowering):
             case Option(kind, int(flags)), Option(other, int(more)) if node.operator == "|" and kind == other:
                 return Option(kind, flags | more)
         left, right = map(self.force, sides)
-        position = node.place.position
+        position, is_typed = node.place.position, self.is_typed(environment)
         if node.operator in tree.ARITHMETIC:
             if node.operator in ("/", "%") and isinstance(left, Literal) and type(left.value) is int:
                 # A number divided by what a document does not have fails, as it does where C# makes an int of it.
                 right = tree.Coalesce(right, Literal(0), position)
             # As in RavenDB, `Price - Discount` is the price where a document has no discount.
             is_zero = node.operator in "+-*" and isinstance(right, tree.Member) and not in_library(environment)
-            return tree.Arithmetic(node.operator, left, right, position, is_zero)
+            return tree.Arithmetic(node.operator, left, right, position, is_zero and not is_typed, is_typed)
         if node.operator in tree.COMPARISONS:
-            return tree.Compare(node.operator, left, right, position=position)
+            return tree.Compare(node.operator, left, right, position=position, is_typed=is_typed)
         joined: dict[str, type[tree.And] | type[tree.Or] | type[tree.Coalesce]]
         joined = {"&&": tree.And, "||": tree.Or, "??": tree.Coalesce}
         return joined[node.operator](left, right, position)
 
     def ternary(self, node: ast.Ternary, environment: Environment) -> Value:
-        parts = [self.value(part, environment) for part in (node.test, node.yes, node.no)]
-        return tree.Conditional(parts[0], parts[1], parts[2], node.place.position)
+        cases, rest = [], cast("ast.Expression", node)
+        while isinstance(rest, ast.Ternary):
+            cases.append((self.value(rest.test, environment), self.value(rest.yes, environment)))
+            rest = rest.no
+        return self.choice(cases, self.value(rest, environment), node.place, LINQ_DEPTH_MAX)
+
+    def choice(
+        self,
+        cases: Sequence[tuple[Expression, Expression]],
+        otherwise: Expression,
+        place: ast.Place,
+        nested_max: int = 4,
+    ) -> Expression:
+        """The value for the first condition that holds. Of more than `nested_max` cases it makes a flat row."""
+        if len(cases) > nested_max:
+            label = self.fresh("$chosen")
+            tests = (tree.Conditional(test, tree.Jump(label, value), Literal(None)) for test, value in cases)
+            return tree.Label(label, tree.Block((*tests, otherwise)), place.position)
+        for test, value in reversed(cases):
+            otherwise = tree.Conditional(test, value, otherwise, place.position)
+        return otherwise
 
     def cast(self, node: ast.CastTo, environment: Environment) -> Value:
         type_ = functions.CASTS.get(node.type)
@@ -135,6 +167,8 @@ class ValueLowering(CallLowering):
             return self.lower(ast.NewObject(members, node.place), environment)
         if node.initializer is not None:
             self.fail(f"'new {node.type} {{ }}' is not supported; use 'new {{ }}'", node.initializer.place)
+        if name == "Regex":
+            return self.regex(arguments, node.place)
         if name == "CultureInfo":
             return self.culture(arguments, node.place)
         if name.endswith("?") and len(arguments) <= 1:
@@ -172,15 +206,48 @@ class ValueLowering(CallLowering):
     def invocation(self, node: ast.Invocation, environment: Environment) -> Value:
         function = node.function
         assert isinstance(function, ast.Name | ast.Access), "the parser lets nothing else be called"
-        if isinstance(function, ast.Name) or _path_of(function.target) == ["this"]:
+        if isinstance(function, ast.Name) or path_of(function.target) == ["this"]:
             return self.function_call(function.name, node, environment)
-        class_ = _class_of(function.target, environment)
+        class_ = class_of(function.target, environment)
+        if (class_, function.name) == ("String", "Compare") and node.arguments[2:]:
+            how = self.lower(node.arguments[-1], environment)
+            if isinstance(how, Option) and str(how.value).startswith("Ordinal"):
+                function = replace(function, name="CompareOrdinal")
         if class_ is not None:
             return self.static_method(class_, function.name, self.arguments(node.arguments, environment), node.place)
         target = self.lower(function.target, environment)
         if function.name == "GetValueOrDefault" and node.type_argument:
             self.fail("'GetValueOrDefault' of a dictionary is not supported; use [key] ?? value", node.place)
-        return self.method(function.name, target, self.arguments(node.arguments, environment), node.place)
+        return self.method_call(function, target, self.arguments(node.arguments, environment), environment)
+
+    def method_call(
+        self, function: ast.Access, target: Value, arguments: Sequence[Value], environment: Environment
+    ) -> Value:
+        """A method of a value, with the meaning that the type of the value gives to its name."""
+        name, place = function.name, function.place
+        if in_library(environment):
+            return self.method(name, target, arguments, place)
+        if name == "CompareTo" and self.is_string(target) and len(arguments) == 1:
+            return self.static_method("String", "Compare", [target, *arguments], place)
+        return self.of_regex(name, target, arguments, place) or self.method(name, target, arguments, place)
+
+    def of_regex(self, name: str, target: Value, arguments: Sequence[Value], place: ast.Place) -> Value | None:
+        """A method of a Regex or a Match. Where strings have one of that name too, the value decides at run time."""
+        if not self.has_regex or not isinstance(target, tree.NODES):
+            return None
+        is_code = isinstance(target, Literal) and str(target.value).endswith(regex.END)
+        if is_code or name not in ("Replace", "Split") or any(isinstance(each, Closure) for each in arguments):
+            return self.from_library(f"regex {name}", [target, *arguments], place)
+        if len(arguments) != (2 if name == "Replace" else 1) or not all(
+            isinstance(each, tree.NODES) for each in arguments
+        ):
+            return None
+        computed = {self.fresh("given"): self.force(each) for each in (target, *arguments)}
+        first, *rest = map(Variable, computed)
+        test = tree.Call("ends_with", (first, Literal(regex.END)), terms=True)
+        as_regex = self.force(self.from_library(f"regex {name}", [first, *rest], place) or Literal(None))
+        otherwise = self.from_library(f"helper {name}", [first, *rest], place) or self.method(name, first, rest, place)
+        return self.once(computed, tree.Conditional(test, as_regex, self.force(otherwise)), place)
 
     def function_call(self, name: str, node: ast.Invocation, environment: Environment) -> Value:
         nodes = _by_position(node) if name == "CreateField" else node.arguments
@@ -205,7 +272,7 @@ def _by_position(call: ast.Invocation) -> tuple[ast.Expression, ...]:
     return tuple(given.get(position, ast.Constant(None, call.place)) for position in range(max(given, default=-1) + 1))
 
 
-def _path_of(node: ast.Expression) -> list[str]:
+def path_of(node: ast.Expression) -> list[str]:
     """The names of `a.b.c`; none for any other expression."""
     names: list[str] = []
     while isinstance(node, ast.Access):
@@ -214,9 +281,9 @@ def _path_of(node: ast.Expression) -> list[str]:
     return [node.name, *reversed(names)] if isinstance(node, ast.Name) else []
 
 
-def _class_of(node: ast.Expression, environment: Environment) -> str | None:
+def class_of(node: ast.Expression, environment: Environment) -> str | None:
     """The class that an expression names, with its name space or without. Variables hide classes."""
-    path = _path_of(node)
+    path = path_of(node)
     if not path or path[0] in environment:
         return None
     if path[-1] == "Calendar" and ".".join(path[-3:-1]) in functions.OPTIONS:
@@ -227,22 +294,34 @@ def _class_of(node: ast.Expression, environment: Environment) -> str | None:
     return path[-1] if is_in_namespace else None
 
 
-_LOWER: Final[dict[type, Callable[..., Value]]] = {
-    ast.Name: ValueLowering.name,
-    ast.Constant: ValueLowering.constant,
-    ast.Access: ValueLowering.access,
-    ast.Item: ValueLowering.item,
-    ast.Invocation: ValueLowering.invocation,
-    ast.Lambda: ValueLowering.lambda_,
-    ast.NewObject: ValueLowering.new_object,
-    ast.NewArray: ValueLowering.new_array,
-    ast.NewInstance: ValueLowering.new_instance,
-    ast.Unary: ValueLowering.unary,
-    ast.Binary: ValueLowering.binary,
-    ast.Ternary: ValueLowering.ternary,
-    ast.CastTo: ValueLowering.cast,
-    ast.Default: ValueLowering.default,
-    ast.Named: ValueLowering.named,
-    ast.TypeOf: ValueLowering.type_of,
-    ast.Query: ValueLowering.query,
+# The method for each kind of node; those of statements are in bodies.py.
+_LOWER: Final[dict[type, str]] = {
+    ast.Name: "name",
+    ast.Constant: "constant",
+    ast.Access: "access",
+    ast.Item: "item",
+    ast.Invocation: "invocation",
+    ast.Lambda: "lambda_",
+    ast.NewObject: "new_object",
+    ast.NewArray: "new_array",
+    ast.NewInstance: "new_instance",
+    ast.Unary: "unary",
+    ast.Binary: "binary",
+    ast.Ternary: "ternary",
+    ast.CastTo: "cast",
+    ast.Default: "default",
+    ast.Named: "named",
+    ast.TypeOf: "type_of",
+    ast.Query: "query",
+    ast.Block: "block",
+    ast.Body: "body",
+    ast.Discard: "discard",
+    ast.Declaration: "declaration",
+    ast.Assignment: "assignment",
+    ast.Out: "out",
+    ast.If: "if_",
+    ast.Switch: "switch",
+    ast.Loop: "loop_",
+    ast.ForEach: "for_each",
+    ast.Leave: "leave",
 }

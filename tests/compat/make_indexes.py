@@ -25,6 +25,7 @@ from pynori.indexes.folders import FORMAT
 from pynori.runtime.net.address import Address
 from pynori.server.server import Server
 from tests.http.conftest import Api
+from tests.indexes.shop import SUPERSEDED
 from tests.queries.conftest import Desk
 
 HERE = Path(__file__).resolve().parent / "indexes"
@@ -112,7 +113,12 @@ async def states(desk: Desk) -> dict[str, list[Any]]:
 
 async def build(folder: Path) -> tuple[dict[str, bytes], dict[str, Any]]:
     async with running(folder) as desk:
-        await desk.api.json("PUT", "/admin/databases?name=db&replicationFactor=1", {"DatabaseName": "db"}, 201)
+        await desk.api.json(
+            "PUT",
+            "/admin/databases?name=db&replicationFactor=1",
+            {"DatabaseName": "db", "Settings": {SUPERSEDED: "0"}},
+            201,
+        )
         await desk.api.json("PUT", "/databases/db/admin/indexes", {"Indexes": DEFINITIONS}, 201)
         commands = [{"Type": "PUT", "Id": id, "Document": body} for id, body in documents().items()]
         await desk.api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, 201)

@@ -19,7 +19,8 @@ from tests.compat.make_indexes import HERE, QUESTIONS, results, running, states
 
 VERSIONS = sorted(path.name for path in HERE.iterdir() if path.name[0].isdigit())
 MOVE_S = 30
-OUTDATED = ["1", "2", "3", "4"]  # their terms were others
+OUTDATED = ["1", "2", "3", "4"]  # the terms of some of their indexes were others
+UNCHANGED = ("Scripted", "Sales")  # since version 2
 
 
 @pytest.fixture(params=VERSIONS)
@@ -56,13 +57,15 @@ def test_golden_indexes_answer_and_go_on(golden: tuple[Path, Any]) -> None:
     async def run() -> None:
         async with running(folder) as desk:
             assert is_outdated or await states(desk) == truth["indexes"]
-            assert is_outdated or sorted(truth["answers"]) == sorted(QUESTIONS)
+            assert folder.name == "1" or sorted(truth["answers"]) == sorted(QUESTIONS)
             for question, expected in truth["answers"].items():
                 assert await results(desk, question) == expected, question
             while any(name.startswith(REPLACEMENT_PREFIX) for name in await states(desk)):
                 await asyncio.sleep(0.01)
             before = await states(desk)
             assert before.keys() == truth["indexes"].keys() and (is_outdated or before == truth["indexes"])
+            assert folder.name == "1" or all(before[name] == truth["indexes"][name] for name in UNCHANGED)
+            assert is_outdated == (before["Orders/ByLines"] != truth["indexes"]["Orders/ByLines"])
             for question, expected in truth["answers"].items():
                 assert await results(desk, question) == expected, question
             await desk.put("companies/2", "Companies", Name="Other 2", Founded=1992, About="theta")

@@ -13,6 +13,7 @@ from pynori.server.server import Server
 
 NAME = "shop"
 WAIT_S = 20.0
+SUPERSEDED = "Indexing.TimeBeforeDeletionOfSupersededAutoIndexInSec"
 
 
 class Shop:
@@ -38,6 +39,9 @@ class Shop:
         for id, fields in documents.items():
             batch.put(id, json.dumps({**fields, "@metadata": {"@collection": collection}}).encode())
         await self.database.submit(batch)
+
+    async def configure(self, settings: Mapping[str, str]) -> None:
+        await self.server.state.records.update(NAME, lambda record: record.update(Settings=dict(settings)))
 
     async def delete(self, id: str) -> None:
         await self.database.delete(id)

@@ -23,7 +23,7 @@ BOTH = (AutoGroup("A"), AutoGroup("B"))
         (users(AutoField("Name")), "Auto/Users/ByName"),
         (users(AutoField("name"), AutoField("Age")), "Auto/Users/ByAgeAndname"),
         (users(AutoField("Name", plain=False, search=True)), "Auto/Users/BySearch(Name)"),
-        (users(AutoField("Name", search=True)), "Auto/Users/ByNameAndSearch(Name)"),
+        (users(AutoField("Name", search=True)), "Auto/Users/BySearch(Name)"),
         (users(AutoField("Name", plain=False, exact=True, search=True)), "Auto/Users/BySearch(Name)AndExact(Name)"),
         (users(AutoField("Name", plain=False, suggestions=True)), "Auto/Users/BySuggestions(Name)"),
         (users(AutoField("Name", plain=False, highlighting=True)), "Auto/Users/ByHighlighting(Name)"),

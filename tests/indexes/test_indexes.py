@@ -11,7 +11,7 @@ from pynori import limits
 from pynori.cluster.commands.table import COMMANDS
 from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoField, AutoIndexDefinition
-from tests.indexes.shop import NAME, Shop
+from tests.indexes.shop import NAME, SUPERSEDED, Shop
 
 Run = Callable[..., None]
 ADA = {"users/1": {"Name": "Ada", "Age": 36}, "users/2": {"Name": "Bob", "Age": 20}, "users/3": {"Name": "ada"}}
@@ -39,6 +39,7 @@ def test_one_index_for_all_needs_of_a_collection(run: Run) -> None:
     """A second need is met by one index for both; the first one answers meanwhile and then goes."""
 
     async def steps(shop: Shop) -> None:
+        await shop.configure({SUPERSEDED: "0"})
         await shop.put_all("Users", ADA)
         first = await shop.auto("Users", "Name")
         await shop.settle(first)
@@ -81,6 +82,7 @@ def test_many_needs_at_once(run: Run) -> None:
 
     async def steps(shop: Shop) -> None:
         await shop.put_all("Users", ADA)
+        await shop.configure({SUPERSEDED: "0"})
         names = ["Name", "Age", "City", "Name", "Age"]
         indexes = await asyncio.gather(*(shop.auto("Users", each) for each in names))
         for name, index in zip(names, indexes, strict=True):

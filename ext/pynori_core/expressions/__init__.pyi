@@ -9,6 +9,7 @@ from pynori_core.encoding import Document, Items
 OPERATIONS: dict[str, tuple[int, str]]
 FUNCTIONS: dict[str, tuple[int, int, int]]
 PROPERTIES: dict[str, int]
+MATCH_PROPERTIES: dict[str, int]
 
 class Boosted(NamedTuple):
     """A value that counts more, or less, in rankings."""

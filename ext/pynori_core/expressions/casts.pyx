@@ -1,12 +1,25 @@
 """Cast values, and parse texts."""
 
-from libc.math cimport fabs, isnan
+from libc.math cimport INFINITY, NAN, fabs, isnan
 from libc.stdint cimport int64_t, uint8_t
-from libc.stdlib cimport strtod
-from libc.string cimport memcpy, strncasecmp
+from libc.string cimport memcpy
 
 from pynori_core.base cimport OK, error_clear
 from pynori_core.encoding cimport FIELD_INTEGER, FIELD_STRING, FIELD_TRUE
+
+cdef extern from *:
+    """
+    #include <locale.h>
+    /* strtod in the C locale, whichever one the program has set. */
+    static double pyn_plain_strtod(const char *text, char **end) {
+        locale_t plain = newlocale(LC_ALL_MASK, "C", (locale_t)0), before = uselocale(plain);
+        double value = strtod(text, end);
+        uselocale(before);
+        if (plain) freelocale(plain);
+        return value;
+    }
+    """
+    double strtod "pyn_plain_strtod"(const char* text, char** end) noexcept nogil
 
 
 cdef int value_cast(Work* work, int type, const FieldValue* value, FieldValue* out) noexcept nogil:
@@ -56,6 +69,8 @@ cdef int cast_number(Work* work, int type, const FieldValue* value, FieldValue* 
     cdef int64_t mantissa = 0
     cdef int scale = 0
     cdef int code
+    if type == CAST_DOUBLE and value.kind == FIELD_STRING and named_double(value, out):
+        return OK
     if not is_number(value):
         code = number_of(work, value, &read)
         if code != OK:
@@ -74,6 +89,17 @@ cdef int cast_number(Work* work, int type, const FieldValue* value, FieldValue* 
     else:
         set_integer(out, <int64_t>value.number)
     return OK
+
+
+cdef bint named_double(const FieldValue* text, FieldValue* out) noexcept nogil:
+    """Documents hold the doubles that JSON lacks by their names."""
+    if is_word(text, b"nan", 3):
+        set_double(out, NAN)
+    elif is_word(text, b"infinity", 8) or is_word(text, b"-infinity", 9):
+        set_double(out, INFINITY if text.size == 8 else -INFINITY)
+    else:
+        return False
+    return True
 
 
 cdef int number_of(Work* work, const FieldValue* value, FieldValue* out) noexcept nogil:
@@ -134,12 +160,19 @@ cdef int cast_bool(Work* work, const FieldValue* value, FieldValue* out) noexcep
         out[0] = value[0]
     elif is_number(value):
         set_bool(out, value_number(value) != 0)
-    elif value.kind == FIELD_STRING and 4 <= value.size <= 5 and (
-            strncasecmp(<const char*>value.text, b"true" if value.size == 4 else b"false", value.size) == 0):
+    elif value.kind == FIELD_STRING and (is_word(value, b"true", 4) or is_word(value, b"false", 5)):
         set_bool(out, value.size == 4)
     else:
         return work_fail_kind(work, b"%s cannot be cast to a boolean", value)
     return OK
+
+
+cdef bint is_word(const FieldValue* text, const char* word, size_t size) noexcept nogil:
+    """In any case of ASCII letters."""
+    cdef size_t index = 0
+    while text.size == size and index < size and lower_character(text.text[index]) == <uint8_t>word[index]:
+        index += 1
+    return index == size
 
 
 cdef int cast_character(Work* work, const FieldValue* value, FieldValue* out) noexcept nogil:

@@ -70,7 +70,7 @@ cdef inline uint32_t order_class(const FieldValue* value) noexcept nogil:
         return 3
     if value.kind == FIELD_STRING:
         return 4
-    if value.kind == FIELD_ARRAY or value.kind == VALUE_LIST:
+    if value.kind == FIELD_ARRAY or contents_of(value).kind == VALUE_LIST:
         return 5
     return 6
 
@@ -86,6 +86,7 @@ cdef bint list_equal(Work* work, const FieldValue* left, const FieldValue* right
     if depth >= COLLECTION_DEPTH_MAX or work.steps_left == 0:
         return False
     work.steps_left -= 1
+    left, right = contents_of(left), contents_of(right)
     if left.blittable.type >= BLITTABLE_OBJECT and right.blittable.type >= BLITTABLE_OBJECT:
         return blittable_equal(&left.blittable, &right.blittable)
     if order_class(left) == 5:

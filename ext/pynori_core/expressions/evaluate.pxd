@@ -1,12 +1,13 @@
 """Expressions in flat form, evaluated over a document where it lies, without the interpreter lock.
 
-A program is bytes: nodes in post-order (each operand has a lower number than its node, so there are no circles), lists
+A program is bytes: nodes in post-order (each operand has a lower number than its node, so there are no circles but
+through calls of routines), lists
 of node numbers, texts. `pynori.expr.compile` writes it, `Program` of program.pxd checks it once. There are two sorts of
 nodes. *Values* are computed from values. *Stages* say what happens with them: bind a variable, go on only if, go on
 once for each item, emit an entry; the root of a map is a stage, that of a condition a value.
 
-Every evaluation is bounded: depth by the check, steps and memory by the Evaluation. A program never writes to what it
-reads, keeps no state from document to document, and may be run by several threads, each with an Evaluation of its own.
+Every evaluation is bounded: depth by the check; calls, steps and memory by the Evaluation. A program never writes to a
+document, keeps no state from one to the next, and may be run by several threads, each with its own Evaluation.
 """
 
 from libc.stddef cimport size_t
@@ -34,6 +35,7 @@ cdef enum Operation:
     OP_OR = 15
     OP_CONDITIONAL = 16            # a ? b : c
     OP_COALESCE = 17               # a ?? b
+    # With c 1, the next two work as with static types: a character beside a number is its code.
     OP_ARITHMETIC = 18             # flags: ArithmeticOperation; number 1: nothing behind a number counts as 0
     OP_COMPARE = 19                # number: CompareKind; flags: CompareFlag
     OP_CAST = 20                   # flags: CastType
@@ -41,14 +43,22 @@ cdef enum Operation:
     OP_ARRAY = 22                  # a, b: place and number of nodes in the lists
     OP_CALL = 23                   # number: FunctionKind; a, b: as of an array; flags: CompareFlag
     OP_SEQUENCE = 24               # flags: SequenceKind; a: of what; b, c: bodies; number: first of three variables
-    OP_LOAD = 25                   # a: id or ids; b: collection, or none
+    OP_LOAD = 25                   # a: id or ids; b: collection, or none; flags: LOAD_UNFOLLOWED
     OP_MARK = 26                   # flags: MarkKind; a, b: value, second (of a boost: the number)
+    # ---- statements: values that are computed for what they do
+    OP_BLOCK = 27                  # a, b: as of an array; the last value
+    OP_ASSIGN = 28                 # number: variable; a: value
+    OP_REPEAT = 29                 # a, until it jumps
+    OP_LABEL = 30                  # a, or the value of a jump to `number` within it
+    OP_JUMP = 31                   # number: label; a: value
+    OP_ROUTINE = 32                # a: body, whose first variables are the arguments; flags: at least its depth
+    OP_INVOKE = 33                 # a, b: arguments, as of an array; c: a routine, anywhere; flags: INVOKE_ONCE
     # ---- stages
-    OP_LET = 27                    # number: variable; a: value; b: next stage
-    OP_FILTER = 28                 # a: condition; b: next stage
-    OP_EACH = 29                   # number: variable; a: sequence; b: next stage
-    OP_OUTPUT = 30                 # a, b: place and number of pairs (field, node) in the lists
-    OP_KINDS = 31                  # one more than the highest
+    OP_LET = 34                    # number: variable; a: value; b: next stage
+    OP_FILTER = 35                 # a: condition; b: next stage
+    OP_EACH = 36                   # number: variable; a: sequence; b: next stage
+    OP_OUTPUT = 37                 # a, b: place and number of pairs (field, node) in the lists
+    OP_KINDS = 38                  # one more than the highest
 
 cdef enum CompareKind:
     COMPARE_EQUAL = 1
@@ -60,6 +70,8 @@ cdef enum CompareKind:
 
 cdef enum:
     MEMBER_OF_EACH = 1
+    LOAD_UNFOLLOWED = 1            # no Reference is noted
+    INVOKE_ONCE = 1                # later calls of the same run give the first value
 
 cdef enum SequenceKind:            # the body sees the item, its position, and of SELECT_MANY's result the inner item
     SEQUENCE_SELECT = 1
@@ -87,6 +99,7 @@ cdef enum SequenceKind:            # the body sees the item, its position, and o
 cdef enum:
     NO_OPERAND = 0xFFFFFFFF
     PROGRAM_DEPTH_MAX = 160        # of nodes within nodes; bounds the stack
+    CALLS_DEPTH_MAX = 1600         # the sum of the depths of the routines that are running; bounds it too
     PROGRAM_NODES_MAX = 100000
     PROGRAM_VARIABLES_MAX = 1024
     PROGRAM_FIELDS_MAX = 4096
@@ -139,6 +152,11 @@ cdef struct BuiltDocument:
     const uint8_t* data
     size_t size
 
+cdef struct Remembered:            # of an OP_INVOKE with INVOKE_ONCE
+    Remembered* next
+    uint32_t routine
+    FieldValue value
+
 cdef struct Evaluation:
     Work work                      # work.error tells what failed
     const ProgramCode* code
@@ -151,6 +169,11 @@ cdef struct Evaluation:
     uint64_t entries
     uint64_t steps_max
     bint tells_lists               # the sink gets a sequence before its items, and marked values as they are
+    uint32_t jump                  # 1 + the label of the jump that is under way; 0: none is
+    FieldValue jumped              # its value
+    uint32_t call_depth
+    FieldValue* spare_frames       # variables of calls that have ended
+    Remembered* remembered
 
 # The value of a node, within `program_run` or `program_value`. Not OK: the evaluation tells what failed.
 cdef int evaluate(Evaluation* e, uint32_t index, FieldValue* out) noexcept nogil

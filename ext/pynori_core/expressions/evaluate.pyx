@@ -11,6 +11,7 @@ from pynori_core.encoding cimport (
 
 cdef enum:
     VALUES_KEPT = 256              # variables beyond this are given back with the evaluation
+    STEP_BYTES = 128               # of a string, which take about as long as a step
 
 
 # ---- evaluating values
@@ -52,7 +53,15 @@ cdef int evaluate(Evaluation* e, uint32_t index, FieldValue* out) noexcept nogil
         return evaluate_sequence(e, node, out)
     if operation == OP_LOAD:
         return evaluate_load(e, node, out)
-    return evaluate_mark(e, node, out)
+    if operation == OP_MARK:
+        return evaluate_mark(e, node, out)
+    return evaluate_statement(e, node, out)
+
+
+cdef inline void charge(Evaluation* e, const FieldValue* value) noexcept nogil:
+    """A loop of a routine may read a long string at each step, so there its length counts."""
+    if e.call_depth and contents_of(value).kind == FIELD_STRING:
+        e.work.steps_left -= min(e.work.steps_left, contents_of(value).size // STEP_BYTES)
 
 
 cdef int evaluate_constant(Evaluation* e, const Node* node, FieldValue* out) noexcept nogil:
@@ -117,6 +126,7 @@ cdef int member_of(Evaluation* e, const FieldValue* source, const TextPlace* nam
         return member_of_each(e, source, name, node, out)
     if node.number:
         e.work.position = node.position
+        charge(e, source)
         return value_property(&e.work, node.number, source, out)
     set_missing(out)
     return OK
@@ -236,6 +246,11 @@ cdef int evaluate_compare(Evaluation* e, const Node* node, FieldValue* out) noex
     if code != OK:
         return code
     e.work.position = node.position
+    if node.c:
+        charge(e, &right)
+    if node.c and (is_number(&left) or is_number(&right)):
+        character_code(&left)
+        character_code(&right)
     if node.flags & COMPARE_TERMS:
         return compare_terms(e, node, &left, &right, out)
     set_bool(out, order_holds(node.number, &left, value_order(&e.work, &left, &right, node.flags)))
@@ -294,9 +309,32 @@ cdef int evaluate_arithmetic(Evaluation* e, const Node* node, FieldValue* out) n
     if code != OK:
         return code
     e.work.position = node.position
+    if node.c:
+        return typed_arithmetic(&e.work, node.flags, &left, &right, out)
     if is_nothing(&right) and node.number and is_number(&left):
         set_integer(&right, 0)
     return value_arithmetic(&e.work, node.flags, &left, &right, out)
+
+
+cdef int typed_arithmetic(Work* work, int operation, FieldValue* left, FieldValue* right,
+                          FieldValue* out) noexcept nogil:
+    """`+` with a string joins; else characters are their codes."""
+    cdef Writing joined = writing_open(work)
+    if operation == ARITHMETIC_ADD and not adds_times(left, right) and (
+            (left.kind == FIELD_STRING and not is_character(left))
+            or (right.kind == FIELD_STRING and not is_character(right)) or is_nothing(left) and is_character(right)):
+        write_typed(&joined, left)
+        write_typed(&joined, right)
+        return writing_close(&joined, out)
+    character_code(left)
+    character_code(right)
+    return value_arithmetic(work, operation, left, right, out)
+
+
+cdef inline void character_code(FieldValue* value) noexcept nogil:
+    cdef size_t at = 0
+    if is_character(value):
+        set_integer(value, next_character(value.text, value.size, &at))
 
 
 cdef int evaluate_choice(Evaluation* e, const Node* node, FieldValue* out) noexcept nogil:
@@ -343,9 +381,14 @@ cdef int evaluate_choice(Evaluation* e, const Node* node, FieldValue* out) noexc
 cdef int evaluate_index(Evaluation* e, const Node* node, const FieldValue* source, FieldValue* out) noexcept nogil:
     cdef FieldValue key
     cdef BlittableValue found
+    cdef const FieldValue* group
     cdef int code = evaluate(e, node.b, &key)
     if code != OK:
         return code
+    if has_keys(mutable_of(source)):
+        return mutable_look_up(&e.work, mutable_of(source), key, out)
+    source = contents_of(source)
+    charge(e, source)
     set_missing(out)
     if key.kind == FIELD_STRING and source.kind == FIELD_OBJECT:
         if source.size and source.number == 0 and key.size == 9 and memcmp(key.text, b"@metadata", 9) == 0:
@@ -367,6 +410,11 @@ cdef int evaluate_index(Evaluation* e, const Node* node, const FieldValue* sourc
         return OK
     if key.kind == FIELD_INTEGER and source.kind == FIELD_STRING:
         character_at(source, key.integer, out)
+        return OK
+    if key.kind == FIELD_STRING and source.kind == VALUE_LIST and source.size and capture_of(list_items(source)):
+        group = group_named(list_items(source), source.size, Pattern(key.text, key.size))
+        if group != NULL:
+            out[0] = group[0]
         return OK
     if source.kind == VALUE_DICTIONARY or source.kind == FIELD_OBJECT:
         return look_up(&e.work, source, &key, out)
@@ -393,6 +441,7 @@ cdef int evaluate_list(Evaluation* e, const Node* node, uint32_t index, FieldVal
 cdef int evaluate_call(Evaluation* e, const Node* node, FieldValue* out) noexcept nogil:
     cdef FieldValue few[3]
     cdef FieldValue* arguments = few
+    cdef bint has_mutable = False
     cdef uint32_t place
     cdef int code
     if node.b > 3:
@@ -403,9 +452,18 @@ cdef int evaluate_call(Evaluation* e, const Node* node, FieldValue* out) noexcep
         code = evaluate(e, e.code.words[node.a + place], &arguments[place])
         if code != OK:
             return code
+        if node.number < CALL_MATCH:
+            charge(e, &arguments[place])
+        has_mutable |= arguments[place].kind == VALUE_MUTABLE
     e.work.position = node.position
-    code = call_function(&e.work, node.number, node.flags, arguments, node.b, out)
-    return code
+    if has_mutable and node.number < CALL_MUTABLE and node.number != CALL_PAIR:
+        if has_keys(mutable_of(arguments)) and (node.number == CALL_CONTAINS or node.number == CALL_CONTAINS_KEY):
+            code = mutable_look_up(&e.work, mutable_of(arguments), arguments[1], out)
+            set_bool(out, out.kind != FIELD_MISSING)
+            return code
+        for place in range(node.b):
+            arguments[place] = contents_of(&arguments[place])[0]
+    return call_function(&e.work, node.number, node.flags, arguments, node.b, out)
 
 
 cdef int evaluate_mark(Evaluation* e, const Node* node, FieldValue* out) noexcept nogil:
@@ -422,6 +480,7 @@ cdef int evaluate_mark(Evaluation* e, const Node* node, FieldValue* out) noexcep
         return code
     e.work.position = node.position
     set_missing(out)
+    marked.value = contents_of(&marked.value)[0]
     if marked.mark == MARK_BOOST:
         if not is_number(&marked.second):
             return work_fail_kind(&e.work, b"a boost must be a number, got %s", &marked.second)
@@ -471,7 +530,8 @@ cdef int note_reference(Evaluation* e, const FieldValue* id, const FieldValue* c
     return OK
 
 
-cdef int load_one(Evaluation* e, const FieldValue* id, const FieldValue* collection, FieldValue* out) noexcept nogil:
+cdef int load_one(Evaluation* e, const Node* node, const FieldValue* id, const FieldValue* collection,
+                  FieldValue* out) noexcept nogil:
     cdef uint8_t key[ID_KEY_SIZE_MAX + 8]
     cdef BlittableValue root
     cdef Item item
@@ -481,7 +541,7 @@ cdef int load_one(Evaluation* e, const FieldValue* id, const FieldValue* collect
         return OK if is_nothing(id) else work_fail_kind(&e.work, b"a document id must be a string, got %s", id)
     if id.size == 0 or id.size > ID_SIZE_MAX:
         return OK
-    code = note_reference(e, id, collection)
+    code = OK if node.flags & LOAD_UNFOLLOWED else note_reference(e, id, collection)
     if code != OK or e.snapshot == NULL:
         return code
     code = snapshot_find(e.snapshot, key, identifier_key(id.text, id.size, key), &item)
@@ -492,9 +552,24 @@ cdef int load_one(Evaluation* e, const FieldValue* id, const FieldValue* collect
         e.work.error = e.snapshot.txn.error
         e.work.error.code = code
         return code
-    if item.header.kind == ITEM_DOCUMENT and blittable_root(item.body, item.body_size, &root) == OK:
+    if item.header.kind == ITEM_DOCUMENT and blittable_root(item.body, item.body_size, &root) == OK and (
+            belongs_to(&root, collection)):
         document_input(out, &root, item.id, item.header.id_size, item.header.last_modified)
     return OK
+
+
+cdef bint belongs_to(const BlittableValue* document, const FieldValue* collection) noexcept nogil:
+    """An index follows the collections that it names, and documents without one. So it must not see any other."""
+    cdef BlittableValue metadata, found
+    cdef FieldValue own
+    if collection.kind != FIELD_STRING or is_word(collection, b"@all_docs", 9):
+        return True
+    if blittable_get(document, b"@metadata", 9, &metadata) != OK or metadata.type != BLITTABLE_OBJECT or (
+            blittable_get(&metadata, b"@collection", 11, &found) != OK):
+        return True
+    set_blittable(&own, &found)
+    return own.kind != FIELD_STRING or own.size == 0 or folded_order(&own, collection) == 0 or (
+        is_word(&own, b"@empty", 6))
 
 
 cdef int evaluate_load(Evaluation* e, const Node* node, FieldValue* out) noexcept nogil:
@@ -510,8 +585,9 @@ cdef int evaluate_load(Evaluation* e, const Node* node, FieldValue* out) noexcep
     if code != OK:
         return code
     e.work.position = node.position
+    id = contents_of(&id)[0]
     if id.kind != FIELD_ARRAY and id.kind != VALUE_LIST:
-        return load_one(e, &id, &collection, out)
+        return load_one(e, node, &id, &collection, out)
     code = walk_open(&e.work, &id, &walk)
     items = take_values(&e.work, walk.count)
     if items == NULL:
@@ -520,7 +596,7 @@ cdef int evaluate_load(Evaluation* e, const Node* node, FieldValue* out) noexcep
         if code == OK:
             code = walk_item(&e.work, &walk, index, &id)
         if code == OK:
-            code = load_one(e, &id, &collection, &items[index])
+            code = load_one(e, node, &id, &collection, &items[index])
     set_list(out, VALUE_LIST, items, walk.count)
     return code
 

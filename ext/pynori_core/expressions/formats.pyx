@@ -147,6 +147,14 @@ cdef inline void write_value(Writing* out, const FieldValue* value) noexcept nog
         write_formatted(out, value, pattern_of(b""))
 
 
+cdef void write_typed(Writing* out, const FieldValue* value) noexcept nogil:
+    """As write_value in code with static types, where a string that spells a date is a string."""
+    if value.kind == FIELD_STRING:
+        write_bytes(out, value.text, value.size)
+    else:
+        write_value(out, value)
+
+
 cdef void write_formatted(Writing* out, const FieldValue* value, Pattern pattern) noexcept nogil:
     """As ToString(format) writes it. A value of a kind without formats ignores the pattern."""
     cdef Moment moment
@@ -317,15 +325,16 @@ cdef struct Digits:                # 0.text times ten to the power of `point`
 
 cdef void digits_of(const FieldValue* value, int precision, Digits* digits) noexcept nogil:
     """precision: how many digits of a double count."""
-    cdef int index
+    cdef int index, point_size
     digits.is_double = value.kind == FIELD_DOUBLE
     digits.negative = value_number(value) < 0
     if digits.is_double:
         snprintf(digits.text, sizeof(digits.text), b"%.*e", precision - 1, fabs(value.number))
-        digits.point = atoi(&digits.text[precision + 2]) + 1
+        point_size = <int>(strchr(digits.text, c'e') - digits.text) - precision    # the locale decides
+        digits.point = atoi(&digits.text[precision + point_size + 1]) + 1
         digits.count = precision
         for index in range(1, precision):
-            digits.text[index] = digits.text[index + 1]
+            digits.text[index] = digits.text[index + point_size]
     else:
         digits.count = snprintf(digits.text, sizeof(digits.text), b"%llu", <unsigned long long>magnitude(value.integer))
         digits.point = digits.count - (<int>value.size if value.kind == VALUE_DECIMAL else 0)

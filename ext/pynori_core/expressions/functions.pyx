@@ -1,10 +1,13 @@
 """Hand a call or a property to the part that knows its kind of value."""
 
-from libc.stdint cimport int64_t
+from libc.stdint cimport int64_t, uint8_t, uint64_t
 from libc.stdio cimport snprintf
 
-from pynori_core.base cimport OK
+from pynori_core.base cimport OK, hash64, hash128
 from pynori_core.encoding cimport FIELD_ARRAY, FIELD_MISSING, FIELD_OBJECT, FIELD_STRING, blittable_count
+
+cdef enum:
+    MESSAGE_UNITS_MAX = 68         # of what a program says when it fails
 
 
 cdef int call_function(Work* work, int function, uint32_t flags, const FieldValue* arguments, size_t count,
@@ -39,7 +42,7 @@ cdef int call_function(Work* work, int function, uint32_t flags, const FieldValu
         set_integer(out, -1 if order < 0 else 1 if order > 0 else 0)
         return OK
     if function >= CALL_RANGE:
-        return call_other(work, function, arguments, out)
+        return call_other(work, function, flags, arguments, out)
     if function == CALL_REVERSE and first.kind == FIELD_STRING:
         code = call_sequence(work, function, arguments, count, &text)
         return join(work, NULL, &text, 1, out) if code == OK else code
@@ -67,10 +70,22 @@ cdef int call_function(Work* work, int function, uint32_t flags, const FieldValu
     return call_number(work, function, arguments, count, out)
 
 
-cdef int call_other(Work* work, int function, const FieldValue* arguments, FieldValue* out) noexcept nogil:
+cdef int call_other(Work* work, int function, uint32_t flags, const FieldValue* arguments,
+                    FieldValue* out) noexcept nogil:
     """The functions from CALL_RANGE on."""
-    cdef char message[160]
+    cdef char message[3 * MESSAGE_UNITS_MAX + 2]
     cdef int code
+    if function >= CALL_MUTABLE:
+        return call_mutable(work, function, flags, arguments, out)
+    if function >= CALL_MATCH:
+        return call_regex(work, function, arguments, out)
+    if function == CALL_GUID:
+        return guid_of(work, arguments, out)
+    if function == CALL_CULTURE_KEY:
+        return culture_key(work, arguments, flags & COMPARE_IGNORE_CASE, out)
+    if function == CALL_FLAT:
+        out[0] = arguments[0]
+        return flattened(work, arguments, True, out) if out.kind == FIELD_ARRAY or out.kind == VALUE_LIST else OK
     if function == CALL_RANGE:
         return integer_range(work, &arguments[0], &arguments[1], out)
     if function == CALL_PAIR:
@@ -83,15 +98,41 @@ cdef int call_other(Work* work, int function, const FieldValue* arguments, Field
         return code
     if function == CALL_TRY_CAST:
         return try_cast(work, &arguments[0], &arguments[1], out)
-    if arguments[0].kind != FIELD_STRING or not 0 < arguments[0].size < sizeof(message):
+    if arguments[0].kind != FIELD_STRING or arguments[0].size == 0:
         return work_fail_kind(work, b"an error message must be a string, got %s", arguments)
-    snprintf(message, sizeof(message), b"%.*s", <int>arguments[0].size, <const char*>arguments[0].text)
+    snprintf(message, sizeof(message), b"%.*s", <int>offset_of(arguments.text, arguments.size, MESSAGE_UNITS_MAX),
+             <const char*>arguments.text)
     return work_fail(work, message)
+
+
+cdef int guid_of(Work* work, const FieldValue* input, FieldValue* out) noexcept nogil:
+    """A hash of the document, or of a reduce's first row, and of how far the evaluation has come."""
+    cdef char text[40]
+    cdef uint64_t seed = work.steps_left << 32 | work.position
+    cdef uint64_t low = 0, high = 0
+    cdef const uint8_t* made = NULL
+    cdef size_t size = 0
+    cdef int code
+    if input.kind == VALUE_LIST and input.size:
+        input = list_items(input)
+    if input.kind != FIELD_OBJECT:
+        return work_fail_kind(work, b"expected a document, got %s", input)
+    hash128(input.blittable.base, input.blittable.size, hash64(input.text, input.size, seed) if input.size else seed,
+            &low, &high)
+    snprintf(text, sizeof(text), b"%08x-%04x-4%03x-%04x-%012llx", <unsigned>(low >> 32), <unsigned>(low >> 16 & 0xFFFF),
+             <unsigned>(low & 0xFFF), <unsigned>(0x8000 | high >> 50), <unsigned long long>(high << 16 >> 16))
+    code = count_steps(work, input.blittable.size // 256) or take_text(work, text, 36, &made, &size)
+    set_text(out, made, size)
+    return code
 
 
 cdef int value_property(Work* work, int property, const FieldValue* value, FieldValue* out) noexcept nogil:
     cdef int64_t ticks = 0
     cdef Moment moment
+    if property >= PROPERTY_SUCCESS:
+        set_missing(out)
+        return OK if capture_of(value) == NULL else capture_property(work, property, capture_of(value), out)
+    value = contents_of(value)
     if property == PROPERTY_HAS_VALUE:
         set_bool(out, not is_nothing(value))
         return OK

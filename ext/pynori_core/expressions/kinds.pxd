@@ -77,7 +77,21 @@ cdef enum FunctionKind:
     CALL_CONTAINS_KEY = 74
     CALL_TRY_CAST = 75             # CastType; missing where the cast would fail
     CALL_FAIL = 76                 # message
-    CALL_KINDS = 77                # one more than the highest
+    CALL_FLAT = 77                 # a sequence with those in it laid flat; any other value as it is
+    CALL_CULTURE_KEY = 78          # what orders strings as the invariant culture does
+    CALL_GUID = 79                 # the program's input: a GUID that differs by input and by call
+    CALL_MATCH = 80                # code of a regular expression, string: the first match
+    CALL_MATCH_PIECES = 81         # the same: all matches, and around each the strings that did not match
+    CALL_NEXT_MATCH = 82
+    CALL_MATCH_RESULT = 83         # match, replacement
+    CALL_MUTABLE = 84              # first contents or a capacity, MutableKind
+    CALL_ADD = 85                  # these: a VALUE_MUTABLE first. An item: whether it was new
+    CALL_REMOVE = 86               # item or key: whether it was there
+    CALL_REMOVE_AT = 87
+    CALL_REFILL = 88               # new contents
+    CALL_SET_ITEM = 89             # position or key, value
+    CALL_MUTABLE_KIND = 90         # of any value; missing when it is not mutable
+    CALL_KINDS = 91                # one more than the highest
 
 cdef enum:
     ARGUMENTS_MAX = 1024           # of one call: as many candidates as RQL_IN_TERMS_MAX
@@ -119,4 +133,8 @@ cdef enum PropertyKind:
     PROPERTY_OFFSET = 33
     PROPERTY_ZONE = 34             # "Utc" or "Unspecified"
     PROPERTY_DAY_NUMBER = 35
-    PROPERTY_KINDS = 36
+    PROPERTY_SUCCESS = 36          # these four: of a match, and of its groups
+    PROPERTY_INDEX = 37
+    PROPERTY_NAME = 38
+    PROPERTY_GROUPS = 39
+    PROPERTY_KINDS = 40

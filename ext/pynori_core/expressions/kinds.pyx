@@ -19,6 +19,9 @@ FUNCTIONS = {
         ("character_is", 2, 2), ("moment", 2, 2), ("round_away", 1, 2), ("log", 1, 1), ("log10", 1, 1), ("exp", 1, 1),
         ("sin", 1, 1), ("cos", 1, 1), ("tan", 1, 1), ("asin", 1, 1), ("acos", 1, 1), ("atan2", 2, 2), ("range", 2, 2),
         ("pair", 2, 2), ("dictionary", 1, 1), ("contains_key", 2, 2), ("try_cast", 2, 2), ("fail", 1, 1),
+        ("flat", 1, 1), ("culture_key", 1, 1), ("guid", 1, 1), ("match", 2, 2), ("match_pieces", 2, 2),
+        ("next_match", 1, 1), ("match_result", 2, 2), ("mutable", 2, 2), ("add", 2, 2), ("remove", 2, 2),
+        ("remove_at", 2, 2), ("refill", 2, 2), ("set_item", 3, 3), ("mutable_kind", 1, 1),
     ), 1)
 }
 
@@ -30,5 +33,6 @@ PROPERTIES = {
     "Seconds": 22, "Milliseconds": 23, "Value": 24, "HasValue": 25, "Key": 26, "Id": 27, "Keys": 28, "Values": 29,
     "DateTime": 30, "UtcDateTime": 31, "LocalDateTime": 31, "UtcTicks": 32, "Offset": 33, "Kind": 34, "DayNumber": 35,
 }
+MATCH_PROPERTIES = {"Success": 36, "Index": 37, "Name": 38, "Groups": 39}
 
-assert len(FUNCTIONS) == CALL_KINDS - 1 and max(PROPERTIES.values()) == PROPERTY_KINDS - 1
+assert len(FUNCTIONS) == CALL_KINDS - 1 and max(MATCH_PROPERTIES.values()) == PROPERTY_KINDS - 1

@@ -25,6 +25,7 @@ cdef struct Terms:
     FieldValue* items
     size_t count
     size_t capacity
+    bint keeps_missing
 
 
 cdef int add_terms(Work* work, const FieldValue* value, Terms* terms, int depth) noexcept nogil:
@@ -33,6 +34,7 @@ cdef int add_terms(Work* work, const FieldValue* value, Terms* terms, int depth)
     cdef FieldValue* grown
     cdef size_t index
     cdef int code
+    value = contents_of(value)
     if (value.kind == FIELD_ARRAY or value.kind == VALUE_LIST) and depth < TERMS_DEPTH_MAX:
         code = walk_open(work, value, &walk)
         if code == OK:
@@ -43,7 +45,7 @@ cdef int add_terms(Work* work, const FieldValue* value, Terms* terms, int depth)
             if code == OK:
                 code = add_terms(work, &item, terms, depth + 1)
         return code
-    if value.kind == FIELD_MISSING:
+    if value.kind == FIELD_MISSING and not terms.keeps_missing:
         return OK
     if terms.count == terms.capacity:
         terms.capacity = 2 * terms.capacity
@@ -58,8 +60,13 @@ cdef int add_terms(Work* work, const FieldValue* value, Terms* terms, int depth)
 
 
 cdef int terms_of(Work* work, const FieldValue* value, FieldValue* out) noexcept nogil:
+    return flattened(work, value, False, out)
+
+
+cdef int flattened(Work* work, const FieldValue* value, bint keeps_missing, FieldValue* out) noexcept nogil:
     cdef Terms terms
     cdef int code
+    terms.keeps_missing = keeps_missing
     terms.count = 0
     terms.capacity = 8 if value.kind == FIELD_ARRAY or value.kind == VALUE_LIST else 1
     terms.items = take_values(work, terms.capacity)

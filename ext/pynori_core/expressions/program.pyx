@@ -29,6 +29,8 @@ OPERATIONS = {
     "conditional": (OP_CONDITIONAL, "nnn"), "coalesce": (OP_COALESCE, "nn-"), "arithmetic": (OP_ARITHMETIC, "nn-"),
     "compare": (OP_COMPARE, "nn-"), "cast": (OP_CAST, "n--"), "record": (OP_RECORD, "p--"), "array": (OP_ARRAY, "l--"),
     "call": (OP_CALL, "l--"), "sequence": (OP_SEQUENCE, "noo"), "load": (OP_LOAD, "no-"), "mark": (OP_MARK, "no-"),
+    "block": (OP_BLOCK, "l--"), "assign": (OP_ASSIGN, "n--"), "repeat": (OP_REPEAT, "n--"), "label": (OP_LABEL, "n--"),
+    "jump": (OP_JUMP, "n--"), "routine": (OP_ROUTINE, "n--"), "invoke": (OP_INVOKE, "l--"),
     "let": (OP_LET, "nn-"), "filter": (OP_FILTER, "nn-"), "each": (OP_EACH, "nn-"), "output": (OP_OUTPUT, "f--"),
 }
 
@@ -108,7 +110,12 @@ cdef class Check:
         cdef uint32_t binds = 0
         if operation == OP_VARIABLE and node.number >= self.header.variables:
             self.fail("there is no such variable", index)
-        if operation == OP_SEQUENCE or operation == OP_EACH or operation == OP_LET:
+        if operation == OP_INVOKE and (node.c >= self.header.nodes or self.nodes[node.c].operation != OP_ROUTINE
+                                       or node.b > self.header.variables - VARIABLES_GIVEN):
+            self.fail("no such routine, or not with so many arguments", index)
+        if operation == OP_ROUTINE and node.flags < self.depths[index]:
+            self.fail("a routine is deeper than it says", index)
+        if operation == OP_SEQUENCE or operation == OP_EACH or operation == OP_LET or operation == OP_ASSIGN:
             binds = 3 if operation == OP_SEQUENCE else 2 if operation == OP_EACH else 1
             if node.number < VARIABLES_GIVEN or node.number + binds > self.header.variables:
                 self.fail("it binds no variable of its own", index)
@@ -405,6 +412,7 @@ cdef object python_marked(Evaluation* evaluation, const FieldValue* value, int d
     cdef const MarkedValue* marked
     cdef FieldValue built
     cdef FieldValue within
+    value = contents_of(value)
     if value.kind <= FIELD_NULL:
         return None
     if value.kind <= FIELD_TRUE:

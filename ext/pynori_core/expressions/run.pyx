@@ -88,6 +88,7 @@ cdef int emit(Evaluation* e, uint32_t field, const FieldValue* value, int depth)
     cdef int code
     if value.kind == FIELD_MISSING:
         return OK
+    value = contents_of(value)
     if value.kind <= FIELD_STRING:
         return e.sink.emit(e.sink.context, field, value)
     if is_sequence(value):
@@ -136,8 +137,8 @@ cdef int emit_marked(Evaluation* e, uint32_t field, const MarkedValue* marked, i
     value.kind = VALUE_MARKED
     value.size = 1
     value.blittable.type = 0
-    if not is_sequence(&marked.value):
-        code = emitted_form(e, &marked.value, &one.value)
+    if not is_sequence(contents_of(&marked.value)):
+        code = emitted_form(e, contents_of(&marked.value), &one.value)
         if code == OK:
             code = value_plain(&e.work, &marked.second, &one.second)
         if code != OK:
@@ -176,6 +177,7 @@ cdef int build_value(Evaluation* e, Builder* builder, const FieldValue* value, i
     cdef int code = count_nested(&e.work, depth)
     if code != OK:
         return code
+    value = contents_of(value)
     if value.kind <= FIELD_NULL:
         builder_null(builder)
     elif value.blittable.type:
@@ -345,6 +347,9 @@ cdef void begin_run(Evaluation* e, const FieldValue* input, const FieldValue* pa
     e.references = NULL
     e.documents = NULL
     e.entries = 0
+    e.jump = e.call_depth = 0
+    e.spare_frames = NULL
+    e.remembered = NULL
     e.snapshot = snapshot
     # A compiled program binds before it reads, but bytes that only look like one may read what a run before has bound,
     # to a document that is gone.

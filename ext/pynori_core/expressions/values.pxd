@@ -27,8 +27,10 @@ cdef enum ValueKind:               # of FieldValue.kind, beyond FieldKind
     VALUE_MARKED = 23              # `text`: a MarkedValue; only what emits may meet it
     VALUE_DICTIONARY = 24          # as a list, of VALUE_ENTRYs with different keys
     VALUE_WEEKDAY = 25             # `integer`: 0 for Sunday to 6
+    VALUE_MUTABLE = 26             # `text`: a Mutable, which begins with its contents: a list, dictionary or string
 
 # A FIELD_STRING that is a character of another one has 1 in `integer`, and no blittable: a cast gives its code.
+# One that a regular expression has matched has the address of its Capture there.
 
 # A FIELD_OBJECT that is a whole document has its id in `text`, `size` and its ticks of last change in `integer`; its
 # @metadata has them too, and 1 in `number`.
@@ -129,6 +131,11 @@ cdef inline void set_list(FieldValue* out, uint32_t kind, FieldValue* items, siz
 
 cdef inline FieldValue* list_items(const FieldValue* value) noexcept nogil:
     return <FieldValue*>value.text
+
+
+cdef inline const FieldValue* contents_of(const FieldValue* value) noexcept nogil:
+    """What a reader sees of any value."""
+    return <const FieldValue*>value.text if value.kind == VALUE_MUTABLE else value
 
 
 cdef inline FieldValue* take_values(Work* work, size_t count) noexcept nogil:

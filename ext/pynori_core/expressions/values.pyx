@@ -133,6 +133,8 @@ cdef const char* kind_name(uint32_t kind) noexcept nogil:
         return b"a duration"
     if kind == VALUE_GROUP:
         return b"a group"
+    if kind == VALUE_MUTABLE:
+        return b"a collection"
     if kind == VALUE_WEEKDAY:
         return b"a day of the week"
     return b"an object"
@@ -475,6 +477,7 @@ cdef int value_text(Work* work, const FieldValue* value, const uint8_t** text, s
     cdef int made_size
     text[0] = NULL
     size[0] = 0
+    value = contents_of(value)
     if value.kind <= FIELD_NULL:
         return OK
     if value.kind == FIELD_STRING:
@@ -543,6 +546,8 @@ cdef int walk_open(Work* work, const FieldValue* source, Walk* walk) noexcept no
         walk.items = list_items(source)
         walk.count = source.size
         return OK
+    if source.kind == VALUE_MUTABLE:
+        return walk_open(work, contents_of(source), walk)
     if source.kind == VALUE_GROUP:
         return walk_open(work, &list_items(source)[1], walk)
     if source.kind == FIELD_STRING:

@@ -9,14 +9,17 @@ from pynori_core.index import IndexSnapshot
 
 from pynori.errors import InvalidArgument
 from pynori.http.core.request import Request
-from pynori.http.core.response import Response, json_response
-from pynori.indexes.entries import term_text
+from pynori.http.core.response import TEXT, Response, json_response
+from pynori.indexes.creation_task import creation_task
+from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.entries import LISTS_KEY, term_text
 from pynori.indexes.index import Index
 from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
 from pynori.runtime.scheduling import gil
 
 Term = bool | int | float | str | None
 WORDS: dict[str, Term] = {"null": None, "true": True, "false": False}
+IS_ARRAY = "_IsArray"  # behind the name of a field: RavenDB's field that tells whether it holds arrays
 
 
 async def put(request: Request) -> Response:
@@ -73,6 +76,16 @@ def has_changed(request: Request) -> Response:
     return json_response({"Changed": request.open_database().indexes.has_changed(request.json_object())})
 
 
+def csharp_definition(request: Request) -> Response:
+    """Return the definition of a static index as the source of a C# class."""
+    found = request.open_database().indexes.get(request.required("name"))
+    if found is None:
+        return Response(404)
+    if not isinstance(found.definition, IndexDefinition):
+        raise InvalidArgument("Can't create C# index definition from auto indexes")  # in RavenDB's words
+    return Response(200, creation_task(found.definition).encode(), content_type=TEXT)
+
+
 def history(request: Request) -> Response:
     """Return the earlier definitions of an index, the newest first."""
     opened = request.open_database()
@@ -104,6 +117,9 @@ def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Respo
             field = next((each for each in snapshot.fields() if each.name.lower() == field_name.lower()), None)
         if field is not None:
             found = listed_terms(snapshot, field.number, after, limit)
+        elif field_name.endswith(IS_ARRAY) and index.definition.type.startswith("JavaScript") and limit and not after:
+            listed = msgspec.json.decode(snapshot.meta(LISTS_KEY) or b"[]")
+            found = [True] if field_name.removesuffix(IS_ARRAY) in listed else []
     texts = msgspec.Raw(gil.encoded(map(term_text, found)))
     return json_response({"Terms": texts, "ResultEtag": result_etag, "IndexName": index.name})
 

@@ -63,8 +63,12 @@ class IndexChanges:
             if index not in self._states and state.name not in kept_names:
                 self._report(state.name, "IndexRemoved")
         for index, state in self._states.items():
-            for change in _changes(before[index], state) if index in before else ["IndexAdded"]:
+            for change in _changes(before[index], state) if index in before else _arrival(index):
                 self._report(state.name, change)
+
+
+def _arrival(index: Index) -> list[str]:
+    return ["IndexAdded", "SideBySideReplace"] if index.has_replaced else ["IndexAdded"]
 
 
 def _changes(before: IndexState, now: IndexState) -> Iterator[str]:

@@ -1,0 +1,41 @@
+"""Tells whether an index that an earlier release has built holds something else than it would hold now.
+
+Such an index answers until another one has been built beside it. A rebuild costs time, so the definition decides, by
+its text: that may name an index needlessly, but must miss none. FORMAT.md lists what each format has changed.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Any, Final
+
+from pynori.indexes.folders import FORMAT, Owner
+
+_CHANGED_IN_4: Final = re.compile(
+    r"LoadDocument|\bload\s*\([^;]*,|\bCompare(?:To)?\s*\(|(?i:CreateSpatialField)|SpatialGenerate|\$spatial"
+)
+_MAKES_LISTS: Final = re.compile(
+    r"\[\s*\]|List\b|ToArray|\.(?:Split|Append|Prepend)\b|\b[Ss]elect\b.*\b[Ss]elect", re.DOTALL
+)
+
+
+def is_outdated(owner: Owner) -> bool:
+    """Whether the index has to be rebuilt."""
+    return owner.format < 3 or (owner.format < FORMAT and _differs_in_4(owner.definition))
+
+
+def _differs_in_4(definition: Mapping[str, Any]) -> bool:
+    if "MapFields" in definition:
+        fields = definition["MapFields"].values()
+        paths = [*definition["MapFields"], *definition["GroupByFields"], *(each["Path"] for each in fields)]
+        has_words = any("Search" in each["Indexings"] or each["Spatial"] for each in fields)
+        return has_words or any("." in path and not path.startswith("vector.") for path in paths)
+    reduce, is_script = definition["Reduce"] or "", definition["Type"].startswith("JavaScript")
+    texts = (*definition["Maps"], reduce, *(definition["AdditionalSources"].values() if is_script else ()))
+    options = definition["Fields"].values()
+    is_special = any(
+        each.get("Spatial") or each.get("Analyzer") or each.get("Indexing") == "Search" for each in options
+    )
+    is_special |= any("analyzers" in name.lower() for name in definition["Configuration"])
+    return is_special or any(map(_CHANGED_IN_4.search, texts)) or bool(not is_script and _MAKES_LISTS.search(reduce))

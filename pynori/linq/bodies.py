@@ -1,0 +1,247 @@
+"""Lowers the statements of helper methods into the routines of `pynori.expr`.
+
+All variables of a method, and the temporary ones, belong to its routine. An environment is a dictionary for each block.
+Beside the variables it has, under names that C# cannot spell, the labels that `break`, `continue` and `return` jump to.
+Values keep no type, so they are converted wherever C# would: when they are assigned, passed and returned.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, cast
+
+from pynori.expr import tree
+from pynori.expr.fold import fold
+from pynori.expr.tree import Assign, Block, Call, Expression, Jump, Label, Literal, Variable
+from pynori.linq import ast, functions
+from pynori.linq.scope import Environment, Option, Value
+from pynori.linq.statements import SUBJECT, item_type, plain_type
+from pynori.linq.values import ValueLowering
+
+NOTHING: Final = Literal(None)
+# Integers that wrap around: their bits, and whether they have a sign.
+_WRAPPING: Final = {
+    "int": (32, True), "Int32": (32, True), "uint": (32, False), "UInt32": (32, False), "short": (16, True),
+    "ushort": (16, False), "byte": (8, False),
+}  # fmt: skip
+
+
+@dataclass(slots=True)
+class Frame:
+    """The method that is being lowered. assigned: the names that get another value in it."""
+
+    routine: tree.Routine
+    class_: str
+    assigned: set[str]
+    yields: Variable | None = None
+
+
+class BodyLowering(ValueLowering):
+    """The statements of one definition's helper methods."""
+
+    frame: Frame | None = None
+    types: dict[str, str]  # of the variables of routines, as spelt
+
+    def local(self, name: str, type_: str = "") -> Variable:
+        assert self.frame is not None, "only a helper method has statements"
+        made = self.fresh(name)
+        self.frame.routine.variables.append(made)
+        self.types[made] = type_
+        return Variable(made)
+
+    def once(self, computed: dict[str, Expression], body: Value, place: ast.Place) -> Value:
+        if self.frame is None or not computed:
+            return super().once(computed, body, place)
+        self.frame.routine.variables += computed
+        return Block((*(Assign(name, value) for name, value in computed.items()), self.force(body)), place.position)
+
+    def type_of_value(self, node: ast.Expression, environment: Environment) -> str:
+        """The declared type, where that is plain to see; else ""."""
+        found = environment.get(node.name) if isinstance(node, ast.Name) else None
+        return self.types.get(found.name, "") if isinstance(found, Variable) else ""
+
+    def converted(self, value: Expression, type_: str) -> Expression:
+        """The value as one of a declared type."""
+        name = plain_type(type_)
+        kind = functions.CASTS.get(name.removesuffix("?"))
+        if kind in (None, "string", "weekday") or (kind == "bool" and isinstance(value, tree.Compare | Literal)):
+            return value
+        if kind == "integer" and isinstance(value, Literal) and type(value.value) is int:
+            return value
+        if kind == "double" and isinstance(value, Literal) and isinstance(value.value, int | float):
+            return Literal(float(value.value), value.position)
+        given = value if name.endswith("?") else tree.Coalesce(value, functions.DEFAULTS[name])
+        made: Expression = tree.Cast(str(kind), given, value.position)
+        if name in _WRAPPING and isinstance(value, tree.Arithmetic):
+            bits, is_signed = _WRAPPING[name]
+            half = Literal(is_signed << bits - 1)
+            made = tree.Arithmetic("&", tree.Arithmetic("^", made, half), Literal((1 << bits) - 1))
+            made = tree.Arithmetic("-", made, half)
+        return made
+
+    def declare(self, name: str, type_: str, environment: Environment) -> Variable:
+        made = cast("dict[str, Value]", environment)[name] = self.local(name, type_)
+        return made
+
+    def labelled(self, environment: Environment, *kinds: str) -> tuple[dict[str, Value], list[str]]:
+        """An inner environment with new labels for these kinds of jumps, and the labels."""
+        labels = [self.fresh(f"${kind}") for kind in kinds]
+        options = {f"${kind}": Option("a label", label) for kind, label in zip(kinds, labels, strict=True)}
+        return {**environment, **options}, labels
+
+    def returning(self, body: ast.Expression, type_: str, environment: Environment) -> Expression:
+        """The value of a body, which is a block or an expression."""
+        inner, (label,) = self.labelled(environment, "return")
+        inner["$returns"] = Option("a type", type_)
+        if isinstance(body, ast.Block):
+            return Label(label, Block((self.value(body, inner), NOTHING)), body.place.position)
+        made = self.value(ast.Discard(body, body.place) if type_ == "void" else body, inner)
+        return self.converted(made, type_)
+
+    # ---- statements
+
+    def block(self, node: ast.Block, environment: Environment) -> Value:
+        inner = dict(environment)
+        return Block(tuple(self.value(each, inner) for each in node.statements), node.place.position)
+
+    def body(self, node: ast.Body, environment: Environment) -> Value:
+        return self.returning(node.block, "", environment)
+
+    def discard(self, node: ast.Discard, environment: Environment) -> Value:
+        return self.value(node.value, environment)
+
+    def declaration(self, node: ast.Declaration, environment: Environment) -> Value:
+        assert self.frame is not None
+        assignments = []
+        for name, given in node.variables:
+            value = NOTHING if given is None else self.lower(given, environment)
+            type_ = _inferred(given) if node.type == "var" else node.type
+            if not isinstance(value, Option):
+                value = self.converted(cast("Expression", fold(self.force(value))), type_)
+            if isinstance(value, Literal | Option) and given and name not in self.frame.assigned:
+                cast("dict[str, Value]", environment)[name] = value  # so it can be a pattern or a format
+            else:
+                assignments.append(Assign(self.declare(name, type_, environment).name, self.force(value)))
+        return Block(tuple(assignments), node.place.position)
+
+    def if_(self, node: ast.If, environment: Environment) -> Value:
+        cases = [(self.value(test, environment), self.value(body, environment)) for test, body in node.branches]
+        return self.choice(cases, self.value(node.otherwise, environment), node.place)
+
+    def switch(self, node: ast.Switch, environment: Environment) -> Value:
+        subject = self.local("subject")
+        first = Assign(subject.name, self.value(node.subject, environment))
+        inner, labels = self.labelled(environment, *["break"] * node.is_statement)
+        inner[SUBJECT] = subject
+        cases = [(self.value(test, inner), self.section(body, inner)) for test, body in node.cases]
+        made = self.choice(cases, self.section(node.otherwise, inner), node.place)
+        return Block((first, Label(labels[0], made) if labels else made), node.place.position)
+
+    def section(self, node: ast.Expression, environment: Environment) -> Expression:
+        """The sections of a switch share their variables."""
+        if isinstance(node, ast.Block):
+            return Block(tuple(self.value(each, environment) for each in node.statements))
+        return self.value(node, environment)
+
+    def loop_(self, node: ast.Loop, environment: Environment) -> Value:
+        inner, (end, again) = self.labelled(environment, "break", "continue")
+        first = [self.value(each, inner) for each in node.first]
+        test = tree.Conditional(self.value(node.condition, inner), NOTHING, Jump(end, NOTHING))
+        body = Label(again, self.value(node.body, inner))
+        steps = (test, body, *(self.value(each, inner) for each in node.steps)) if node.tests_first else (body, test)
+        return Block((*first, Label(end, tree.Repeat(Block(steps, node.place.position)))), node.place.position)
+
+    def for_each(self, node: ast.ForEach, environment: Environment) -> Value:
+        source = self.value(node.source, environment)
+        inner, (end, again) = self.labelled(environment, "break", "continue")
+        item = Variable(self.fresh("item"), node.place.position)
+        first = Assign(self.declare(node.name, node.type, inner).name, self.converted(item, node.type))
+        body = Block((first, Label(again, self.value(node.body, inner))))
+        return Label(end, tree.Sequence("count", source, (item.name, "", ""), body, position=node.place.position))
+
+    def leave(self, node: ast.Leave, environment: Environment) -> Value:
+        value = NOTHING if node.value is None else self.value(node.value, environment)
+        if node.kind == "throw":
+            return Call("fail", (value,), position=node.place.position)
+        label, returns = environment.get(f"${node.kind}"), cast("Option", environment["$returns"]).value
+        if node.kind == "yield":
+            assert self.frame is not None
+            self.frame.yields = self.frame.yields or self.local("yielded")
+            return Call("add", (self.frame.yields, self.converted(value, item_type(str(returns)))))
+        if not isinstance(label, Option):
+            self.fail(f"'{node.kind}' must be inside a loop", node.place)
+        value = self.converted(value, str(returns)) if node.value else value
+        return Jump(str(label.value), value, node.place.position)
+
+    # ---- assignments
+
+    def assignment(self, node: ast.Assignment, environment: Environment) -> Value:
+        target, position = node.target, node.place.position
+        if isinstance(target, ast.Name):
+            if target.name == "_" and "_" not in environment:
+                return self.value(node.value, environment)
+            variable = self.assignable(target.name, environment, target.place)
+            before, value, result = self.assigned(node, variable, self.types[variable.name], environment)
+            return Block((*before, Assign(variable.name, value, position), *result), position)
+        if not isinstance(target, ast.Item) and not (isinstance(target, ast.Access) and target.name == "Length"):
+            self.fail("only local variables, parameters and the items of collections can be assigned to", node.place)
+        owner, key, new = self.local("owner"), self.local("key"), self.local("new")
+        first: list[Expression] = [Assign(owner.name, self.value(target.target, environment))]
+        if isinstance(target, ast.Item):
+            first.append(Assign(key.name, self.value(target.key, environment)))
+            old: Expression = tree.Index(owner, key, position)
+            type_ = item_type(self.type_of_value(target.target, environment))
+            store: Expression = Call("set_item", (owner, key, new), position=position)
+        else:
+            old, type_ = tree.Member(owner, "Length"), "int"
+            store = Call("refill", (owner, Call("substring", (owner, Literal(0), new), position=position)))
+        before, value, result = self.assigned(node, old, type_, environment)
+        return Block((*first, *before, Assign(new.name, value), store, *(result or [new])), position)
+
+    def assignable(self, name: str, environment: Environment, place: ast.Place) -> Variable:
+        found = environment.get(name)
+        if not (isinstance(found, Variable) and found.name in self.types):
+            self.fail(f"only local variables and parameters can be assigned to, and '{name}' is neither", place)
+        return found
+
+    def assigned(
+        self, node: ast.Assignment, old: Expression, type_: str, environment: Environment
+    ) -> tuple[Sequence[Expression], Expression, Sequence[Expression]]:
+        """What comes before an assignment, the new value, and the result if that is another one."""
+        kept = [self.local("old")] if node.gives_old else []
+        value = node.value
+        if node.operator:
+            value = ast.Binary(node.operator, ast.Name("$old", node.place), value, node.place)
+            environment = {**environment, "$old": old}
+        return [Assign(each.name, old) for each in kept], self.converted(self.value(value, environment), type_), kept
+
+    def out(self, node: ast.Out, environment: Environment) -> Value:
+        self.fail("'out' is supported only in TryGetValue and TryParse", node.place)
+
+    def tried(
+        self, value: Expression, holds: Expression | None, out: ast.Out, type_: str, within: Environment
+    ) -> Value:
+        """A Try method, which assigns a value or the default. holds: its result; None: that there is a value."""
+        found = self.local("found")
+        if out.type or out.name == "_":
+            variable = self.declare(out.name, type_ if out.type in ("", "var") else out.type, within)
+        else:
+            variable = self.assignable(out.name, within, out.place)
+        result = holds or tree.Compare("!=", found, NOTHING)
+        assigned = Assign(variable.name, self.converted(found, self.types[variable.name] or type_))
+        return Block((Assign(found.name, value), assigned, result), out.place.position)
+
+
+def _inferred(value: ast.Expression | None) -> str:
+    """The type of `var`, where the first value shows it."""
+    match value:
+        case ast.Constant(int(number)) if not isinstance(number, bool):
+            return "int" if abs(number) < 1 << 31 else "long"
+        case ast.Constant(float()):
+            return "double"
+        case ast.CastTo(type_, _, _, is_nullable):
+            return type_ + "?" * is_nullable
+        case ast.Unary("-", operand):
+            return _inferred(operand)
+    return ""

@@ -1,0 +1,274 @@
+"""Lowers the uses of AdditionalSources: calls of static methods, fields, and what expressions mean within them.
+
+Each member that is used becomes one routine. What the subset has built in comes first, so sources change nothing for a
+definition that does not need them. Within a helper, collections can be changed, and strings have the order of the
+invariant culture.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from dataclasses import replace
+from typing import Final, cast
+
+from pynori.errors import CompilationError
+from pynori.expr import tree
+from pynori.expr.fold import fold
+from pynori.expr.tree import Assign, Block, Call, Expression, Literal, Variable
+from pynori.linq import ast, functions, library
+from pynori.linq.bodies import BodyLowering, Frame
+from pynori.linq.calls import in_library
+from pynori.linq.scope import Closure, Environment, Option, Value
+from pynori.linq.sources import Member, Sources
+from pynori.linq.statements import item_type, plain_type
+from pynori.linq.values import class_of, path_of
+
+FIELD: Final = "a field"  # the kind of Option that stands for a field of the helper's own class
+# The classes that can be changed, and their MutableKind in the engine.
+MUTABLE: Final = {"List": 0, "Collection": 0, "ArrayList": 0, "HashSet": 1, "Dictionary": 2, "StringBuilder": 3}
+
+
+class HelperLowering(BodyLowering):
+    """One definition with its additional sources."""
+
+    def __init__(self, text: str, property_name: str, assemblies: Collection[str], sources: Mapping[str, str]) -> None:
+        super().__init__(text, property_name, assemblies)
+        self.types = {}
+        self.sources = Sources(sources)
+        self.has_regex |= self.sources.mention("Regex")
+        self.routines: dict[Member, tree.Routine] = {}
+        self.constants: dict[Member, Value] = {}
+        self.waiting: list[Member] = []  # whose routines are still empty
+        self.discarded: ast.Expression | None = None  # the expression that is a whole statement
+
+    def is_typed(self, environment: Environment) -> bool:
+        return self.frame is not None and not in_library(environment)
+
+    # ---- routines
+
+    @contextmanager
+    def inside(self, member: Member) -> Iterator[dict[str, Value]]:
+        """Errors name the source of a member. Gives the names that its class has."""
+        outer = self.text, self.property_name, self.origin, self.frame, self.depth
+        self.text, self.property_name, self.origin = member.parser.text, "AdditionalSources", member.parser.origin
+        try:
+            fields = (each.name for each in self.sources.of_class(member.class_) if not each.is_method)
+            yield {name: Option(FIELD, member.class_) for name in fields}
+        finally:
+            self.text, self.property_name, self.origin, self.frame, self.depth = outer
+
+    def fill(self, member: Member) -> None:
+        routine = self.routines[member]
+        with self.inside(member) as environment:
+            body, assigned = member.body()
+            self.frame, self.depth = Frame(routine, member.class_, assigned), 0
+            for each in member.parameters:
+                self.declare(each.name, each.type, environment)
+            if member.is_field and not isinstance(value := self.lower(body, environment), Option):
+                routine.body = value = self.converted(cast("Expression", fold(self.force(value))), member.type)
+            if member.is_field:
+                self.constants[member] = value if isinstance(value, Literal | Option) else tree.Invoke(routine, ())
+                return
+            routine.body = self.returning(body, member.type, environment)
+            if items := self.frame.yields:
+                empty = Call("mutable", (Literal(None), Literal(MUTABLE["List"])))
+                routine.body = Block((Assign(items.name, empty), routine.body, items))
+
+    def invoke(self, member: Member, arguments: tuple[Expression, ...], place: ast.Place) -> Value:
+        """The value of a member. Methods wait until a map or reduce has called one, so that lowering stays shallow."""
+        if member not in self.routines:
+            self.routines[member] = tree.Routine(f"{member.class_}.{member.name}", is_constant=member.is_field)
+            if member.is_field:
+                self.sources.check_no_constructor(member.class_)
+                self.fill(member)
+            else:
+                self.waiting.append(member)
+        while self.frame is None and self.waiting:
+            self.fill(self.waiting.pop())
+        return self.constants.get(member) or tree.Invoke(self.routines[member], arguments, place.position)
+
+    def call(self, candidates: Sequence[Member], arguments: Sequence[Value], place: ast.Place) -> Value:
+        """The call of the one of these methods that takes so many arguments."""
+        name = f"{candidates[0].class_}.{candidates[0].name}"
+        fitting = [each for each in candidates if each.takes(len(arguments))]
+        fitting = [each for each in fitting if len(each.parameters) == len(arguments)] or fitting
+        if not fitting:
+            self.fail(f"'{name}' does not take {len(arguments)} arguments", place)
+        if fitting[1:]:
+            self.fail(f"several methods '{name}' take {len(arguments)} arguments; give them different names", place)
+        (member,), given, passed = fitting, self.plain_arguments(name, arguments, place), []
+        for number, parameter in enumerate(member.parameters):
+            if parameter.modifier == "params":
+                value = self.flat_array(given[number:], place)
+            elif number < len(given):
+                value = given[number]
+            else:
+                with self.inside(member) as environment:
+                    value = self.value(cast("ast.Expression", parameter.default), environment)
+            passed.append(self.passed(value, parameter.type, place))
+        return self.invoke(member, tuple(passed), place)
+
+    def flat_array(self, given: tuple[Expression, ...], place: ast.Place) -> Expression:
+        """The array of a `params` parameter, for which one array may stand."""
+        made = tree.Array(given, place.position)
+        return Call("flat", (made,), position=place.position) if len(given) == 1 else made
+
+    def passed(self, value: Expression, type_: str, place: ast.Place) -> Expression:
+        """An argument. In a document, a list of doubles may hold whole numbers."""
+        items = item_type(type_)
+        is_fractional = functions.CASTS.get(items.removesuffix("?")) in ("double", "decimal")
+        if self.frame is None and is_fractional and "," not in type_:
+            given, item = Variable(self.fresh("items")), Variable(self.fresh("item"))
+            each = tree.Sequence("select", given, (item.name, "", ""), self.converted(item, items))
+            made = tree.Conditional(tree.Compare("==", given, Literal(None)), given, each)
+            return self.force(self.once({given.name: value}, made, place))
+        return self.converted(value, type_)
+
+    # ---- names
+
+    def helper_class(self, node: ast.Expression, environment: Environment) -> str | None:
+        """The class of the sources that an expression names."""
+        path = path_of(node)
+        if not path or path[0] in environment or path[-1] in functions.CLASSES or in_library(environment):
+            return None
+        return path[-1] if path != ["this"] and self.sources.has_class(path[-1]) else None
+
+    def members(self, name: str, class_: str | None, *, are_methods: bool) -> list[Member]:
+        """Those of a name in a class. Without a class those of the own one, else of any, as after `using static`."""
+        found = [each for each in self.sources.named(name) if each.is_method == are_methods]
+        own = [each for each in found if each.class_ == (class_ or (self.frame and self.frame.class_))]
+        return own if own or class_ else found
+
+    def member_value(self, name: str, class_: str | None, place: ast.Place) -> Value | None:
+        """A field, or a method as the lambda that calls it."""
+        if fields := self.members(name, class_, are_methods=False):
+            if fields[1:]:
+                self.fail(f"several classes have a member '{name}'; name the class", place)
+            return self.invoke(fields[0], (), place)
+        if methods := self.members(name, class_, are_methods=True):
+            called = ast.Access(ast.Name(methods[0].class_, place), name, place)
+            return Closure(ast.Lambda(("$x",), ast.Invocation(called, (ast.Name("$x", place),), place), place), {})
+        return None
+
+    def name(self, node: ast.Name, environment: Environment) -> Value:
+        found = environment.get(node.name)
+        if found is None or (isinstance(found, Option) and found.kind == FIELD):
+            found = self.member_value(node.name, str(found.value) if found else None, node.place)
+            if found is not None:
+                return found
+        return super().name(node, environment)
+
+    def access(self, node: ast.Access, environment: Environment) -> Value:
+        if (class_ := self.helper_class(node.target, environment)) is None:
+            return super().access(node, environment)
+        found = self.member_value(node.name, class_, node.place)
+        if found is None:
+            self.fail(f"the class '{class_}' has no static member '{node.name}'", node.place)
+        return found
+
+    def type_of_value(self, node: ast.Expression, environment: Environment) -> str:
+        found = environment.get(node.name) if isinstance(node, ast.Name) else None
+        if isinstance(node, ast.Name) and isinstance(found, Option) and found.kind == FIELD:
+            return self.members(node.name, str(found.value), are_methods=False)[0].type
+        return super().type_of_value(node, environment)
+
+    # ---- calls
+
+    def function_call(self, name: str, node: ast.Invocation, environment: Environment) -> Value:
+        is_own = self.is_typed(environment) and name != "nameof"
+        is_built_in = name in functions.INDEX_FUNCTIONS or f"this.{name}" in library.NAMES or name in environment
+        if not is_own and (is_built_in or in_library(environment)):
+            return super().function_call(name, node, environment)
+        if methods := self.members(name, None, are_methods=True):
+            return self.call(methods, self.arguments(node.arguments, environment), node.place)
+        if is_own:
+            self.fail(f"the additional sources have no static method '{name}'", node.place)
+        return super().function_call(name, node, environment)
+
+    def discard(self, node: ast.Discard, environment: Environment) -> Value:
+        self.discarded = node.value
+        return super().discard(node, environment)
+
+    def invocation(self, node: ast.Invocation, environment: Environment) -> Value:
+        function = node.function
+        if not isinstance(function, ast.Access):
+            return super().invocation(node, environment)
+        if (class_ := self.helper_class(function.target, environment)) is not None:
+            if not (methods := self.members(function.name, class_, are_methods=True)):
+                self.fail(f"the class '{class_}' has no static method '{function.name}'", node.place)
+            return self.call(methods, self.arguments(node.arguments, environment), node.place)
+        if node.arguments and isinstance(out := node.arguments[-1], ast.Out):
+            return self.try_method(function, self.arguments(node.arguments[:-1], environment), out, environment)
+        if node is self.discarded and function.name in ("Sort", "Reverse"):
+            is_static = class_of(function.target, environment) == "Array"
+            given = node.arguments if is_static else (function.target, *node.arguments)
+            made = self.from_library(f"in place {function.name}", self.arguments(given, environment), node.place)
+            return made or self.found("", function.name, node.place)
+        return super().invocation(node, environment)
+
+    def method_call(
+        self, function: ast.Access, target: Value, arguments: Sequence[Value], environment: Environment
+    ) -> Value:
+        depth = self.depth
+        may_be_own = function.name in ("IsMatch", "Match", "Matches", "Result") and not isinstance(target, Literal)
+        if may_be_own and (extensions := self.extensions(function.name, environment)):
+            return self.call(extensions, [target, *arguments], function.place)
+        try:
+            made = self.typed_method(function, target, arguments, environment) if self.is_typed(environment) else None
+            return made or super().method_call(function, target, arguments, environment)
+        except CompilationError:
+            if not (extensions := self.extensions(function.name, environment)):
+                raise
+        self.depth = depth
+        return self.call(extensions, [target, *arguments], function.place)
+
+    def extensions(self, name: str, environment: Environment) -> list[Member]:
+        return [] if in_library(environment) else [each for each in self.sources.named(name) if each.is_extension]
+
+    def typed_method(
+        self, function: ast.Access, target: Value, arguments: Sequence[Value], environment: Environment
+    ) -> Value | None:
+        """A method that means more in a helper than in a map."""
+        name, place, type_ = function.name, function.place, self.type_of_value(function.target, environment)
+        values = item_type(type_)
+        if name in ("Add", "TryAdd", "Insert") and arguments and values:
+            arguments = [*arguments[:-1], self.converted(self.force(arguments[-1]), values)]
+        if name == "GetValueOrDefault" and len(arguments) == 1 and plain_type(type_).endswith("Dictionary"):
+            arguments = [*arguments, functions.DEFAULTS.get(values, Literal(None))]
+        if name in ("OrderBy", "OrderByDescending", "ThenBy", "ThenByDescending") and len(arguments) == 1:
+            key = self.closure(arguments[0], (1,), place)
+            body = ast.Invocation(ast.Access(key.node.body, "$CultureKey", place), (), place)
+            return self.method(name, target, [replace(key, node=replace(key.node, body=body))], place)
+        made = self.of_regex(name, target, arguments, place)
+        return made or self.from_library(f"helper {name}", [self.force(target), *arguments], place)
+
+    def try_method(self, function: ast.Access, given: Sequence[Value], out: ast.Out, environment: Environment) -> Value:
+        place, class_ = function.place, class_of(function.target, environment)
+        values = self.plain_arguments(function.name, given, place)
+        if function.name == "TryParse" and class_ in functions.CASTS and len(values) == 1:
+            parsed = self.from_library(f"try {class_}", values, place)
+            type_ = Literal(tree.CASTS[functions.CASTS[class_]])
+            return self.tried(self.force(parsed or Call("try_cast", (*values, type_))), None, out, class_, environment)
+        if function.name != "TryGetValue" or len(values) != 1:
+            return self.out(out, environment)
+        owner, key = Variable(self.fresh("owner")), Variable(self.fresh("key"))
+        computed = {owner.name: self.value(function.target, environment), key.name: values[0]}
+        holds = Call("contains_key", (owner, key), position=place.position)
+        type_name = item_type(self.type_of_value(function.target, environment))
+        value = self.tried(tree.Index(owner, key, place.position), holds, out, type_name, environment)
+        return self.once(computed, value, place)
+
+    def new_instance(self, node: ast.NewInstance, environment: Environment) -> Value:
+        name = functions.short_name(node.type)
+        if not self.is_typed(environment) or name not in MUTABLE or isinstance(node.initializer, ast.NewObject):
+            return super().new_instance(node, environment)
+        arguments = self.arguments(node.arguments, environment)
+        given = [each for each in arguments if not (isinstance(each, Option) and each.kind == "IgnoreCase")]
+        first = (*self.plain_arguments(f"new {name}", given, node.place), Literal(None))[0]
+        if node.initializer is not None:
+            items = self.value(node.initializer, environment)
+            first = items if isinstance(first, Literal) else Call("concat", (first, items))
+        return Call(
+            "mutable", (first, Literal(MUTABLE[name])), len(given) < len(arguments), position=node.place.position
+        )

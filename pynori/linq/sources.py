@@ -1,0 +1,199 @@
+"""Finds the static members of the classes in the AdditionalSources of an index.
+
+A source is read only when a definition uses a name that it has, and a member only when it is used. So a file may also
+hold code that the index does not need, whatever that is.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Final
+
+from pynori.linq import ast
+from pynori.linq.statements import StatementParser
+from pynori.linq.tokens import END, NAME, Token
+
+_MODIFIERS: Final = frozenset((
+    "public", "private", "protected", "internal", "static", "readonly", "const", "sealed", "abstract", "partial",
+    "virtual", "override", "new", "extern", "unsafe", "volatile", "async", "required", "file",
+))  # fmt: skip
+# What means nothing to a program: a byte order mark, and some directives.
+_BLANK: Final = re.compile(r"\A\ufeff|^[ \t]*#(?:region|endregion|nullable|pragma)\b.*", re.MULTILINE)
+
+
+@dataclass(frozen=True, slots=True)
+class Parameter:
+    """modifier: "this", "params" or ""."""
+
+    modifier: str
+    type: str
+    name: str
+    default: ast.Expression | None
+
+
+@dataclass(eq=False)
+class Member:
+    """A static method, field or property. start: the token behind its name."""
+
+    parser: StatementParser
+    class_: str
+    name: str
+    type: str
+    start: int
+
+    @property
+    def token(self) -> Token:
+        return self.parser.tokens[self.start - 1]
+
+    @property
+    def is_method(self) -> bool:
+        return self.parser.tokens[self.start].text in ("(", "<")
+
+    @property
+    def is_field(self) -> bool:
+        """Whether it has one value, and no code that runs for each use."""
+        texts = [each.text for each in self.parser.tokens[self.start : self.start + 3]]
+        return texts[0] in ("=", ";", ",") or texts == ["{", "get", ";"]
+
+    @cached_property
+    def _opening(self) -> int:
+        return self.parser.arguments_end(self.start) if self.parser.tokens[self.start].text == "<" else self.start
+
+    @property
+    def is_extension(self) -> bool:
+        return self.is_method and self.parser.tokens[self._opening + 1].text == "this"
+
+    @cached_property
+    def parameters(self) -> tuple[Parameter, ...]:
+        """Raises: CompilationError."""
+        if not self.is_method:
+            return ()
+        parser = self.parser
+        parser.at = self._opening
+        parser.expect("(")
+        found: list[Parameter] = []
+        while not parser.take(")"):
+            if found:
+                parser.expect(",")
+            if parser.token.text in ("out", "ref"):
+                parser.fail(f"'{parser.token.text}' parameters of helper methods are not supported")
+            modifier = parser.next().text if parser.token.text in ("this", "params", "in") else ""
+            type_, name = parser.spelt_type(), parser.name()
+            found.append(Parameter(modifier, type_, name, parser.expression() if parser.take("=") else None))
+        return tuple(found)
+
+    def takes(self, count: int) -> bool:
+        is_open = any(each.modifier == "params" for each in self.parameters)
+        least = sum(each.default is None and each.modifier != "params" for each in self.parameters)
+        return least <= count and (is_open or count <= len(self.parameters))
+
+    def body(self) -> tuple[ast.Expression, set[str]]:
+        """A block, or the expression for its value; and the names that it assigns to. Raises: CompilationError."""
+        parser = self.parser
+        parser.at, parser.assigned = self.start, set()
+        made: ast.Expression
+        if self.is_field:
+            parser.at = parser.closers.get(self.start, self.start - 1) + 1
+            made = parser.initial(self.type) if parser.take("=") else ast.Default(self.type, parser.place())
+            if not (parser.is_symbol(";") or parser.is_symbol(",") or isinstance(made, ast.Default)):
+                parser.expect(";")
+            return made, parser.assigned
+        if self.is_method:
+            parser.at = parser.closers.get(self._opening, self._opening) + 1
+            if parser.take_word("where"):
+                while parser.token.kind != END and parser.token.text not in ("{", "=>"):
+                    parser.next()
+        elif parser.take("{") and not parser.take_word("get"):
+            parser.fail(f"expected 'get', got {parser.shown()}")
+        made = parser.ended(parser.expression()) if parser.take("=>") else parser.block()
+        return made, parser.assigned
+
+
+class Sources:
+    """The C# sources of one definition, by name."""
+
+    def __init__(self, texts: Mapping[str, str]) -> None:
+        self._texts = texts
+        self._read: dict[str, _Classes] = {}
+
+    def _having(self, word: str) -> Iterator[_Classes]:
+        for name, text in self._texts.items():
+            if re.search(rf"\b{re.escape(word)}\b", text):
+                if name not in self._read:
+                    blanked = _BLANK.sub(lambda found: " " * len(found[0]), text)
+                    self._read[name] = _Classes(StatementParser(blanked, name))
+                yield self._read[name]
+
+    def mention(self, word: str) -> bool:
+        return any(word in text for text in self._texts.values())
+
+    def has_class(self, name: str) -> bool:
+        """Raises: CompilationError."""
+        return any(name in each.names for each in self._having(name))
+
+    def of_class(self, class_: str) -> list[Member]:
+        return [member for each in self._having(class_) for member in each.members if member.class_ == class_]
+
+    def named(self, name: str) -> list[Member]:
+        """The members of this name in all classes. Raises: CompilationError."""
+        return [member for each in self._having(name) for member in each.members if member.name == name]
+
+    def check_no_constructor(self, class_: str) -> None:
+        """Raises CompilationError when a static constructor may set the fields of a class."""
+        for each in self._having(class_):
+            if class_ in each.constructors:
+                each.parser.fail("a static constructor is not supported", each.constructors[class_])
+
+
+class _Classes:
+    """The declarations of one source. It passes over whatever is no class and no static member."""
+
+    def __init__(self, parser: StatementParser) -> None:
+        self.parser = parser
+        self.names: set[str] = set()
+        self.members: list[Member] = []
+        self.constructors: dict[str, Token] = {}  # static ones, by class
+        within: list[str] = []  # the classes around; "" for a namespace
+        while parser.token.kind != END:
+            if parser.take("}"):
+                del within[-1:]
+            elif parser.is_symbol("[") and parser.at in parser.closers:  # an attribute
+                parser.at = parser.closers[parser.at] + 1
+            elif (opened := self._declaration(within[-1] if within else "")) is not None:
+                within.append(opened)
+
+    def _declaration(self, class_: str) -> str | None:
+        """Move behind one declaration, or into a class or namespace, whose name it returns."""
+        parser, is_static = self.parser, False
+        while parser.token.kind == NAME and parser.token.text in _MODIFIERS:
+            is_static |= parser.next().text in ("static", "const")
+        if parser.token.text in ("namespace", "class", "struct", "record"):
+            name = "" if parser.next().text == "namespace" else parser.name()
+            self.names.add(name)
+            while parser.token.kind != END and not parser.is_symbol(";"):
+                if parser.next().text == "{":
+                    return name
+        elif is_static and parser.is_word(class_) and parser.is_symbol("(", parser.ahead()):
+            self.constructors[class_] = parser.token
+        elif is_static and class_ and parser.declares():
+            type_ = parser.spelt_type()
+            self.members.append(Member(parser, class_, parser.name(), type_, parser.at))
+            self._pass_over(self.members[-1])
+            return None
+        self._pass_over(None)
+        return None
+
+    def _pass_over(self, first: Member | None) -> None:
+        """Move behind the rest of a declaration, and note the further fields of `const int A = 1, B = 2;`."""
+        parser, has_value = self.parser, False
+        while parser.token.kind != END and not parser.is_symbol("}") and not parser.take(";"):
+            has_value |= parser.is_symbol("=") or parser.is_symbol("=>")
+            is_block = parser.is_symbol("{")
+            if first and first.is_field and parser.is_symbol(",") and parser.is_symbol("=", parser.ahead(2)):
+                self.members.append(Member(parser, first.class_, parser.ahead().text, first.type, parser.at + 2))
+            parser.at = parser.closers.get(parser.at, parser.at) + 1
+            if is_block and not has_value and not parser.is_symbol("="):
+                return

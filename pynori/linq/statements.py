@@ -1,0 +1,355 @@
+"""Parses the bodies of helper methods: statements, and the expressions that only they may have.
+
+A type is kept as it is spelt, without spaces. A pattern becomes a condition over the name SUBJECT.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from dataclasses import replace
+from typing import Final
+
+from pynori.limits import LINQ_DEPTH_MAX
+from pynori.linq import ast
+from pynori.linq.ast import Expression, Place
+from pynori.linq.functions import CASTS, short_name
+from pynori.linq.parser import PRECEDENCE, Parser
+from pynori.linq.tokens import NAME, SYMBOL, TEXT, Token
+
+SUBJECT: Final = "$subject"
+ASSIGNMENTS: Final = frozenset(("=", "+=", "-=", "*=", "/=", "%=", "&=", "|=", "^=", "<<=", ">>=", "??="))
+_JOINED: Final = ASSIGNMENTS | {"++", "--"}  # of two tokens that touch
+_REFUSED: Final = frozenset(("try", "using", "lock", "goto", "unsafe", "fixed", "checked", "await", "ref", "static"))
+_ITEM_TYPE: Final = re.compile(r"(?:^|[<,])([\w.]+\??)(?:>|\[\])\??$")
+
+
+def plain_type(type_: str) -> str:
+    """A type without its namespace and arguments."""
+    return short_name(re.sub("<.*>", "", re.sub(r"^(?:System\.)?Nullable<(.*)>", r"\1?", type_)))
+
+
+def item_type(type_: str) -> str:
+    """The type of the items of a collection, or of the values of a dictionary, if that is a plain one; else ""."""
+    found = _ITEM_TYPE.search(type_)
+    return short_name(found[1]) if found else ""
+
+
+class StatementParser(Parser):
+    """One additional source."""
+
+    def __init__(self, text: str, name: str) -> None:
+        super().__init__(text, "AdditionalSources", name)
+        self.assigned: set[str] = set()  # names that get another value anywhere in what was read
+        tokens = self.tokens[:1]
+        for token in self.tokens[1:]:
+            last = tokens[-1]
+            touches = last.kind == token.kind == SYMBOL and last.offset + len(last.text) == token.offset
+            if touches and last.text + token.text in _JOINED:
+                tokens[-1] = replace(last, text=last.text + token.text)
+            else:
+                tokens.append(token)
+        self.tokens = tokens
+
+    def spelt_type(self) -> str:
+        start = self.at
+        self.type_name()
+        return "".join(token.text for token in self.tokens[start : self.at])
+
+    def declares(self) -> bool:
+        """Whether a type and a name begin here."""
+        end = self.type_end(self.at)
+        return end > 0 and self.tokens[end].kind == NAME and self.tokens[end].text not in ("in", "switch", "is")
+
+    def in_parentheses(self) -> Expression:
+        self.expect("(")
+        made = self.expression()
+        self.expect(")")
+        return made
+
+    def ended(self, made: Expression) -> Expression:
+        self.expect(";")
+        return made
+
+    # ---- statements
+
+    def block(self) -> ast.Block:
+        place = self.place()
+        self.expect("{")
+        statements = []
+        while not self.take("}"):
+            statements.append(self.statement())
+        return ast.Block(tuple(statements), place)
+
+    def statement(self) -> Expression:
+        self.depth += 1
+        if self.depth > LINQ_DEPTH_MAX:
+            self.fail(f"statements are nested deeper than {LINQ_DEPTH_MAX} levels")
+        token, place = self.token, self.place()
+        if token.kind == NAME and token.text in _REFUSED:
+            self.fail(f"'{token.text}' is not supported in a helper method")
+        if token.kind == NAME and token.text in _STATEMENTS:
+            made = _STATEMENTS[self.next().text](self, place)
+        elif self.is_symbol("{"):
+            made = self.block()
+        else:
+            made = ast.Block((), place) if self.take(";") else self.ended(self.simple())
+        self.depth -= 1
+        return made
+
+    def simple(self) -> Expression:
+        """A declaration, or an expression that is computed for what it does."""
+        place = self.place()
+        if self.is_word("throw") or not (self.take_word("const") or self.declares()):
+            return ast.Discard(self.expression(), place)
+        type_ = self.spelt_type()
+        variables: list[tuple[str, Expression | None]] = []
+        while not variables or self.take(","):
+            name = self.name()
+            if self.is_symbol("("):
+                self.fail("a local function is not supported; declare a static method")
+            if type_ == "var" and self.ahead().text == "new" and self.ahead(2).kind == NAME:
+                type_ = self.created_type() or type_
+            variables.append((name, self.initial(type_) if self.take("=") else None))
+        return ast.Declaration(type_, tuple(variables), place)
+
+    def created_type(self) -> str:
+        """Of `= new Type...;`, if nothing is done with the new value."""
+        start = self.at
+        end = self.type_end(start + 2)
+        behind = end
+        while behind in self.closers:
+            behind = self.closers[behind] + 1
+        if end < 0 or not self.is_symbol(";", self.tokens[behind]):
+            return ""
+        return "".join(token.text for token in self.tokens[start + 2 : end]) + "[]" * (self.tokens[end].text == "[")
+
+    def initial(self, type_: str) -> Expression:
+        """A first value, which may leave out the type: `{ 1, 2 }`, `[1, 2]`, `new()`."""
+        place, name = self.place(), plain_type(type_).removesuffix("?")
+        made: Expression
+        if self.is_symbol("{") or self.is_symbol("["):
+            made = ast.NewArray(self.arguments("}" if self.next().text == "{" else "]"), place)
+            made = made if name.endswith("[]") else ast.NewInstance(_created(name), (), place, made)
+        elif self.is_word("new") and self.is_symbol("(", self.ahead()):
+            self.at += 2
+            made = ast.NewInstance(name, self.arguments(")"), place, self.initializer())
+        else:
+            return self.expression()
+        return _with_item_type(made, type_)
+
+    def if_(self, place: Place) -> Expression:
+        branches = [(self.in_parentheses(), self.statement())]
+        while self.take_word("else"):
+            if not self.take_word("if"):
+                return ast.If(tuple(branches), self.statement(), place)
+            branches.append((self.in_parentheses(), self.statement()))
+        return ast.If(tuple(branches), ast.Block((), place), place)
+
+    def while_(self, place: Place) -> Expression:
+        return ast.Loop((), self.in_parentheses(), (), self.statement(), place)
+
+    def do(self, place: Place) -> Expression:
+        body = self.statement()
+        if not self.take_word("while"):
+            self.fail(f"expected 'while', got {self.shown()}")
+        return self.ended(ast.Loop((), self.in_parentheses(), (), body, place, tests_first=False))
+
+    def for_(self, place: Place) -> Expression:
+        self.expect("(")
+        first = self.arguments(";", self.simple)
+        condition = ast.Constant(True, place) if self.take(";") else self.ended(self.expression())
+        return ast.Loop(first, condition, self.arguments(")", self.simple), self.statement(), place)
+
+    def foreach(self, place: Place) -> Expression:
+        self.expect("(")
+        type_, name, source = self.spelt_type(), self.name(), self.behind("in")
+        self.expect(")")
+        return ast.ForEach(type_, name, source, self.statement(), place)
+
+    def switch(self, place: Place) -> Expression:
+        subject = self.in_parentheses()
+        self.expect("{")
+        cases: list[tuple[Expression, Expression]] = []
+        otherwise = ast.Block((), place)
+        while not self.take("}"):
+            conditions, is_default, start = [], False, self.place()
+            while self.is_label():
+                if self.next().text == "case":
+                    conditions.append(self.guarded_pattern())
+                else:
+                    is_default = True
+                self.expect(":")
+            if not conditions and not is_default:
+                self.fail(f"expected 'case', got {self.shown()}")
+            statements = []
+            while not (self.is_label() or self.is_symbol("}")):
+                statements.append(self.statement())
+            if is_default:
+                otherwise = ast.Block(tuple(statements), start)
+            else:
+                cases.append((_any_of(conditions), ast.Block(tuple(statements), start)))
+        return ast.Switch(subject, tuple(cases), otherwise, place, is_statement=True)
+
+    def is_label(self) -> bool:
+        return self.is_word("case") or (self.is_word("default") and self.is_symbol(":", self.ahead()))
+
+    def return_(self, place: Place) -> Expression:
+        return self.ended(ast.Leave("return", None if self.is_symbol(";") else self.expression(), place))
+
+    def yield_(self, place: Place) -> Expression:
+        if self.take_word("break"):
+            return self.ended(ast.Leave("return", None, place))
+        return self.ended(ast.Leave("yield", self.behind("return"), place))
+
+    def leave(self, place: Place) -> Expression:
+        return self.ended(ast.Leave(self.tokens[self.at - 1].text, None, place))
+
+    # ---- patterns
+
+    def guarded_pattern(self) -> Expression:
+        made = self.pattern()
+        return ast.Binary("&&", made, self.binary(1), made.place) if self.take_word("when") else made
+
+    def pattern(self) -> Expression:
+        options: list[Expression] = []
+        while not options or self.take_word("or"):
+            options.append(self.plain_pattern())
+            while self.take_word("and"):
+                options[-1] = ast.Binary("&&", options[-1], self.plain_pattern(), options[-1].place)
+        return _any_of(options)
+
+    def plain_pattern(self) -> Expression:
+        place = self.place()
+        if self.take_word("_"):
+            return ast.Constant(True, place)
+        if self.take_word("not"):
+            return ast.Unary("!", self.plain_pattern(), place)
+        if self.take("("):
+            made = self.pattern()
+            self.expect(")")
+            return made
+        operator = self.next().text if self.token.text in ("<", "<=", ">", ">=") else "=="
+        if self.token.text in CASTS and not self.is_symbol(".", self.ahead()):
+            self.fail("a pattern with a type is not supported; use a cast")
+        return ast.Binary(operator, ast.Name(SUBJECT, place), self.binary(PRECEDENCE["<<"]), place)
+
+    # ---- expressions
+
+    def ternary(self) -> Expression:
+        made, token = super().ternary(), self.token
+        if token.kind != SYMBOL or token.text not in ASSIGNMENTS:
+            return made
+        self.next()
+        return self.assignment(made, token.text[:-1], self.expression(), token)
+
+    def assignment(self, target: Expression, operator: str, value: Expression, token: Token) -> ast.Assignment:
+        if isinstance(target, ast.Name):
+            self.assigned.add(target.name)
+        return ast.Assignment(target, operator, value, self.place(token))
+
+    def type_test(self, subject: Expression) -> Expression:
+        if not self.take_word("is"):
+            return super().type_test(subject)
+        yes, no = (ast.Constant(each, subject.place) for each in (True, False))
+        return ast.Switch(subject, ((self.pattern(), yes),), no, subject.place)
+
+    def unary(self) -> Expression:
+        token, one = self.token, ast.Constant(1, self.place())
+        if self.take("++") or self.take("--"):
+            return self.assignment(self.nested_unary(), token.text[0], one, token)
+        made = super().unary()
+        token = self.token
+        if self.take("++") or self.take("--"):
+            return replace(self.assignment(made, token.text[0], one, token), gives_old=True)
+        return self.switch_expression(made, self.place(token)) if self.take_word("switch") else made
+
+    def switch_expression(self, subject: Expression, place: Place) -> Expression:
+        self.expect("{")
+        cases = []
+        while not self.take("}"):
+            condition = self.guarded_pattern()
+            self.expect("=>")
+            cases.append((condition, self.expression()))
+            if not self.is_symbol("}"):
+                self.expect(",")
+        unmatched = ast.Leave("throw", ast.Constant("no case of the switch matches the value", place), place)
+        return ast.Switch(subject, tuple(cases), unmatched, place)
+
+    def primary(self) -> Expression:
+        token, place = self.token, self.place()
+        if token.kind == TEXT and token.text.startswith("'"):
+            return ast.CastTo("char", super().primary(), place, is_nullable=True)
+        if self.take_word("throw"):
+            thrown = self.expression()
+            if not isinstance(thrown, ast.NewInstance):
+                self.fail("expected 'throw new ...Exception(message)'", token)
+            name = ast.Constant(short_name(thrown.type), place)
+            parts = (name, *[ast.Constant(": ", place), *thrown.arguments[:1]] * bool(thrown.arguments))
+            concat = ast.Access(ast.Name("string", place), "Concat", place)
+            return ast.Leave("throw", ast.Invocation(concat, parts, place), place)
+        if self.is_word("unchecked") and self.is_symbol("(", self.ahead()):
+            self.next()
+        return super().primary()
+
+    def new(self, place: Place) -> Expression:
+        start, end = self.at, self.type_end(self.at)
+        made = super().new(place)
+        return _with_item_type(made, "".join(token.text for token in self.tokens[start : max(start, end)]))
+
+    def argument(self) -> Expression:
+        place = self.place()
+        if self.is_word("ref"):
+            self.fail("'ref' is not supported in a helper method")
+        if not self.take_word("out"):
+            return super().argument()
+        type_ = self.spelt_type() if self.declares() else ""
+        self.assigned.add(self.token.text)
+        return ast.Out(type_, self.name(), place)
+
+    def lambda_body(self) -> Expression:
+        return ast.Body(self.block(), self.place()) if self.is_symbol("{") else self.expression()
+
+
+def _any_of(conditions: list[Expression]) -> Expression:
+    if len(conditions) == 1:
+        return conditions[0]
+    half = len(conditions) // 2
+    return ast.Binary("||", _any_of(conditions[:half]), _any_of(conditions[half:]), conditions[0].place)
+
+
+def _created(name: str) -> str:
+    """The class that `[...]` makes for a declared type."""
+    return "HashSet" if name.endswith("Set") else "Dictionary" if name.endswith("Dictionary") else "List"
+
+
+def _with_item_type(made: Expression, type_: str) -> Expression:
+    """A new collection whose whole numbers are doubles or decimals, if its items are."""
+    name = item_type(type_).removesuffix("?")
+    if CASTS.get(name) not in ("double", "decimal"):
+        return made
+
+    def cast(item: Expression) -> Expression:
+        if isinstance(item, ast.NewInstance) and item.type == "KeyValuePair":
+            return replace(item, arguments=(*item.arguments[:-1], *map(cast, item.arguments[-1:])))
+        return ast.CastTo(name, item, item.place, is_nullable=True)
+
+    if isinstance(made, ast.NewInstance) and isinstance(made.initializer, ast.NewArray):
+        return replace(made, initializer=replace(made.initializer, items=tuple(map(cast, made.initializer.items))))
+    return replace(made, items=tuple(map(cast, made.items))) if isinstance(made, ast.NewArray) else made
+
+
+# By the word that begins them.
+_STATEMENTS: Final[dict[str, Callable[[StatementParser, Place], Expression]]] = {
+    "if": StatementParser.if_,
+    "while": StatementParser.while_,
+    "do": StatementParser.do,
+    "for": StatementParser.for_,
+    "foreach": StatementParser.foreach,
+    "switch": StatementParser.switch,
+    "return": StatementParser.return_,
+    "yield": StatementParser.yield_,
+    "break": StatementParser.leave,
+    "continue": StatementParser.leave,
+    "unchecked": lambda parser, place: parser.block(),
+}
