@@ -49,7 +49,7 @@ class ServeCommand(click.Command):
 )
 @click.argument("arguments", nargs=-1, type=click.UNPROCESSED, metavar="")
 def command(arguments: tuple[str, ...]) -> None:
-    """Run the server until SIGTERM or SIGINT. It then finishes the running requests.
+    """Run the server until SIGTERM or SIGINT. It then finishes the requests in progress.
 
     \b
     pynori serve
@@ -95,7 +95,7 @@ async def _serve(loaded: Loaded) -> None:
     for note in loaded.notes:
         log.info("settings", note)
     if settings.rpc_addr is not None:
-        log.info("settings", f"RpcAddress {settings.rpc_addr} is passed over: this version serves no key-value service")
+        log.info("settings", f"RpcAddress {settings.rpc_addr} is ignored: this version has no key-value service")
     address = Address.parse(settings.server_url)
     with _named("ServerUrl", address):
         require_free(address)  # before a data directory is made
@@ -123,7 +123,7 @@ async def _serve(loaded: Loaded) -> None:
             async with _probes(listener, settings.health_url) as probe_url:
                 _greet(settings, server.url, server.node_tag, server.databases.names(), probe_url)
                 await stopping.wait()
-            log.info("serve", "stopping: finishing what is under way")
+            log.info("serve", "stopping: finishing the requests in progress")
             await listener.drain(settings.shutdown_grace_seconds)
         finally:
             listener.close()

@@ -54,7 +54,7 @@ class Tally:
         if len(self.warnings) < limits.REVERT_WARNINGS_MAX:
             self.warnings[id] = text
         else:
-            self.warnings[""] = "More documents were left as they are than this list holds (REVERT_WARNINGS_MAX)."
+            self.warnings[""] = "More documents were left unchanged than this list can hold (REVERT_WARNINGS_MAX)."
 
 
 async def _read(database: Database, read: Callable[[DocumentSnapshot], Found]) -> Found:
@@ -168,7 +168,7 @@ async def revert_all(
             earlier = history(snapshot, newest.id, before=moment)
             target = next((each for each in earlier if not each.item_flags & Flag.CONFLICTED), None)
             if reason := _why_left(snapshot, rules, newest, target, last_etag):
-                tally.warn(newest.id, f"The document was left as it is: {reason}.")
+                tally.warn(newest.id, f"The document was left unchanged: {reason}.")
                 continue
             _add_revert(batch, snapshot, newest.id, target, moment)
             batches[newest.id] = batch
@@ -180,7 +180,7 @@ async def revert_all(
             if await database.submit(batch):
                 tally.changed += 1
         except Conflict as error:
-            tally.warn(id, f"The document was left as it is: {error.message}")
+            tally.warn(id, f"The document was left unchanged: {error.message}")
 
     async for heads in _newest_heads(database, collections, tally):
         waiting = [head for head in heads if ticks_of(head) > moment]

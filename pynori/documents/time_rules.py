@@ -138,7 +138,7 @@ class Sweeper:
                     except EngineError as error:
                         if len(batch):
                             break  # perhaps the batch is full: the document begins the next one
-                        log.warn(self._rule.name, f"document '{id}' stays as it is: {error}", db=self._database.name)
+                        log.warn(self._rule.name, f"document '{id}' is left unchanged: {error}", db=self._database.name)
                 note_command(note.id, note.name, b"").add(batch)
                 if batch.size_bytes > limits.LOOP_BODY_SIZE_BYTES_MAX:
                     break

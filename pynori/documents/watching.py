@@ -57,7 +57,9 @@ def changes_after(database: Watched, position: str | None, collection: str | Non
         last_etag = snapshot.counts()[2]
         first_etag, seen, skips = (last_etag, known, False) if position is None else _read(position, database.id)
         if first_etag > last_etag:
-            raise InvalidArgument("the position lies behind the last change: the database is older than it")
+            raise InvalidArgument(
+                "the position is after the last change, so the database is older than it. Start a new watch."
+            )
         ending = _ending(seen, database.id, skips)
         changes: list[ChangedDocument] = []
         size_bytes = 0
@@ -95,7 +97,7 @@ def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
         id, etag, vector, *rest = position.strip().split("|")
         seen = merged(counts_of(vector), counts_of(f"A:{etag}-{id}"))
     except (AttributeError, ValueError, EngineError):
-        raise InvalidArgument(f"{position!r:.80} is not the position of a change or a watch") from None
+        raise InvalidArgument(f"expected the position of a change or a watch, got {position!r:.80}") from None
     return seen.get(own_id, 0), seen, id != own_id or rest == [SKIPS]
 
 

@@ -108,7 +108,9 @@ class FolderDefinitions:
         result = COMMANDS[command](change, fields, 0)
         saved = Saved(FORMAT, change.tables["Indexes"], change.tables["AutoIndexes"])
         if self._is_of_server and saved.indexes != self._saved.indexes:
-            raise OperationFailed("this folder belongs to a server, which keeps its definitions; change them there")
+            raise OperationFailed(
+                "this folder belongs to a server, which stores its index definitions. Change them there."
+            )
         if self._path is not None and saved != self._saved:
             _write(self._path, saved, self._key)
         self._saved = saved

@@ -80,7 +80,7 @@ class EmbeddedQueries(Part):
         try:
             return self._thread.pool.submit(step).result()
         finally:
-            prepared.job.cancel(OperationCanceled("Nobody waits for the query any more"))
+            prepared.job.cancel(OperationCanceled("the query was cancelled"))
 
     async def _prepare(self, body: bytes) -> Prepared | bytes:
         """A small query that has come before gets its answer at once."""
@@ -113,4 +113,4 @@ def _whole(prepared: Prepared) -> bytes:
 
 
 def _late() -> Exception:
-    return OperationCanceled(f"The query took longer than {limits.QUERY_TIME_MS_DEFAULT // 1_000} s; narrow it")
+    return OperationCanceled(f"the query took longer than {limits.QUERY_TIME_MS_DEFAULT // 1_000} s. Narrow it.")

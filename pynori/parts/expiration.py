@@ -23,7 +23,7 @@ def checked_configuration(rule: TimeRule, given: Mapping[str, Any]) -> dict[str,
     numbers = {name: found.get(name) for name in (rule.interval_field, DOCUMENTS_MAX)}
     for name, number in numbers.items():
         if number is not None and not found.get("Disabled") and not 1 <= number <= sys.maxsize:
-            raise InvalidArgument(f"'{name}' must be 1 or more, within 64 bits, but is {number}")
+            raise InvalidArgument(f"'{name}' must be a 64-bit integer of 1 or more, got {number}")
     return {"Disabled": bool(found.get("Disabled")), **numbers}
 
 

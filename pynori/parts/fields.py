@@ -24,12 +24,12 @@ class FieldType(NamedTuple):
 
 
 SWITCH = FieldType(bool, "true or false")
-NUMBER = FieldType(int, "a whole number")
-TEXT = FieldType(str, "a text")
-TEXTS = FieldType(list[str], "a list of texts")
+NUMBER = FieldType(int, "an integer")
+TEXT = FieldType(str, "a string")
+TEXTS = FieldType(list[str], "a list of strings")
 OBJECT = FieldType(dict[str, Any], "an object")
 OBJECTS = FieldType(list[dict[str, Any]], "a list of objects")
-NAMED_TEXTS = FieldType(dict[str, str | None], "an object of texts")
+NAMED_TEXTS = FieldType(dict[str, str | None], "an object of strings")
 NAMED_OBJECTS = FieldType(dict[str, dict[str, Any]], "an object of objects")
 
 
@@ -42,5 +42,5 @@ def typed(given: Mapping[str, Any], /, **types: FieldType) -> dict[str, Any]:
                 checked[name] = msgspec.convert(given[name], wanted.type, strict=False)
             except msgspec.ValidationError:
                 shown = msgspec.json.encode(given[name]).decode()[:SHOWN_SIZE_MAX]
-                raise InvalidArgument(f"'{name}' must be {wanted.name}, but is {shown}") from None
+                raise InvalidArgument(f"'{name}' must be {wanted.name}, got {shown}") from None
     return checked

@@ -36,7 +36,7 @@ def checked_rule(given: Mapping[str, Any]) -> dict[str, Any]:
     rule = typed(given, Disabled=SWITCH, PurgeOnDelete=SWITCH, **{AGE: TEXT})
     age = rule.get(AGE)
     if age is not None and timespan_ms(age) == 0 and "-" in age:
-        raise InvalidArgument(f"'{AGE}' must not be negative, but is {age}")
+        raise InvalidArgument(f"'{AGE}' must not be negative, got {age}")
     return {
         "Disabled": bool(rule.get("Disabled")),
         COUNT: _number(given, COUNT, 0),
@@ -70,7 +70,7 @@ def checked_bin(given: Mapping[str, Any]) -> dict[str, Any]:
 def _number(given: Mapping[str, Any], name: str, least: int, default: int | None = None) -> int | None:
     number: int | None = typed(given, **{name: NUMBER}).get(name)
     if number is not None and not least <= number < 2**63:
-        raise InvalidArgument(f"'{name}' must be {least} or more, within 64 bits, but is {number}")
+        raise InvalidArgument(f"'{name}' must be a 64-bit integer of {least} or more, got {number}")
     return default if number is None else number
 
 
@@ -154,7 +154,7 @@ class DatabaseRevisions(Part):
             await written
             self._failure = ""
         except PynoriError as error:
-            self._failure = f"the configuration of revisions is not in force yet: {error}"
+            self._failure = f"the revisions configuration has not taken effect yet: {error}"
             self._handed = None
             await asyncio.sleep(limits.REVISION_RULES_RETRY_MS / 1_000)
             self._hand_over()

@@ -45,7 +45,6 @@ from pynori.server.process.log_configuration import LogConfiguration
 from pynori.server.process.pressure import PressureWatch
 from pynori.server.security.audit import AuditLog
 from pynori.server.security.master_key import open_ring
-from pynori.server.services.backups.metrics import backup_families
 from pynori.server.services.backups.scheduler import Backups
 from pynori.server.services.cluster import ClusterService
 from pynori.server.services.databases import DatabaseService
@@ -136,7 +135,6 @@ class Server:
         self.pressure = PressureWatch(None if directory is None else directory.path, clock)
         self.scrubber = Scrubber(self.databases, clock, settings.scrub_megabytes_per_second * limits.MIB)
         self.backups = Backups(self.databases, state, settings, clock)
-        self.metrics.add_source(lambda: backup_families(self.backups, clock.now()))
         self.supervision = Supervision(state, self.databases, self._free_and_total_bytes, settings, clock)
         self.url = settings.public_url or settings.server_url
         self.tcp_url = settings.tcp_url or ""

@@ -74,7 +74,7 @@ def test_wrong_definitions(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
         ({"Permissions": {"own": "Read", "OWN": "Admin"}}, "only once"),
         ({"Permissions": {"own": "Write"}}, "one of Read, ReadWrite, Admin"),
         ({"Permissions": {"*": "Read"}}, "not permitted"),
-        ({"Permissions": ["own"]}, "an object of texts"),
+        ({"Permissions": ["own"]}, "an object of strings"),
         ({"TwoFactorAuthenticationKey": "ABC"}, "a second factor"),
         ({"Certificate": "AAAA"}, "Unable to load"),
         ({"Certificate": two}, "got unrelated ones"),

@@ -178,7 +178,7 @@ def test_a_watch_goes_on_behind_a_position(db: pynori.Database) -> None:
     later = [(each.kind, each.id, each.value) for each in db.watch(since=first.position, timeout=0)]
     assert later == [("delete", old, None)] and next(watch).id == old
     assert sum(1 for _ in db.watch(since="", timeout=0)) == 1_102
-    with pytest.raises(errors.InvalidArgument, match="not the position"):
+    with pytest.raises(errors.InvalidArgument, match="expected the position"):
         db.watch(since="12")
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(next, watch)

@@ -259,7 +259,7 @@ def test_a_backup_that_hangs_can_be_delayed_and_killed(tmp_path: Path, later: La
             return node.server.backups.status("db", id).progress.operation_id
 
         await running(hours=1)
-        assert "is running" in (await ask(node, "POST", f"{ONCE}/database?taskId={id}", status=500))["Message"]
+        assert "already running" in (await ask(node, "POST", f"{ONCE}/database?taskId={id}", status=500))["Message"]
         await ask(node, "POST", f"/admin/backup-task/delay?database=db&taskId={id}&duration=00:25:00", status=204)
         assert (await settled(node, id))["NextBackup"]["DateTime"][11:15] == "01:3"
         node.server.databases.find("db").operations.kill(await running(minutes=30))

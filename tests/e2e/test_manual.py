@@ -14,7 +14,7 @@ DEFAULT_URL = "http://127.0.0.1:8080"
 # Commands, queries, and queries within a line, whose collections begin with a capital letter.
 EXAMPLE = re.compile(r"```(sh|rql)\n(.*?)```|`(from (?:[A-Z@]|index )[^`]+)`", re.DOTALL)
 SAMPLE_PAGES = (
-    "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "time-rules",
+    "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "expiration",
     "time-series", "revisions",
 )  # fmt: skip
 SERVE = re.compile(r"^pynori serve --url (\S+)", re.MULTILINE)

@@ -51,7 +51,7 @@ def test_more_databases_than_open_files(serve: Serve, tmp_path: Path) -> None:
             for name in names:
                 server.call("POST", f"/databases/{name}/admin/indexes/stop")
         assert refusal.value.code == 503 and b"of 120 are in use" in refusal.value.read()
-        assert "open files run short" in server.text("/health")
+        assert "running out of open files" in server.text("/health")
         for name in names[:3]:
             server.call("POST", f"/databases/{name}/admin/indexes/start")
         assert server.call("GET", f"/databases/{names[-1]}/stats")["CountOfDocuments"] == 1

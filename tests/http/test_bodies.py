@@ -15,7 +15,7 @@ CLIENT = "PUT /databases/db/admin/configuration/client"
 @pytest.mark.parametrize(
     ("line", "body", "said"),
     [
-        (CREATE, {"Disabled": "no"}, "'Disabled' must be true or false, but is \"no\""),
+        (CREATE, {"Disabled": "no"}, "'Disabled' must be true or false, got \"no\""),
         (CREATE, {"Encrypted": True}, "needs a secured server"),
         (CREATE, {"Expiration": {"DeleteFrequencyInSec": 0}}, "'DeleteFrequencyInSec' must be"),
         (CREATE, {"Revisions": {"Collections": {"Users": {"Disabled": "no"}}}}, "'Disabled' must be"),

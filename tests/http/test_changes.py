@@ -170,7 +170,7 @@ def test_wrong_commands(run, open_api, monkeypatch) -> None:
             for message, words in (
                 ("watch", "malformed"),
                 ('{"Command":"see-docs"}', "'see-docs'"),
-                (['{"Command":"watch', '-weather"}'], "cannot watch 'weather'"),
+                (['{"Command":"watch', '-weather"}'], "got 'weather'"),
                 ('{"Command":"watch-doc"}', "'Param'"),
                 ('{"Command":"watch-indexes"}', "CHANGES_TOPICS_MAX"),
             ):
@@ -190,7 +190,7 @@ def test_refused_connections(run, open_api, monkeypatch) -> None:
 
     async def main() -> None:
         async with open_api() as api:
-            assert "no WebSocket handshake" in (await api.json("GET", f"{DB}/changes", status=400))["Message"]
+            assert "must be a WebSocket handshake" in (await api.json("GET", f"{DB}/changes", status=400))["Message"]
             with pytest.raises(InvalidStatus, match="403"):
                 async with watching(api, origin="http://other.example"):
                     pass

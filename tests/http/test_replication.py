@@ -147,7 +147,7 @@ def test_what_is_wrong_with_a_task_is_told(run, open_api) -> None:
                 assert answer.status == 400 and words in answer.body
             for body, words in (
                 ({"Type": "Raven", "Name": "x"}, b"'Database' and 'TopologyDiscoveryUrls'"),
-                ({"Type": "Carrier", "Name": "x"}, b"no type of connection strings"),
+                ({"Type": "Carrier", "Name": "x"}, b"type of a connection string must be"),
                 ({"Type": "Raven"}, b"'Name'"),
             ):
                 answer = await api.call("PUT", STRINGS, body)

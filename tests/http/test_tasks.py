@@ -93,9 +93,9 @@ def test_a_definition_that_is_none_is_refused(run, open_api) -> None:
             string = {"Type": "Raven", "Name": "there", "Database": "none", "TopologyDiscoveryUrls": [api.server.url]}
             await answered(api, "PUT", "/admin/connection-strings", string)
             for wrong, words in (
-                ({"ConnectionStringName": ["there"]}, b"must be a text"),
+                ({"ConnectionStringName": ["there"]}, b"must be a string"),
                 ({"Name": 7}, b"'Name'"),
-                ({"TaskId": "one"}, b"a whole number"),
+                ({"TaskId": "one"}, b"an integer"),
                 ({"MentorNode": "Z"}, b"'Z'"),
             ):
                 body = {"Watcher": {"ConnectionStringName": "there", **wrong}}

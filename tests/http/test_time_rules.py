@@ -142,7 +142,7 @@ def test_a_configuration_switches_its_rule_on(run, open_api) -> None:
             refused = await api.json("POST", f"{DB}/admin/expiration/config", {"DeleteFrequencyInSec": "often"}, 400)
             assert "DeleteFrequencyInSec" in refused["Message"]
             refused = await api.json("POST", f"{DB}/admin/expiration/config", {"disabled": True}, 400)
-            assert "no field 'disabled'" in refused["Message"]
+            assert "got 'disabled'" in refused["Message"]
             await api.json("POST", f"{DB}/admin/refresh/config", {"RefreshFrequencyInSec": 1, "Disabled": True})
             await api.json("POST", f"{DB}/admin/expiration/config", {"DeleteFrequencyInSec": 1})
             assert (await api.json("GET", f"{DB}/expiration/config"))["DeleteFrequencyInSec"] == 1

@@ -259,7 +259,7 @@ def test_health_without_a_master_key(certificates: Certificates, tmp_path: Path)
         async with secured_server(certificates, data_dir=tmp_path) as node:
             await node.server.state.records.create({"DatabaseName": "Vault", "Encrypted": True}, 1)
             await until(node.server.databases.failures)
-            assert b"in the clear; set Security.MasterKey.Path" in (await node.call("GET", "/health"))[1]
+            assert b"unencrypted. Set Security.MasterKey.Path" in (await node.call("GET", "/health"))[1]
             assert not node.server.databases.files.exist("Vault")
 
     asyncio.run(run())

@@ -49,7 +49,7 @@ def connect(request: Request) -> Upgrade:
     handshake = ServerProtocol()
     answer = handshake.accept(http11.Request(request.path, Headers(given)))
     if answer.status_code != 101:
-        raise BadRequest(f"the request is no WebSocket handshake: {handshake.handshake_exc}")
+        raise BadRequest(f"the request must be a WebSocket handshake: {handshake.handshake_exc}")
     accept = field("Sec-WebSocket-Accept", answer.headers["Sec-WebSocket-Accept"])
     connection = ChangesConnection(opened.changes, opened.name, request.base_url(), request.caller)
     return Upgrade(WEBSOCKET, connection, accept)
@@ -101,14 +101,14 @@ class ChangesConnection(asyncio.Protocol):
             command = msgspec.json.decode(text, type=Command)
             self._run(command)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError, PynoriError) as error:
-            self.send(encode_json({"Type": "Error", "Exception": f"The command was refused: {error}"}))
+            self.send(encode_json({"Type": "Error", "Exception": f"the command was refused: {error}"}))
         else:
             self.send(encode_json({"CommandId": command.command_id, "Type": "Confirm"}))
 
     def _run(self, command: Command) -> None:
         verb, _, subject = command.command.lower().partition("-")
         if verb not in ("watch", "unwatch"):
-            raise InvalidArgument(f"'{command.command[:40]}' begins neither with 'watch-' nor with 'unwatch-'")
+            raise InvalidArgument(f"a command must begin with 'watch-' or 'unwatch-', got '{command.command[:40]}'")
         run = self._feed.watch if verb == "watch" else self._feed.unwatch
         name = None if command.param is None else str(command.param)
         run(self, subject, NAME_SEPARATOR.join(command.params) if command.params else name)

@@ -1,4 +1,4 @@
-"""The configurations of expiration, refresh and archiving. The path names the rule."""
+"""The configurations of expiration, refresh and archival. The path names the rule."""
 
 from __future__ import annotations
 
@@ -12,19 +12,19 @@ from pynori.parts.expiration import checked_configuration
 
 
 def get(request: Request) -> Response:
-    """Return the configuration of this time rule."""
+    """Return the configuration of expiration, refresh or archival."""
     configuration = request.open_database().record.get(rule_of(request).record_field)
     return Response(404) if configuration is None else json_response(configuration)
 
 
 async def post(request: Request) -> Response:
-    """Switch this time rule on or off, and set how often it runs."""
+    """Enable or disable expiration, refresh or archival, and set its interval."""
     rule, state = rule_of(request), request.server.state
     given = request.json_object()
     configuration = checked_configuration(rule, given)
     if unknown := given.keys() - configuration.keys():  # a misspelt `Disabled` must not switch the rule on
         fields = ", ".join(configuration)
-        raise InvalidArgument(f"the configuration has no field '{min(unknown)[:40]}'; its fields are {fields}")
+        raise InvalidArgument(f"the fields of the configuration are {fields}, got '{min(unknown)[:40]}'")
     await state.records.update(request.database_name, setting(**{rule.record_field: configuration}))
     return json_response({"RaftCommandIndex": state.raft_index})
 

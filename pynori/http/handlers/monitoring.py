@@ -23,7 +23,7 @@ def ready(request: Request) -> Response:
 
 
 def full(request: Request) -> Response:
-    """Return the health of the node, its databases and its disk. Below an operator, only of the caller's databases."""
+    """Return the health of the node, its databases and its disk. Tenants see only their own databases."""
     if request.may(Permission.OPERATOR):
         return json_response(health.full(request.server))
     own = [name for name in request.server.databases.names() if request.may(Permission.READ, name)]
@@ -47,11 +47,11 @@ def routes(request: Request) -> Response:
 
 
 def get_log_configuration(request: Request) -> Response:
-    """Return what the server logs, and where to."""
+    """Return the log level and the log's destination."""
     return json_response(request.server.log_configuration.to_json())
 
 
 def set_log_configuration(request: Request) -> Response:
-    """Change what the server logs until it restarts."""
+    """Change the log level until the server restarts."""
     request.server.log_configuration.change(request.json_object())
     return Response(204)

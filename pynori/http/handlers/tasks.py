@@ -38,7 +38,7 @@ from pynori.server.tasks.responsible import responsible_node
 
 
 async def put_connection_string(request: Request) -> Response:
-    """Define a connection string, or define it anew."""
+    """Create or replace a connection string."""
     given = request.json_object()
     list_name = string_list(given.get("Type"))
     name = given.get("Name")
@@ -58,7 +58,7 @@ async def put_connection_string(request: Request) -> Response:
 
 
 async def get_connection_strings(request: Request) -> Response:
-    """All connection strings by type, or the one that is named."""
+    """Return all connection strings by type, or the one with a given name."""
     record = record_of(request)
     name = request.text("connectionstringname")
     if not name:
@@ -93,7 +93,7 @@ def string_list(string_type: object) -> str:
     found = CONNECTION_STRINGS.get(str(string_type))
     if found is None:
         types = ", ".join(CONNECTION_STRINGS)
-        raise InvalidArgument(f"'{str(string_type)[:40]}' is no type of connection strings: {types}")
+        raise InvalidArgument(f"the type of a connection string must be one of {types}, got '{str(string_type)[:40]}'")
     return found
 
 
@@ -101,16 +101,16 @@ def string_list(string_type: object) -> str:
 
 
 async def put(request: Request) -> Response:
-    """Define an ongoing task, or define it anew when its TaskId is given."""
+    """Create an ongoing task, or replace the one whose TaskId is given."""
     kind = next(each for each in TASK_TYPES if request.route.path.endswith(f"/admin/tasks/{each.path}"))
     given = request.json_object().get(kind.body_field)
     if not isinstance(given, dict):
-        raise InvalidArgument(f"the body must hold '{kind.body_field}', the definition of a task")
+        raise InvalidArgument(f"the body must contain '{kind.body_field}', the definition of a task")
     return await define(request, kind, named(kind, given))
 
 
 async def put_backup(request: Request) -> Response:
-    """Define a backup task, or define it anew when its TaskId is given."""
+    """Create a backup task, or replace the one whose TaskId is given."""
     task = named(BACKUP, {**request.json_object(), "CreatedAt": wire_time(request.server.clock.now())})
     # A database admin can start or switch on any task of the record, so even one that is off has to be allowed.
     if not task["Disabled"] or not request.may(Permission.OPERATOR):
@@ -143,25 +143,25 @@ def check_names(record: Record, kind: TaskType, task: dict[str, Any]) -> None:
         raise InvalidArgument(f"there is no connection string '{string}' for a task of type '{kind.name}'")
     mentor = task.get("MentorNode")
     if mentor and mentor not in record["Topology"]["Members"]:
-        raise InvalidArgument(f"node '{mentor}' has no member of database '{record['DatabaseName']}'")
+        raise InvalidArgument(f"'MentorNode' must be a member of database '{record['DatabaseName']}', got '{mentor}'")
 
 
 def list_all(request: Request) -> Response:
-    """All tasks of the database with the node that does each."""
+    """Return all tasks of the database, each with its responsible node."""
     record = record_of(request)
     tasks = [shape(request, record, kind, task) for kind in TASK_TYPES for task in tasks_of(record, kind)]
     return json_response({"OngoingTasks": tasks, "SubscriptionsCount": 0})
 
 
 def get(request: Request) -> Response:
-    """One task, by its id or its name."""
+    """Return one task, by its id or its name."""
     kind, record = task_type(request.required("type")), record_of(request)
     task = find_task(record, kind, request.number("key", 0), request.text("taskname"))
     return Response(404) if task is None else json_response(shape(request, record, kind, task))
 
 
 async def delete(request: Request) -> Response:
-    """End a task."""
+    """Delete a task."""
     kind, task_id = task_type(request.required("type")), request.number("id", 0)
 
     def change(record: Record) -> None:
@@ -172,7 +172,7 @@ async def delete(request: Request) -> Response:
 
 
 async def set_state(request: Request) -> Response:
-    """Switch a task on or off."""
+    """Enable or disable a task."""
     kind, disabled = task_type(request.required("type")), request.flag("disable", True)
     task_id = 0
 

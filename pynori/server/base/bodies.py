@@ -43,13 +43,13 @@ def duration_ms(field: str, value: Any) -> int:
             return timespan_ms(value)
     raise InvalidArgument(
         f"'{field}' must be a duration of the form hh:mm:ss or days.hh:mm:ss, of at most {DURATION_DAYS_MAX:,} days, "
-        f"but is {str(value)[:SHOWN_SIZE_MAX]}"
+        f"got {str(value)[:SHOWN_SIZE_MAX]}"
     )
 
 
 def not_supported(field: str, feature: str) -> InvalidArgument:
     """The refusal of a field that asks for something which the server would not do."""
-    return InvalidArgument(f"'{field}' asks for {feature}, which this version does not have; leave the field out")
+    return InvalidArgument(f"'{field}' asks for {feature}, which this version does not support. Omit the field.")
 
 
 class ValueBody(msgspec.Struct, omit_defaults=True):
@@ -74,7 +74,7 @@ def value_of(body: bytes) -> tuple[bytes, int]:
     try:
         value = msgspec.json.decode(body, type=ValueBody)
     except msgspec.ValidationError as error:
-        raise InvalidArgument(f'the value is not of the form {{"Object": ...}}: {error}') from None
+        raise InvalidArgument(f'the value must have the form {{"Object": ...}}: {error}') from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
         raise InvalidJson(f"the request body is not valid JSON: {error}") from None
     return msgspec.json.encode(value), expiry_of(value)
@@ -91,4 +91,4 @@ def expiry_of(value: ValueBody) -> int:
         moment = datetime.fromisoformat(text)
         return wire_ticks(moment if moment.tzinfo is not None else moment.replace(tzinfo=UTC))
     except (msgspec.ValidationError, ValueError, OverflowError) as error:
-        raise InvalidArgument(f"'@expires' of the value's metadata must be a moment in time: {error}") from None
+        raise InvalidArgument(f"'@expires' of the value's metadata must be a timestamp: {error}") from None

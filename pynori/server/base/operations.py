@@ -96,7 +96,7 @@ class Operation:
     def check_killed(self) -> None:
         """Raises: OperationCanceled when somebody has asked the operation to end."""
         if self.killed.is_set():
-            raise OperationCanceled(f"Operation {self.id} was ended on request")
+            raise OperationCanceled(f"operation {self.id} was killed on request")
 
     def _end(self, status: str, result: dict[str, Any], error: BaseException | None = None) -> None:
         if self.status == "InProgress":
@@ -160,7 +160,7 @@ class Operations(Part):
         """Register an operation under an id that a client took before."""
         self._sweep()
         if id < 1 or id in self._running or id in self._ended:
-            raise InvalidArgument(f"Operation {id} exists already")
+            raise InvalidArgument(f"operation {id} already exists")
         if len(self._running) >= limits.OPERATIONS_RUNNING_MAX:
             raise Overloaded(f"OPERATIONS_RUNNING_MAX: {limits.OPERATIONS_RUNNING_MAX} operations are running")
         if id <= limits.OPERATION_ID_FOLLOWED_MAX:

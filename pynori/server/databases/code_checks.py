@@ -30,7 +30,7 @@ def definition_of(given: Any) -> Definition:
     name = given.get("Name") if isinstance(given, dict) else None
     code = given.get("Code") if isinstance(given, dict) else None
     if not isinstance(name, str) or not name.strip() or not isinstance(code, str) or not code.strip():
-        raise InvalidArgument("a definition must have a 'Name' and a 'Code' that are not empty")
+        raise InvalidArgument("a definition must have a non-empty 'Name' and 'Code'")
     return {"Name": name, "Code": code}
 
 

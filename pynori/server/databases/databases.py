@@ -116,7 +116,7 @@ class Databases(OpenDatabases):
         record = {**checked_record(record), **checked_tasks(record)}
         check_versions(self._state, record)
         if self.is_closing:
-            raise Unavailable("The server is stopping")
+            raise Unavailable("the server is stopping")
         self._refuse_restoring(name)
         if not self._state.records.has(name):
             if is_encrypted := bool(record.get("Encrypted")):
@@ -206,7 +206,7 @@ class Databases(OpenDatabases):
         state = self._state
         nodes = topology.nodes(state.topology)
         if node is not None and node not in nodes:
-            raise InvalidArgument(f"Node '{node}' is not in the cluster, so it cannot hold the database")
+            raise InvalidArgument(f"node '{node}' is not in the cluster, so it cannot hold the database")
 
         def added(known: Topology) -> Topology:
             there = database_topology.instances(known)
@@ -278,7 +278,7 @@ class Databases(OpenDatabases):
 
     def _refuse_restoring(self, name: str) -> None:
         if name.lower() in self._restores or self._state.records.restoring_on(name):
-            raise AlreadyExists(f"Database '{name}' is being restored")
+            raise AlreadyExists(f"database '{name}' is being restored")
 
     async def abandon_restores(self) -> None:
         """Delete what failed restores of this node have left. Without a majority the next call does it."""

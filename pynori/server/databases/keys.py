@@ -50,14 +50,14 @@ class DatabaseKeys:
     def ring(self) -> KeyRing:
         """Raises: InvalidArgument when this node cannot hold encrypted databases."""
         if self._state.tls is None:
-            raise InvalidArgument("An encrypted database needs a secured server; set Security.Certificate.Path")
+            raise InvalidArgument("an encrypted database needs a secured server. Set Security.Certificate.Path.")
         if self._databases.files.ring is None:
-            raise InvalidArgument(f"An encrypted database needs a master key on every node; set {SETTINGS}")
+            raise InvalidArgument(f"an encrypted database needs a master key on every node. Set {SETTINGS}.")
         return self._databases.files.ring
 
     def problems(self) -> list[Problem]:
         if self._databases.files.ring is None and self._any_is_encrypted():
-            text = f"this node keeps the cluster's state of encrypted databases in the clear; set {SETTINGS}"
+            text = f"this node stores the cluster's state of encrypted databases unencrypted. Set {SETTINGS}."
             return [Problem("master-key", text)]
         return []
 
@@ -71,13 +71,13 @@ class DatabaseKeys:
             if records.has(name):
                 name = records.shared(name)["DatabaseName"]
                 if not records.is_encrypted(name):
-                    raise InvalidArgument(f"Database '{name}' exists and is not encrypted, so it cannot have a key")
+                    raise InvalidArgument(f"database '{name}' exists and is not encrypted, so it cannot have a key")
             if ring.get(name) == key:
                 return
             if ring.get(name) is not None and not overwrite:
-                raise AlreadyExists(f"There is another key for database '{name}'; overwrite=true replaces it")
+                raise AlreadyExists(f"database '{name}' has another key. Pass overwrite=true to replace it.")
             if databases.look_up(name.lower())[0] is not None:
-                raise WrongKey(f"Database '{name}' is open with its key; a key changes by a backup and a restore")
+                raise WrongKey(f"database '{name}' is open with its key. To change it, back up and restore.")
             await self.keep(name, key)
             if self._instances.is_wanted(name) and databases.look_up(name.lower())[1] and not databases.is_closing:
                 databases.forget_failure(name)
@@ -115,7 +115,7 @@ class DatabaseKeys:
         self.ring()
         for tag in tags:
             if tag != self._state.node_tag and tag not in topology.nodes(self._state.topology):
-                raise InvalidArgument(f"There is no node '{tag[:20]}' in the cluster")
+                raise InvalidArgument(f"there is no node '{tag[:20]}' in the cluster")
         for tag in tags:
             await self._ask(tag, {"database": name, "key": key.text(), "overwrite": overwrite})
 
@@ -139,11 +139,11 @@ class DatabaseKeys:
     async def supply(self, name: str, tags: Sequence[str], survey: Survey) -> None:
         """Send this node's key to those of the nodes that lack one. Raises: InvalidArgument, Unavailable."""
         if silent := [tag for tag in tags if tag not in survey]:
-            raise Unavailable(f"Node {silent[0]} does not answer, so it cannot get the key of database '{name}'")
+            raise Unavailable(f"node {silent[0]} does not respond, so it cannot get the key of database '{name}'")
         key, lacking = self.ring().get(name), [tag for tag in tags if not survey[tag]]
         holders = {tag for tag in [*tags, *([self._state.node_tag] if lacking else [])] if survey[tag]}
         if len({survey[tag] for tag in holders}) > 1:
-            raise WrongKey(f"The nodes {', '.join(sorted(holders))} have different keys for database '{name}'")
+            raise WrongKey(f"the nodes {', '.join(sorted(holders))} have different keys for database '{name}'")
         if lacking:
             if key is None:
                 raise no_key(name, lacking[0])
@@ -185,4 +185,4 @@ def _try_key(path: Path, key: Key) -> None:
     try:
         with_our_errors(Env.open)(path, read_only=True, key=key).close()
     except WrongKey as error:
-        raise WrongKey(f"The key does not fit the folder of database '{path.name}': {error}") from None
+        raise WrongKey(f"the key does not match the folder of database '{path.name}': {error}") from None

@@ -88,7 +88,7 @@ def task_type(name: str) -> TaskType:
         if each.name == name:
             return each
     known = ", ".join(each.name for each in TASK_TYPES)
-    raise InvalidArgument(f"There are no ongoing tasks of type '{name[:40]}'. The types are: {known}")
+    raise InvalidArgument(f"the type of an ongoing task must be one of {known}, got '{name[:40]}'")
 
 
 def tasks_of(record: Record, kind: TaskType) -> list[dict[str, Any]]:
@@ -107,7 +107,7 @@ def known_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> 
     found = find_task(record, kind, task_id, name)
     if found is None:
         which = f"the name '{name[:40]}'" if name else f"the id {task_id}"
-        raise InvalidArgument(f"Database '{record['DatabaseName']}' has no task of type '{kind.name}' with {which}")
+        raise InvalidArgument(f"database '{record['DatabaseName']}' has no task of type '{kind.name}' with {which}")
     return found
 
 
@@ -115,7 +115,7 @@ def own_task(record: Record, kind: TaskType, task_id: int, name: str = "") -> di
     """As `known_task`, for a change. Raises: InvalidArgument also for the copy of a server-wide task."""
     task = known_task(record, kind, task_id, name)
     if task.get(backups.ORIGIN):
-        raise InvalidArgument(f"'{task['Name']}' is a task of all databases: change it there, or exclude this database")
+        raise InvalidArgument(f"'{task['Name']}' is a server-wide task. Change it there, or exclude this database.")
     return task
 
 

@@ -31,8 +31,8 @@ from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
-from pynori.server.tasks.host import ClusterHost
 from pynori.server.tasks.replication_standby import ReplicationStandby
+from pynori.server.tasks.responsible import ClusterHost
 
 UNFOLLOWED = "a record that cannot be followed"  # as an owner of tombstones
 
@@ -103,7 +103,7 @@ class OpenDatabase:
             try:
                 part.follow(record)
             except Exception as error:
-                why = f"{type(part).__name__} cannot follow the record: {why_failed(record, error)}"
+                why = f"{type(part).__name__} cannot apply the database record: {why_failed(record, error)}"
                 self._unfollowed.append(Problem(f"record/{type(part).__name__}", why))
                 log.error("databases", f"database {self.name}: {why}", error=error, db=self.name)
         if self._unfollowed:

@@ -71,17 +71,17 @@ class OpenDatabases:
         if failure is not None:
             raise DatabaseLoadFailure(str(failure)) from failure
         if self.is_closing:
-            raise Unavailable("The server is stopping")
+            raise Unavailable("the server is stopping")
         if not self._state.records.is_here(name):  # raises when there is none
             raise DatabaseNotRelevant(f"Database '{name}' is not on node {self._state.node_tag}")
         if self._state.records.restoring_on(name):
-            raise DatabaseDisabled(f"The database '{name}' is being restored")
+            raise DatabaseDisabled(f"database '{name}' is being restored")
         if self._state.records.is_disabled(name):
             raise DatabaseDisabled(f"The database '{name}' is disabled")
         if name.lower() in self.unloaded:
             raise DatabaseNotLoaded(name)
         # The record is there, and the files are being opened or closed.
-        raise DatabaseLoadFailure(f"The database '{name}' is being opened or closed; try again")
+        raise DatabaseLoadFailure(f"database '{name}' is being opened or closed. Try again.")
 
     def open_databases(self) -> list[OpenDatabase]:
         return list(self._open.values())
@@ -235,12 +235,12 @@ class OpenDatabases:
             return  # the disk is not broken: its watch reopens the database
         restarts = self._restarts.get(key, 0)
         if restarts >= limits.DATABASE_REOPENS_MAX or self.files.in_memory:
-            log.error("databases", f"database {each.name} stays closed until somebody enables it", db=each.name)
+            log.error("databases", f"database {each.name} stays closed until it is enabled", db=each.name)
             return
         self._restarts[key] = restarts + 1
         await self.open(key)
         if key in self._open:
-            log.warn("databases", f"database {each.name} was recovered and serves again", db=each.name)
+            log.warn("databases", f"database {each.name} was recovered and is available again", db=each.name)
 
 
 def _load_failure(record: Record, error: Exception) -> PynoriError:

@@ -110,7 +110,7 @@ def checked_settings(given: Mapping[str, Any]) -> dict[str, Any]:
     """The settings of a database, with numbers and switches as texts."""
     for name, value in given.items():
         if isinstance(value, dict | list):
-            raise InvalidArgument(f"the setting '{name[:100]}' must be a text, a number, true or false")
+            raise InvalidArgument(f"the setting '{name[:100]}' must be a string, a number, true or false")
     settings = {name: None if value is None else str(value) for name, value in given.items()}
     check_database_settings(settings)
     check_limits(settings)

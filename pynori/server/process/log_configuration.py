@@ -69,7 +69,7 @@ class LogConfiguration:
         elif "Mode" in given:
             self._change_mode(given)
         else:
-            raise InvalidArgument("the body must hold 'Mode', or 'Logs' with a 'MinLevel'; there are no other logs")
+            raise InvalidArgument("the body must contain 'Mode', or 'Logs' with a 'MinLevel'; there are no other logs")
 
     def _change_level(self, given: Mapping[str, Any]) -> None:
         level = LEVELS.get(str(given.get("MinLevel")).capitalize())
@@ -84,7 +84,7 @@ class LogConfiguration:
         if mode not in MODES:
             raise InvalidArgument(f"'Mode' must be one of {', '.join(MODES)}")
         if time is not None and not (isinstance(time, str) and _SPAN.fullmatch(time)):
-            raise InvalidArgument("'RetentionTime' must be a span of time such as 3.00:00:00")
+            raise InvalidArgument("'RetentionTime' must be a duration such as 3.00:00:00")
         if size is not None and (isinstance(size, bool) or not isinstance(size, int) or size < 0):
             raise InvalidArgument("'RetentionSize' must be a number of bytes")
         self._current_mode = mode

@@ -27,7 +27,9 @@ def check_room(what: str, file_count: int) -> None:
 
 def problems() -> list[Problem]:
     return (
-        [] if leave_free(limits.FILES_WARN_PERCENT) else [Problem("open-files", f"open files run short: {shortage()}")]
+        []
+        if leave_free(limits.FILES_WARN_PERCENT)
+        else [Problem("open-files", f"the process is running out of open files: {shortage()}")]
     )
 
 
@@ -35,5 +37,5 @@ def shortage() -> str:
     """How many files are in use, and how to get more."""
     return (
         f"{resources.open_files()} of {resources.open_files_max()} are in use, and {limits.FILES_RESERVED_PERCENT} % "
-        "are kept for connections; raise the limit (ulimit -n, LimitNOFILE)"
+        "are reserved for connections. Raise the limit (ulimit -n, LimitNOFILE)."
     )

@@ -35,11 +35,11 @@ class Sign:
 
 
 STEAL = Sign(
-    "cpu_steal_ratio", "Share of the processors' time that the host gave to other machines.",
-    limits.PRESSURE_STEAL_PERCENT / 100, "the host gives {value:.0%} of the processors' time to other machines",
+    "cpu_steal_ratio", "Share of CPU time that the host gave to other machines.",
+    limits.PRESSURE_STEAL_PERCENT / 100, "the host gives {value:.0%} of the CPU time to other machines",
 )  # fmt: skip
 WRITE = Sign(
-    "disk_write_seconds", "Mean time of a write to the data directory's device.",
+    "disk_write_seconds", "Mean latency of a write to the data directory's device.",
     limits.PRESSURE_WRITE_MS / 1_000, "the disk {device} is slow: a write takes {value:.2f} s",
 )  # fmt: skip
 STALL = Sign(

@@ -95,7 +95,7 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     yield from _database_families(opened)
     yield from _replication_families(opened)
     yield from limit_families(each.limits for each in opened)
-    operations = GaugeMetricFamily("pynori_operations_running", "Long operations under way.", labels=["database"])
+    operations = GaugeMetricFamily("pynori_operations_running", "Long operations in progress.", labels=["database"])
     repeated = CounterMetricFamily(
         "pynori_patches_repeated",
         "Requests with patches that were prepared again because a document had changed.",
@@ -129,13 +129,13 @@ _LINK_COUNTERS = (
 def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
     sights = gossip.sights()
     nodes = GaugeMetricFamily(
-        "pynori_swim_nodes", "Other nodes of the cluster, by what this node believes of them.", labels=["state"]
+        "pynori_swim_nodes", "Other nodes of the cluster, by their state as seen from this node.", labels=["state"]
     )
     for state in Liveness:
         nodes.add_metric([state.name.lower()], sum(each.state is state for each in sights.values()))
     yield nodes
     times = GaugeMetricFamily(
-        "pynori_swim_round_trip_seconds", "How soon a node answers probes, smoothed.", labels=["node"]
+        "pynori_swim_round_trip_seconds", "Round-trip time of probes to a node, smoothed.", labels=["node"]
     )
     for tag, sight in sights.items():
         if sight.round_trip_ms is not None:
@@ -155,7 +155,9 @@ def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
     ):
         yield CounterMetricFamily(f"pynori_swim_{name}", sentence, value=value)
     yield GaugeMetricFamily(
-        "pynori_swim_score", "How unwell this node is: its probes take so many periods more.", value=gossip.score
+        "pynori_swim_score",
+        "Local health score: the extra periods that this node allows its probes.",
+        value=gossip.score,
     )
 
 
@@ -182,7 +184,7 @@ def _replication_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
 
 def _database_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
     readable = GaugeMetricFamily(
-        "pynori_database_readable", "1 when the database tells its statistics, else 0.", labels=["database"]
+        "pynori_database_readable", "1 when the database's statistics can be read, else 0.", labels=["database"]
     )
     families: list[tuple[GaugeMetricFamily | CounterMetricFamily, str]] = []
     for name, sentence, field in _DATABASE_GAUGES:

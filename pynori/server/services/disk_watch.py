@@ -191,7 +191,7 @@ class DiskWatch(Service):
             return
         self._refusing = space.refuses
         if reason is None:
-            log.info("disk", f"databases take documents again: {space.free_bytes:,} bytes are free")
+            log.info("disk", f"databases accept documents again: {space.free_bytes:,} bytes are free")
             return
         log.error("disk", f"databases refuse documents: {reason}")
         await self._checkpoint_all()
@@ -229,7 +229,7 @@ class DiskWatch(Service):
         except OSError as error:
             temporary.unlink(missing_ok=True)
             if error.errno not in (errno.ENOSPC, errno.EDQUOT):
-                log.warn("disk", f"the reserve cannot be made: {error}")
+                log.warn("disk", f"the reserve file cannot be created: {error}")
 
 
 def _refusal(directory: object, space: DiskSpace) -> str | None:
@@ -238,5 +238,5 @@ def _refusal(directory: object, space: DiskSpace) -> str | None:
         return None
     return (
         f"the disk of {directory} has {space.free_bytes:,} bytes free, and documents need {space.refuse_bytes:,} "
-        "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reading and deleting go on"
+        "(Storage.FreeSpaceRefusePercent, Storage.FreeSpaceRefuseInMb); reads and deletions continue"
     )

@@ -122,7 +122,7 @@ class Scrubber(Service):
                 async with self._databases.loading.borrowed(name) as opened:
                     await self.scrub(opened)
             except PynoriError as error:
-                log.warn("scrub", f"the pass leaves out {name}: {error}", database=name)
+                log.warn("scrub", f"the scrub skips {name}: {error}", database=name)
 
     async def scrub(self, opened: OpenDatabase) -> None:
         """Make one pass over one database. It ends early when the database closes."""
@@ -133,7 +133,7 @@ class Scrubber(Service):
             try:
                 page, pages, findings = await asyncio.to_thread(opened.database.scrub, page, limits.SCRUB_STEP_PAGES)
             except PynoriError as error:
-                log.warn("scrub", f"the pass over {opened.name} ended: {error}", database=opened.name)
+                log.warn("scrub", f"the scrub of {opened.name} stopped: {error}", database=opened.name)
                 return
             state.pages_read += pages
             for first, count, why in findings:
@@ -173,7 +173,7 @@ class Scrubber(Service):
 
     def families(self) -> Iterator[Metric]:
         read = CounterMetricFamily("pynori_scrubbed_pages", "Pages that the scrubber has read.", labels=["database"])
-        passes = CounterMetricFamily("pynori_scrub_passes", "Whole passes of the scrubber.", labels=["database"])
+        passes = CounterMetricFamily("pynori_scrub_passes", "Completed passes of the scrubber.", labels=["database"])
         damaged = GaugeMetricFamily(
             "pynori_damaged_pages", "Damaged pages that the scrubber or a read has found.", labels=["database"]
         )

@@ -208,7 +208,7 @@ def _topic(subject: str, name: str | None) -> Topic:
         return subject, ""
     if subject not in NAMED_SUBJECTS:
         known = ", ".join(sorted(NAMED_SUBJECTS + PLAIN_SUBJECTS))
-        raise InvalidArgument(f"the server cannot watch '{subject[:40]}', only: {known}")
+        raise InvalidArgument(f"the subject to watch must be one of {known}, got '{subject[:40]}'")
     if name is None:
         raise InvalidArgument(f"'Param' must name the {subject}")
     return subject, lower(name)

@@ -92,7 +92,7 @@ class DatabaseLimits(Part):
         if (megabytes := self.limits[Limit.SIZE]) and not self._database.size_refused:
             percent = 100 * self._size_bytes // (megabytes * MIB)
             if percent >= LIMIT_SIZE_WARN_PERCENT:
-                hints[Limit.SIZE] = f"it takes {percent} % of {Limit.SIZE} ({megabytes})"
+                hints[Limit.SIZE] = f"it uses {percent} % of {Limit.SIZE} ({megabytes})"
         found = [Problem(f"limit/{limit}", text, severity=Severity.HINT) for limit, text in hints.items()]
         return [Problem("quota", reason), *found] if (reason := self._database.size_refused) else found
 
@@ -132,14 +132,14 @@ class DatabaseLimits(Part):
         megabytes, reason = self.limits[Limit.SIZE], None
         if 0 < megabytes * MIB <= self._size_bytes:
             reason = (
-                f"the database '{self.name}' takes {self._size_bytes // MIB:,} MB and has reached {Limit.SIZE} "
-                f"({megabytes}). Reads and deletions go on. Delete documents or indexes, or ask an operator to raise "
-                "the limit."
+                f"the database '{self.name}' uses {self._size_bytes // MIB:,} MB and has reached {Limit.SIZE} "
+                f"({megabytes}). Reads and deletions continue. Delete documents or indexes, or ask an operator to "
+                "raise the limit."
             )
         if reason and not self._database.size_refused:
             log.warn("limits", reason, db=self.name)
         elif self._database.size_refused and not reason:
-            log.info("limits", f"database {self.name} takes documents again", db=self.name)
+            log.info("limits", f"database {self.name} accepts documents again", db=self.name)
         self._database.size_refused = reason
 
     def _has_refused(self, limit: Limit) -> bool:

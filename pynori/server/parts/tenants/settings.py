@@ -65,8 +65,8 @@ def _is_limit(name: str) -> bool:
 def _parse(name: str, text: str) -> tuple[Limit, int]:
     option = _OPTIONS.get(name)
     if option is None:
-        raise InvalidArgument(f"the setting '{name[:100]}' is none of {', '.join(Limit)}")
+        raise InvalidArgument(f"a limit must be one of {', '.join(Limit)}, got '{name[:100]}'")
     try:
         return Limit(option.name), option.kind.parse(text)
     except ValueError:
-        raise InvalidArgument(f"the setting {option.name} must be {option.kind.allowed}, not '{text[:40]}'") from None
+        raise InvalidArgument(f"the setting {option.name} must be {option.kind.allowed}, got '{text[:40]}'") from None

@@ -8,10 +8,12 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Awaitable, Callable, Iterator, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Iterator, Mapping
 from datetime import datetime, timedelta
 from functools import partial
 from typing import Any
+
+from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori import limits
 from pynori.backup.schedule import Due
@@ -32,7 +34,7 @@ from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.services.backups.run import Node, Run, note_failure
 from pynori.server.tasks.backups import shapes
 from pynori.server.tasks.backups.definition import Configuration, Places, Plan, plan_of
-from pynori.server.tasks.backups.status import Status, Statuses
+from pynori.server.tasks.backups.status import DestinationStatus, Status, Statuses
 from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey
 
@@ -103,7 +105,9 @@ class Backups(Service):
         """Raises: OperationFailed when the task is running."""
         key = TaskKey(opened.name, opened.group_id, plan.id)
         if key in self._runs:
-            raise OperationFailed(f"The backup '{plan.name}' is running, as operation {self._runs[key].operation.id}")
+            raise OperationFailed(
+                f"the backup '{plan.name}' is already running, as operation {self._runs[key].operation.id}"
+            )
         self._runs[key] = run = Run(self._node, opened, plan.configuration, wanted, plan)
         run.start(lambda: self._runs.pop(key))
         return run
@@ -165,14 +169,17 @@ class Backups(Service):
                 found.append(Problem(f"backup/{plan.id}", f"the backup '{plan.name}' has failed: {error}").of(name))
         return found
 
+    def families(self) -> Iterable[Metric]:
+        return _families(self, self._clock.now())
+
     def _error(self, plan: Plan, status: Status) -> str:
         long_ago = self._clock.now() - timedelta(milliseconds=limits.BACKUP_LATE_MS)
         if status.error:
             return f"Node {status.node}: {status.error}"
         if status.progress is not None:
             since = status.progress.advanced_at
-            return f"It has written nothing since {since:%Y-%m-%d %H:%M} UTC" if since < long_ago else ""
-        return "It is overdue, and no node has begun it" if self.next_backup(plan, status).at < long_ago else ""
+            return f"it has written nothing since {since:%Y-%m-%d %H:%M} UTC" if since < long_ago else ""
+        return "it is overdue, and no node has started it" if self.next_backup(plan, status).at < long_ago else ""
 
     # ---- following the cluster
 
@@ -276,3 +283,43 @@ class Backups(Service):
         except Exception as error:
             for kind in self._wanted(key, plan):
                 note_failure(self._node, key, plan.name, kind, error)
+
+
+_SENTENCES = {
+    "success_timestamp_seconds": "When the destination was last up to date (0: never).",
+    "full_timestamp_seconds": "When the last full backup started (0: never).",
+    "next_timestamp_seconds": "When the next backup is due.",
+    "duration_seconds": "How long the last backup took.",
+    "size_bytes": "Size of the last backup.",
+    "chain_size_bytes": "Size of the last full backup and the incremental ones since.",
+    "failures": "Consecutive failed runs.",
+    "running": "1 while a backup is running, otherwise 0.",
+    "running_bytes": "Bytes written by the running backup.",
+}
+
+
+def _families(backups: Backups, now: datetime) -> Iterable[Metric]:
+    labels = ["database", "task", "name", "destination"]
+    families = {
+        name: GaugeMetricFamily(f"pynori_backup_{name}", text, labels=labels) for name, text in _SENTENCES.items()
+    }
+    for database, plan in backups.plans():
+        status = backups.status(database, plan.id)
+        for kind, due in status.due(plan, now).items():
+            known = status.destinations.get(kind, DestinationStatus())
+            values = {
+                "success_timestamp_seconds": known.current_at.timestamp() if known.current_at else 0,
+                "full_timestamp_seconds": known.full.began_at.timestamp() if known.full else 0,
+                "next_timestamp_seconds": due.at.timestamp(),
+                "duration_seconds": known.last.duration_ms / 1_000 if known.last else 0,
+                "size_bytes": known.last.size_bytes if known.last else 0,
+                "chain_size_bytes": known.last.chain_size_bytes if known.last else 0,
+                "failures": known.failures,
+                "running": status.progress is not None,
+                "running_bytes": status.progress.size_bytes if status.progress else 0,
+            }
+            for name, value in values.items():
+                families[name].add_metric([database, str(plan.id), plan.name, kind], value)
+    for database, task, _ in backups.unusable():  # an alert needs a sample
+        families["success_timestamp_seconds"].add_metric([database, str(task["TaskId"]), str(task["Name"]), ""], 0)
+    return families.values()
