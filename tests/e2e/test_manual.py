@@ -15,7 +15,7 @@ DEFAULT_URL = "http://127.0.0.1:8080"
 EXAMPLE = re.compile(r"```(sh|rql)\n(.*?)```|`(from (?:[A-Z@]|index )[^`]+)`", re.DOTALL)
 SAMPLE_PAGES = (
     "documents", "queries", "analyzers", "csharp", "javascript", "clients", "attachments", "counters", "expiration",
-    "time-series", "revisions",
+    "time-series", "revisions", "concepts", "modelling",
 )  # fmt: skip
 SERVE = re.compile(r"^pynori serve --url (\S+)", re.MULTILINE)
 # What a reader has beside the page: an eye for errors, and patience until a server answers.
