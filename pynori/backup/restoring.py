@@ -22,6 +22,7 @@ from pynori.backup.files import FileReader, Piece, mark_of, unpack
 from pynori.backup.index_images import adopt_images, write_piece
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
+from pynori.backup.source import Origin
 from pynori.backup.working import Check, go_on
 from pynori.errors import Corrupt, WrongKey, with_our_errors
 
@@ -52,7 +53,7 @@ class Restoration:
         self.counts = {piece: sum(map(len, self.entries(piece))) for piece in (Piece.IDENTITIES, Piece.VALUES)}
         definition = msgspec.json.decode(next(self._plain(Piece.RECORD), b"{}"), type=Definition)
         self.cluster_commands = definition.cluster_commands
-        self.origin = definition.origin
+        self.origin = definition.origin or Origin()
         skipped = ("Indexes", "AutoIndexes", "IndexesHistory") if order.skip_indexes else ()
         self.record = {field: value for field, value in definition.record.items() if field not in skipped}
 

@@ -15,6 +15,7 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from dataclasses import dataclass
 from datetime import datetime, timedelta
+from typing import NamedTuple
 
 from pynori import limits
 from pynori.backup import names
@@ -54,22 +55,38 @@ class Retention:
         return list(filter(is_expired, (*chains, *doubtful)))
 
 
+class Restored(NamedTuple):
+    """How a restore has brought a task from another database."""
+
+    at: datetime
+    original: str  # the id of that database's group; "": unknown
+
+
 def mark_name(group_id: str, task_id: int) -> str:
     """The name of the file with which a task of a database marks its chains."""
     return f"{TASK_MARK}{task_id}-{hashlib.sha256(group_id.encode()).hexdigest()[:16]}"
 
 
-def yield_to_original(destination: Destination, database: str, mark: str, restored_at: datetime, now: datetime) -> None:
-    """For a task that a restore has brought: has another database of this name backed up there since the restore?
+def _group_of(mark: str) -> str:
+    return mark.removesuffix(BEHIND).rpartition("-")[2]
 
-    Then the original is alive, and the copy marks its own chains. Raises: OperationFailed in that case.
+
+def yield_to_original(destination: Destination, database: str, mark: str, restored: Restored, now: datetime) -> None:
+    """Raises: OperationFailed when an older database of this name has backed up there since the restore.
+
+    Then the original is alive, and the copy marks its own chains. It does not yield to a copy of itself.
     """
-    group, latest = mark.rpartition("-")[2], now + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX)
+    latest = now + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX)
     folders = [each.name for each in destination.list() if each.is_folder and names.is_chain_of(each.name, database)]
-    paths = (path for name in folders[-_CHAINS_WATCHED:] for path in destination.files(name, 0))
-    chains = [each for each in names.chains(paths) if each.marks]
-    own = [chain for chain in chains if any(group in each for each in chain.marks)]
-    if any(restored_at < file.time <= latest for chain in chains if chain not in own for file in chain.files):
+    by_group: dict[str, list[names.Chain]] = {}
+    for chain in names.chains(path for name in folders[-_CHAINS_WATCHED:] for path in destination.files(name, 0)):
+        for group in {_group_of(each) for each in chain.marks if each.startswith(TASK_MARK)}:
+            by_group.setdefault(group, []).append(chain)
+    own, original = by_group.pop(_group_of(mark), []), _group_of(mark_name(restored.original, 0))
+    older = [
+        chains for group, chains in by_group.items() if group == original or chains[0].files[0].time <= restored.at
+    ]
+    if any(restored.at < file.time <= latest for chains in older for chain in chains for file in chain.files):
         for chain in own:
             if COPY_MARK not in chain.marks:
                 with destination.write(f"{chain.folder}/{COPY_MARK}"):

@@ -21,6 +21,7 @@ class Origin:
 
     host: str = ""  # the name of the machine, which tells what a loopback URL means
     urls: tuple[str, ...] = ()
+    group: str = ""  # the id of its group of instances
 
 
 @dataclass(frozen=True, slots=True)

@@ -86,20 +86,25 @@ def test_an_original_that_cannot_be_asked(tmp_path: Path, monkeypatch: pytest.Mo
     run(tmp_path, steps)
 
 
-def test_a_copy_yields_when_its_original_comes_back(tmp_path: Path) -> None:
-    """The original was only stopped during the restore. The copy's task stops, and its backups are marked."""
+@pytest.mark.parametrize("keep_last", [None, 1])
+def test_a_copy_yields_when_its_original_comes_back(tmp_path: Path, keep_last: int | None) -> None:
+    """The original was only stopped. The copy's task stops and marks its backups, although both were restored once."""
 
     async def steps(cluster: Cluster) -> None:
-        node, id = await begin(cluster, task_to(folder := tmp_path / "b", **NEVER))
+        retention = {"MinimumBackupCountToKeep": keep_last}
+        node, id = await begin(cluster, task_to(folder := tmp_path / "b", RetentionPolicy=retention, **NEVER))
+        await back_up(node, id)
+        await node.server.databases.delete(["db"], hard=True)
+        assert await paused(node, folder, LastFileNameToRestore=restore_points(Folder(folder))[0].file_name) == [None]
         await back_up(node, id)
         trial = await cluster.add()
         await node.stop()
-        assert await paused(trial, folder) == [None]
+        assert await paused(trial, folder, LastFileNameToRestore=restore_points(Folder(folder))[0].file_name) == [None]
         assert (await back_up(trial, id))["Status"] == "Completed"
         await write(await node.start())
-        await back_up(node, id, is_full=False)
+        assert (await back_up(node, id, is_full=bool(keep_last)))["Status"] == "Completed"
         assert "is a restored copy" in (await back_up(trial, id))["Result"]["Message"]
-        assert [bool(each.doubt) for each in restore_points(Folder(folder))] == [False, True, False]
+        assert [bool(each.doubt) for each in restore_points(Folder(folder))][:3] == [False, True, False]
 
     run(tmp_path, steps)
 

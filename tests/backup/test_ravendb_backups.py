@@ -57,8 +57,7 @@ def test_a_backup_that_ravendb_has_made(tmp_path: Path) -> None:
             assert result["Documents"]["ReadCount"] == expected["Documents"]["ReadCount"]
             statistics = await api.json("GET", "/databases/moved/stats/detailed")
             assert statistics["CountOfIdentities"] == expected["Identities"]["ReadCount"]
-            assert sum("index 'Growers/Shouted'" in each for each in result["LeftOut"]) == 1  # it brings C# of its own
-            assert statistics["CountOfIndexes"] + 1 == expected["Indexes"]["ReadCount"]
+            assert statistics["CountOfIndexes"] == expected["Indexes"]["ReadCount"]
             assert api.server.state.records.get("moved")["Revisions"]
 
     uvloop.run(main())

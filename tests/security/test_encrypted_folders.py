@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 import pynori
-from pynori.cli.main import Subcommands
+from pynori.cli.main import Verbs
 from pynori.errors import InvalidArgument, WrongKey
 from pynori.security.keys import Key
 from tests.compat.make_encrypted import GOLDEN
@@ -17,7 +17,7 @@ VAULT = "data/Databases/Vault"
 
 
 def run(line: str, code: int = 0) -> str:
-    result = CliRunner().invoke(Subcommands(), line, catch_exceptions=False)
+    result = CliRunner().invoke(Verbs(), line, catch_exceptions=False)
     assert result.exit_code == code, result.output
     return result.output
 

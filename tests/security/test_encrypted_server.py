@@ -12,7 +12,7 @@ import pytest
 from click.testing import CliRunner
 
 import pynori
-from pynori.cli.main import Subcommands
+from pynori.cli.main import Verbs
 from pynori.cluster.consensus.store import Store
 from pynori.documents.uploads import Uploads
 from pynori.errors import CannotStart, WrongKey
@@ -276,7 +276,7 @@ def test_nothing_leaves_in_the_clear_unasked(certificates: Certificates, setting
 
     async def copy(node: SecuredServer, *flags: str) -> str:
         words = ["copy", f"{node.url}/Vault", str(target), *flags]
-        return (await asyncio.to_thread(CliRunner(env=client).invoke, Subcommands(), words)).output
+        return (await asyncio.to_thread(CliRunner(env=client).invoke, Verbs(), words)).output
 
     async def run() -> None:
         async with secured_server(certificates, **settings) as node, secured_server(certificates, **unsecured) as plain:

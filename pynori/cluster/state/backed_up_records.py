@@ -9,7 +9,6 @@ from collections.abc import Container
 from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
 from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
 
-TASK_RESTORED_AT = "RestoredAt"  # the field of a backup task that a restore has brought
 _OF_CLUSTER = (
     "Topology", "Etag", "DeletionInProgress", "RollingIndexes", "Disabled", "Encrypted", ENCRYPTED_FILES, RESTORED_AT,
 )  # fmt: skip
@@ -30,11 +29,11 @@ def reservation(name: str, tag: str, is_encrypted: bool) -> Record:
 
 
 def fill_reservation(
-    record: Record, restored: Record, raft_index: int, now: str, paused: Container[int] | None
+    record: Record, restored: Record, raft_index: int, stamp: Record, paused: Container[int] | None
 ) -> None:
     """Turn a reservation into the record of the restored database. It keeps this cluster's server-wide tasks.
 
-    paused: the ids of the tasks to disable; None: all.
+    stamp: fields that each restored backup task gets. paused: the ids of the tasks to disable; None: all.
     """
     server_wide = backup_tasks(record)
     record.update(backed_up(copy.deepcopy(restored)), Disabled=False, DatabaseState="Normal")
@@ -44,6 +43,6 @@ def fill_reservation(
         if (paused is None or task["TaskId"] in paused) and isinstance(task, dict):
             task["Disabled"] = True
     for task in backup_tasks(record):
-        task[TASK_RESTORED_AT] = now
+        task.update(stamp)
     ids = itertools.count(max((task["TaskId"] for task in all_tasks(record)), default=0) + 1)
     record[LIST_NAME] += [task | {"TaskId": next(ids)} for task in server_wide]

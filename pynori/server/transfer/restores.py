@@ -32,6 +32,7 @@ from pynori.security.keys import Key
 from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import check_versions
 from pynori.server.server import Server
+from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
 
 
@@ -120,7 +121,7 @@ class Restore:
                     with await asyncio.to_thread(self._order.backups.read, path) as file:
                         await import_dump(self._server, opened, self._operation, file, options, result)
                 await self._finish(
-                    {}, owner_of(self._order.backups.address_of(files[0].path).rpartition("/")[0])[0], None
+                    {}, owner_of(self._order.backups.address_of(files[0].path).rpartition("/")[0])[0], Origin()
                 )
             except BaseException:
                 await opened.close()
@@ -169,20 +170,22 @@ class Restore:
 
         await in_own_thread(partial(restoration.fill, store, self._databases.files.index_path(self._name)), check)
 
-    async def _finish(self, restored: Record, original: str, origin: Origin | None) -> None:
+    async def _finish(self, restored: Record, original: str, origin: Origin) -> None:
         """restored: empty for RavenDB's backups, whose import has filled the record."""
         order, with_tasks = self._order, self._state.records.shared(self._name) | restored
         if order.disable_tasks or order.start_tasks:
             self._tasks = [each for each, _ in tasks_in(with_tasks)]
         else:
-            self._tasks = await Original(self._server, original, origin or Origin(), self._name).decide(with_tasks)
+            self._tasks = await Original(self._server, original, origin, self._name).decide(with_tasks)
         for task in self._tasks if order.disable_tasks else ():
             task.paused = "the restore was asked to disable tasks"
         paused = None if order.disable_tasks else {each.task_id for each in self._tasks if each.paused}
 
+        stamp = {RESTORED_AT: wire_time(self._server.clock.now()), RESTORED_FROM: origin.group}
+
         def change(record: Record) -> None:
             self._check()
-            fill_reservation(record, restored, self._state.raft_index, wire_time(self._server.clock.now()), paused)
+            fill_reservation(record, restored, self._state.raft_index, stamp, paused)
             check_versions(self._state, record)
 
         await self._state.records.update(self._name, change)

@@ -35,8 +35,8 @@ class Delivery:
         source, configuration, clock = self._source, self._configuration, self._clock
         check_key(configuration, source.key is not None)
         began_at, began_ms = clock.now(), clock.monotonic_ms()
-        if self._mark and configuration.restored_at:
-            yield_to_original(destination, source.name, self._mark, configuration.restored_at, began_at)
+        if self._mark and configuration.restored:
+            yield_to_original(destination, source.name, self._mark, configuration.restored, began_at)
         previous, size_bytes = (None, 0) if is_full else self._end_of_chain(destination, last)
         is_snapshot = configuration.backup_type == "Snapshot"
         self.backup = backup = Backup(

@@ -55,7 +55,7 @@ class _ServedSource(Source):
             await apply_until(agreed.index)
             urls = state.node_urls(state.url)
             tags = dict.fromkeys((state.node_tag, *opened.record["Topology"]["Members"]))
-            origin = Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))))
+            origin = Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))), opened.group_id)
             return Moment(
                 stack.enter_context(closing(self.snapshot())), self._clock.now(), backed_up(opened.record),
                 state.identities.last(self.name), agreed.scan(VALUES, f"{opened.group_id}/"), agreed.index,

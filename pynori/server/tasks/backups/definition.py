@@ -13,10 +13,9 @@ from pathlib import Path
 from typing import Any, Final
 
 from pynori.backup.destinations import Bucket, Destination, Folder
-from pynori.backup.retention import Retention
+from pynori.backup.retention import Restored, Retention
 from pynori.backup.schedule import LONG_AGO, Schedule, names_both_days
 from pynori.cluster.model.records import is_encrypted
-from pynori.cluster.state.backed_up_records import TASK_RESTORED_AT
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
 from pynori.runtime.durations import timespan_text
@@ -28,6 +27,7 @@ LOCAL, S3 = "Local", "S3"
 SCRIPT: Final = "GetBackupConfigurationScript"
 DAYS: Final = "CronDayMatching"  # "Both" or "Either"; a stored task without it is of version 0.1.0, and means "Either"
 _FREQUENCIES: Final = ("FullBackupFrequency", "IncrementalBackupFrequency")
+RESTORED_AT, RESTORED_FROM = "RestoredAt", "RestoredFromGroup"  # of a task that a restore has brought
 AGE, COUNT = "MinimumBackupAgeToKeep", "MinimumBackupCountToKeep"
 # By kind of destination, the fields that the Python client insists on when it reads the settings.
 _DESTINATIONS: Final = {
@@ -52,7 +52,7 @@ class Configuration:
     key: Key | None
     has_indexes: bool  # a full backup holds their files
     notes: tuple[str, ...]  # a sentence for each setting that has no effect
-    restored_at: datetime | None = None  # when a restore brought the task from another database
+    restored: Restored | None = None
 
     def place(self, kind: str) -> str:
         """A text that changes when a destination moves."""
@@ -92,10 +92,9 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
     snapshot = given["SnapshotSettings"] or {}
     has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
     mode = encryption.get("EncryptionMode", "")
+    restored = Restored(at, str(given.get(RESTORED_FROM))) if (at := _time(given, RESTORED_AT)) else None
     notes = tuple(_notes(given, snapshot))
-    return Configuration(
-        given["BackupType"], destinations, mode, key, has_indexes, notes, _time(given, TASK_RESTORED_AT)
-    )
+    return Configuration(given["BackupType"], destinations, mode, key, has_indexes, notes, restored)
 
 
 def plan_of(task: Mapping[str, Any]) -> Plan:
