@@ -20,6 +20,7 @@ from pynori.backup import names
 from pynori.backup.destinations import Bucket, Destination, Folder
 from pynori.http.connection import protocol
 from pynori.http.core.access import Caller, Permission
+from pynori.runtime import clock_watch
 from pynori.runtime.clock import SystemClock
 from pynori.security.keys import Key
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
@@ -34,10 +35,11 @@ Later = Callable[..., None]
 
 @pytest.fixture(autouse=True)
 def later(monkeypatch: pytest.MonkeyPatch) -> Later:
-    """The servers' day begins at 00:05 tomorrow; `later(hours=1)` moves it on."""
+    """The servers' day begins at 00:05 tomorrow; `later(hours=1)` moves it on, as if the machine had slept."""
     now = datetime.now(UTC)
     shifts = [now.replace(hour=0, minute=5) + timedelta(1) - now]
     monkeypatch.setattr(SystemClock, "now", lambda _: sum(shifts, datetime.now(UTC)))
+    monkeypatch.setattr(clock_watch, "suspended_ms", lambda: sum(shifts, timedelta()).total_seconds() * 1_000)
     monkeypatch.setattr(limits, "BACKUP_LOOK_MS", 10)
     return lambda **time: shifts.append(timedelta(**time))
 

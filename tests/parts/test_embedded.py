@@ -50,3 +50,13 @@ def test_a_folder_without_configuration_loads_no_parts(tmp_path: Path) -> None:
     """Opening stays as quick as it is without them."""
     program = "import pynori, sys; pynori.open(sys.argv[1]).put('a', {}); sys.exit('pynori.parts' in sys.modules)"
     subprocess.run([sys.executable, "-c", program, tmp_path], check=True)
+
+
+def test_backups_and_compactions_keep_the_configuration(tmp_path: Path) -> None:
+    """A restored or compacted folder goes on expiring documents."""
+    with pynori.open(tmp_path / "db") as db:
+        db.backend.parts().configure("Expiration", {"MaxItemsToProcess": 7})
+    for words in ("backup db backups", "restore backups restored", "compact restored"):
+        subprocess.run([sys.executable, "-m", "pynori", *words.split()], cwd=tmp_path, check=True)
+    with pynori.open(tmp_path / "restored") as db:
+        assert db.backend.parts().configuration("Expiration")["MaxItemsToProcess"] == 7

@@ -16,11 +16,13 @@ from pynori_core.documents import hold_clock
 from pynori import limits
 from pynori.cluster.consensus.store import Store
 from pynori.documents.kinds import Kind
+from pynori.documents.series.commands import Entry, SeriesChange
 from pynori.errors import Corrupt, PynoriError
 from pynori.runtime.clock import SystemClock, wire_ticks
 from pynori.server import health
 from pynori.server import server as server_module
 from pynori.server.server import Server
+from tests.backup.test_tasks import ONCE, ask, begin, chains, ended, settled, task_to
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.waiting import until
 
@@ -78,6 +80,31 @@ def test_a_clock_that_is_ahead_deletes_nothing(tmp_path: Path, count: int) -> No
         assert all(database(node).get("later") for node in nodes)
 
     run(tmp_path, steps, **QUICK)
+
+
+def test_a_clock_that_jumps_deletes_no_backups_and_no_entries(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Retention of backups and of time series waits, and the backup that has become due is made."""
+    monkeypatch.setattr(limits, "BACKUP_LOOK_MS", 10)
+    folder = tmp_path / "backups"
+
+    async def steps(cluster: Cluster) -> None:
+        node, id = await begin(cluster, task_to(folder, RetentionPolicy={"MinimumBackupAgeToKeep": "14.00:00:00"}))
+        for _ in range(3):
+            await ended(node, await ask(node, "POST", f"{ONCE}/database?taskId={id}&isFullBackup=true"))
+        await database(node).put("d", b'{"@metadata":{"@collection":"Us"}}')
+        await database(node).extend(
+            SeriesChange("d", "s").append([Entry(datetime.now(UTC).isoformat(), (1,))]).command()
+        )
+        node.server.clock.error = timedelta(days=365)
+        policy = {"RawPolicy": {"RetentionTime": {"Value": 1, "Unit": "Month"}}}
+        await ask(node, "POST", "/databases/db/admin/timeseries/config", {"Collections": {"Us": policy}})
+        await until(lambda: len(chains(folder)) == 4)
+        await settled(node, id)
+        assert len(chains(folder)) == 4 and database(node).extension_count(Kind.SEGMENT) == 1
+        monkeypatch.setattr(limits, "CLOCK_JUMP_DISTRUST_MS", 0)
+        await until(lambda: not database(node).extension_count(Kind.SEGMENT))
+
+    run(tmp_path, steps)
 
 
 def test_a_clock_that_jumps_removes_no_revisions(with_server: Any) -> None:
@@ -194,5 +221,35 @@ def test_a_member_recovers_after_a_full_disk(tmp_path: Path, monkeypatch: pytest
         full.clear()
         await until(lambda: not told(third) and database(third).value_of("lock"))
         await third.state.compare_exchange.put("db", "own", 0, b'{"Object":1}')
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_a_cluster_wide_transaction_waits_for_space(with_server: Any) -> None:
+    """It is a problem meanwhile, and is applied without a later one."""
+
+    async def steps(server: Server) -> None:
+        await server.databases.create({"DatabaseName": "db"}, 1)
+        opened = server.databases.find("db")
+        await server.state.transactions.propose("db", [], [{"id": "d", "guard": 0, "document": "{}"}], True)
+        opened.database.growth_refused = "the disk is full"
+        await opened.transactions.catch_up_at_start()
+        assert "the disk is full" in told(server)["cluster-transactions"]["text"]
+        opened.database.growth_refused = None
+        await until(lambda: opened.database.get("d") and not told(server))
+
+    with_server(steps, True)
+
+
+def test_a_removed_node_has_not_lost_its_state(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It is passive and ready, and the others do not miss it."""
+    monkeypatch.setattr(limits, "PEER_RETRY_MS_MAX", 100)
+
+    async def steps(cluster: Cluster) -> None:
+        first, _, third = nodes = await cluster.of(3)
+        await first.server.nodes.remove("C")
+        await until(lambda: third.state.is_passive)
+        await asyncio.sleep(0.5)
+        await until(lambda: not any(map(told, nodes)), 10)
 
     run(tmp_path, steps, **QUICK)

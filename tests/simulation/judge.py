@@ -19,7 +19,7 @@ if TYPE_CHECKING:
     from tests.simulation.node import Node
     from tests.simulation.world import World
 
-TASKS = ("promotion of nodes", "watch over databases", "supervision", "watch over the disk")
+TASKS = ("promotion of nodes", "DatabaseService", "Supervision", "DiskWatch")
 
 
 def not_well(world: World) -> list[str]:
