@@ -33,9 +33,8 @@ def status(url: str) -> None:
     leader = known["Leader"] or "-"
     show(f"node {known['NodeTag']}, {known['CurrentState']} of term {known['CurrentTerm']}; leader {leader}")
     voters = len(topology["Members"])
-    left = voters - known["Quorum"]
-    failures = "one failure stops decisions" if not left else f"{left} of them may fail"
-    show(f"quorum {known['Quorum']} of {voters} members: {failures}")
+    live = sum(tag == known["NodeTag"] or _is_live(reached.get(tag)) for tag in topology["Members"])
+    show(f"quorum {known['Quorum']} of {voters} members: {_spare(live - known['Quorum'], voters - live)}")
     for role in ("Members", "Promotables", "Watchers"):
         for tag, address in topology[role].items():
             connected = "this one" if tag == known["NodeTag"] else _reached(reached.get(tag))
@@ -110,6 +109,35 @@ def resume(url: str) -> None:
     """Resume the supervisor."""
     _suspend(url, False)
     say("the supervisor is running again")
+
+
+@command.command("resume-voting")
+@URL
+def resume_voting(url: str) -> None:
+    """Let the node at --url vote although its files may be an old copy.
+
+    Such a node votes again by itself when the other members are back. Use this only if one is lost for good: changes
+    that only the lost member and this one had agreed on are undone.
+    """
+    with server_at(url) as client:
+        was_abstaining = client.call("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
+    say("the node votes again" if was_abstaining else "the node was already voting")
+
+
+def _is_live(status: Any) -> bool:
+    """Whether the asked node reaches another one, or knows of a third one that does."""
+    gossip = (status or {}).get("Gossip")
+    if gossip and gossip["State"] == "Failed":
+        return False
+    return bool(status and (status.get("Connected") or (gossip and gossip["State"] == "Alive" and gossip["ReachedBy"])))
+
+
+def _spare(spare: int, down: int) -> str:
+    if spare < 0:
+        return f"{down} not reached, so there is no majority"
+    if down:
+        return f"{down} not reached; " + (f"{spare} more may fail" if spare else "one more failure stops decisions")
+    return f"{spare} of them may fail" if spare else "one failure stops decisions"
 
 
 def _suspend(url: str, value: bool) -> None:

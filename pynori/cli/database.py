@@ -1,13 +1,18 @@
-"""`pynori database`: show, create and delete databases; choose the nodes that hold them, and their order."""
+"""`pynori database`: show, create and delete databases; choose and compare the nodes that hold them."""
 
 from __future__ import annotations
 
+from typing import Any
+
 import click
 
+from pynori.cli import exit_codes
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.server import URL, server_at
-from pynori.cli.terminal import say, show
+from pynori.cli.terminal import end, print_json, say, show
 from pynori.client.http import with_query
+
+VERIFY_WAIT_MS = 24 * 3_600_000  # the server reads all items before it responds
 
 
 @click.group
@@ -20,6 +25,7 @@ def command() -> None:
     pynori database create crm --node A --node C            clients prefer the first node
     pynori database add-node crm                            copies it to the node with the fewest databases
     pynori database remove-node crm C                       deletes the copy on that node
+    pynori database verify crm                              compares the copies
     """
 
 
@@ -118,6 +124,68 @@ def reorder(url: str, name: str, order: tuple[str, ...], fixed: bool) -> None:
         path = with_query("/admin/databases/reorder", name=name)
         client.call("POST", path, {"MembersOrder": list(order), "Fixed": fixed})
     say(f"{name} is on {', '.join(order)}")
+
+
+@command.command()
+@URL
+@click.argument("name")
+@click.option("--repair", is_flag=True, help="Replicate the items that differ again.")
+@click.option(
+    "--missing",
+    type=click.Choice(["keep", "delete"]),
+    help="With --repair: what to do with an item that some members lack and may have deleted. By default it is left.",
+)
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool) -> None:
+    """Compare the members of database NAME, and list the items that differ.
+
+    The database stays in use. Documents, attachments, counters, time series and revisions are compared. The exit code
+    is 7 if differences remain, or if a member could not be compared.
+    """
+    if missing and not repair:
+        raise click.UsageError("--missing requires --repair")
+    with server_at(url, VERIFY_WAIT_MS) as client:
+        path = with_query("/admin/databases/verify", name=name, repair=str(repair).lower(), missing=missing)
+        found = client.call("POST", path)
+    if as_json:
+        print_json(**found)
+    else:
+        show(*(f"repaired {_difference(each)}" for each in found["Repaired"]))
+        show(*map(_difference, found["Differences"]))
+    if left := _left(found, repair):
+        end(exit_codes.PROBLEMS_FOUND, "\n".join(left))
+    counts = ", ".join(f"{count:,} items on {tag}" for tag, count in found["Items"].items())
+    repaired = f"{len(found['Repaired']):,} items were repaired" if found["Repaired"] else counts
+    say(f"the members of {name} are equal: {repaired}")
+
+
+def _difference(difference: dict[str, Any]) -> str:
+    def described(versions: list[dict[str, Any]]) -> str:
+        each = (f"{'deleted ' if one['Deleted'] else ''}[{one['ChangeVector']}]" for one in versions)
+        return " and ".join(each) or "missing"
+
+    name = "" if difference["Name"] is None else f" '{difference['Name']}'"
+    states = "; ".join(f"{tag}: {described(versions)}" for tag, versions in difference["Versions"].items())
+    return f"{difference['Type']} {difference['Id']}{name}  {states}"
+
+
+def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
+    """What is not in order after a comparison, and what to do about it."""
+    lines = []
+    if differences := found["Differences"]:
+        lines.append(f"{len(differences):,} items differ")
+        if found["Behind"]:
+            lines.append(f"node {', '.join(found['Behind'])} has not caught up. Check its replication links first.")
+        elif not has_repaired:
+            lines.append("To repair them, add --repair.")
+        if doubtful := sum(each["MayBeDeleted"] for each in differences):
+            lines.append(
+                f"{doubtful:,} of them may have been deleted where they are missing. "
+                "Decide with --repair --missing keep, or --repair --missing delete. Revisions can only be deleted."
+            )
+    if found["IsPartial"]:
+        lines.append("more items may differ than one run examines. Run it again after a repair.")
+    return lines + [f"node {tag} was not compared: {reason}" for tag, reason in found["NotCompared"].items()]
 
 
 def _delete(url: str, name: str, nodes: list[str] | None, hard: bool) -> None:

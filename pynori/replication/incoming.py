@@ -18,6 +18,7 @@ from pynori.documents.receipts import add_arrived
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.replication import messages
 from pynori.replication.contents import ContentReceiver
+from pynori.replication.lineage import start_position
 from pynori.replication.messages import Accepted
 from pynori.replication.outgoing import INTERNAL
 from pynori.replication.session import Receiver
@@ -47,6 +48,8 @@ class IncomingLink:
             raise InvalidArgument("the sender must state the id of its instance in 'source'")
         if source == database.id:
             raise InvalidArgument(f"the database '{database.name}' cannot replicate to itself")
+        self.hello = hello
+        self.on_position: Callable[[IncomingLink], None] = lambda link: None  # at the start, and after each batch
         self.source = source
         self.source_node = str(hello.get("node", ""))
         self.source_database = str(hello.get("source_database", ""))
@@ -82,7 +85,7 @@ class IncomingLink:
 
     def _opened(self) -> None:
         try:
-            self.position = self._database.replicated_position(self.source)
+            self.position = start_position(self._database, self.hello)
         except PynoriError as error:  # the database has closed since the channel was agreed on
             self._refuse(error.message)
             return
@@ -169,6 +172,7 @@ class IncomingLink:
     def _accept(self) -> None:
         accepted = Accepted(self.position, self._database.change_vector)
         self.channel.send(messages.ACCEPTED, messages.encode_accepted(accepted))
+        self.on_position(self)
 
     def _refuse(self, reason: str) -> None:
         self.channel.send(messages.REFUSED, messages.encode_refused(reason))

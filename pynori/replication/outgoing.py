@@ -25,6 +25,7 @@ from pynori.errors import InvalidArgument, PynoriError, Unavailable
 from pynori.replication import messages
 from pynori.replication.contents import send_contents
 from pynori.replication.delay import Delay
+from pynori.replication.lineage import Lineage
 from pynori.replication.messages import Accepted, ReplicationBatch
 from pynori.replication.session import NEVER, Sender, Step
 from pynori.runtime import log
@@ -73,6 +74,7 @@ class OutgoingLink:
         clock: Clock,
         on_accepted: Callable[[], None],
         tls: ClientTls | None = None,
+        lineage: Lineage | None = None,
     ) -> None:
         """hello makes the first message to the receiver; on_accepted is called when the receiver has accepted more."""
         self.destination = destination
@@ -88,6 +90,7 @@ class OutgoingLink:
         self._database = database
         self._hello = hello
         self._tls = tls
+        self._lineage = lineage or Lineage(database)
         self._clock = clock
         self._delay = Delay(destination.delay_ms, clock)
         self._on_accepted = on_accepted
@@ -153,7 +156,7 @@ class OutgoingLink:
                 log.info("replication", f"{self._owner} {self._pause}", db=self._database.name)
                 await self._resumed.wait()
             try:
-                await self._link(await self._address())
+                await self._link(await _address(self.destination, self._tls))
             except PynoriError as error:
                 if self.connected_at is not None:
                     pause_ms = 0
@@ -173,29 +176,16 @@ class OutgoingLink:
             pause_ms = min(max(2 * pause_ms, limits.REPLICATION_RETRY_MS_MIN), limits.REPLICATION_RETRY_MS_MAX)
             await asyncio.sleep(pause_ms / 1_000)
 
-    async def _address(self) -> str:
-        destination = self.destination
-        if destination.is_internal:
-            return destination.urls[0]
-        return await find_instance(destination.urls, destination.database, self._tls)
-
     async def _link(self, url: str) -> None:
-        if self._database.options.key is not None and not is_secure(url):
-            raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
-        destination = self.destination
-        kind = INTERNAL if destination.is_internal else EXTERNAL
-        hello = {
-            **self._hello(), "version": VERSION, "kind": kind, "database": destination.database, "knows_own": True,
-            "knows_extensions": True,
-        }  # fmt: skip
         # An earlier connection whose peer hangs may speak long after it was given up. The next one must not hear it.
         self._connection = connection = _Connection(self._changed)
-        external_tls = self._tls if is_secure(url) else None
-        tls = only_nodes(self._tls) if destination.is_internal else external_tls
-        channel = await connect(url, OPERATION, hello, connection.take, connection.end, tls)
+        hello = {**self._hello(), "knows_own": True, "knows_extensions": True}
+        channel = await _connect(self._database, self.destination, url, hello, connection, self._tls)
         try:
             async with asyncio.timeout(limits.CHANNEL_OPEN_MS / 1_000):
                 start = await self._next_of(connection.replies)
+            self._lineage.check(start, self.destination.is_internal)
+            await self._follow_back(start)
             sender = Sender(start, self._database.last_etag)
             self.sent = start.position
             self._failure = ""
@@ -210,6 +200,14 @@ class OutgoingLink:
             raise ChannelClosed(f"{url} did not send its position in time") from None
         finally:
             channel.close()
+
+    async def _follow_back(self, start: Accepted) -> None:
+        """A receiver that was set back needs tombstones that it had accepted. The next hello says which are gone."""
+        if start.position < self.accepted:
+            self.accepted = start.position
+            self._database.tombstones.hold(self._owner, start.position)
+            await self._database.tombstones.purge()  # one that is on its way ends before it
+            raise ChannelClosed(f"the receiver has gone back to etag {start.position}")
 
     async def _next_of(self, received: list[Message]) -> Message:
         while not received:
@@ -268,6 +266,7 @@ class OutgoingLink:
         )  # fmt: skip
 
     async def _send(self, channel: Channel, batch: ReplicationBatch) -> None:
+        self._lineage.publish(batch.position)
         if self._connection.takes_receipts:
             with closing(self._database.snapshot()) as snapshot:
                 read = partial(receipts.outgoing, snapshot, self.sent, batch.position)
@@ -348,6 +347,44 @@ class _Connection:
     def raise_if_lost(self) -> None:
         if self.lost:
             raise ChannelClosed(self.lost)
+
+
+async def ask_position(
+    database: Database, destination: Destination, hello: Mapping[str, Any], tls: ClientTls | None
+) -> Accepted:
+    """The first message of a link, which is closed again. Raises: PynoriError."""
+    changed = asyncio.Event()
+    connection = _Connection(changed)
+    url = await _address(destination, tls)
+    with closing(await _connect(database, destination, url, {**hello, "asks": True}, connection, tls)):
+        while not connection.replies:
+            connection.raise_if_lost()
+            await changed.wait()
+            changed.clear()
+    return connection.replies[0]
+
+
+async def _connect(
+    database: Database,
+    destination: Destination,
+    url: str,
+    hello: Mapping[str, Any],
+    connection: _Connection,
+    tls: ClientTls | None,
+) -> Channel:
+    if database.options.key is not None and not is_secure(url):
+        raise InvalidArgument(f"an encrypted database must be replicated over https, got {url}")
+    kind = INTERNAL if destination.is_internal else EXTERNAL
+    whole = {**hello, "version": VERSION, "kind": kind, "database": destination.database}
+    external_tls = tls if is_secure(url) else None
+    tls = only_nodes(tls) if destination.is_internal else external_tls
+    return await connect(url, OPERATION, whole, connection.take, connection.end, tls)
+
+
+async def _address(destination: Destination, tls: ClientTls | None) -> str:
+    if destination.is_internal:
+        return destination.urls[0]
+    return await find_instance(destination.urls, destination.database, tls)
 
 
 async def find_instance(urls: Sequence[str], database: str, tls: ClientTls | None = None) -> str:

@@ -12,6 +12,7 @@ from pynori.errors import InvalidArgument, LimitExceeded, TimeoutExpired
 from pynori.js.scripts import Scripts
 from pynori.replication.conflicts import ConflictRules
 from pynori.replication.incoming import IncomingLink
+from pynori.replication.lineage import Lineage, last_purged
 from pynori.replication.outgoing import INTERNAL, VERSION, Destination, OutgoingLink
 from pynori.replication.resolver import Resolver
 from pynori.runtime.clock import Clock
@@ -30,14 +31,15 @@ class Replication:
         clock: Clock,
         rules: ConflictRules,
         introduce: Callable[[], Mapping[str, Any]],
-        own: Callable[[], str],
+        own: Callable[[Mapping[str, Any]], str],
         tls: ClientTls | None = None,
     ) -> None:
         """introduce gives the fields `node`, `url` and `group` of the hello that opens a link, see PROTOCOL.md.
 
-        own gives the vector of the message Own.
+        own gives the vector of the message Own for a sender's hello.
         """
         self.resolver = Resolver(database, scripts, rules)
+        self.lineage = Lineage(database)
         self._database = database
         self._clock = clock
         self._introduce = introduce
@@ -88,7 +90,9 @@ class Replication:
             self._tasks.start(f"end of the link to {destination.name}", self._end(link))
         for destination in wanted:
             if destination not in self._outgoing:
-                link = OutgoingLink(self._database, destination, self._hello, self._clock, self._accepted, self._tls)
+                link = OutgoingLink(
+                    self._database, destination, self._hello, self._clock, self._accepted, self._tls, self.lineage
+                )
                 self._outgoing[destination] = link
                 if not destination.is_internal:
                     link.pause(self._pause)
@@ -127,20 +131,33 @@ class Replication:
             raise LimitExceeded(
                 f"a database accepts at most {limits.REPLICATION_LINKS_MAX} links (REPLICATION_LINKS_MAX)"
             )
-        own = self._own() if hello.get("kind") == INTERNAL else ""
+        own = self._own(hello) if hello.get("kind") == INTERNAL else ""
         link = IncomingLink(self._database, hello, self._clock, self.resolver.found, self._ended, own)
+        link.on_position = self._received
         older = self._incoming.get(link.source)
         if older is not None:
             self._tasks.start("end of an older link", older.close("the same instance has opened another link"))
         self._incoming[link.source] = link
         return link.channel
 
+    def _received(self, link: IncomingLink) -> None:
+        """An incoming link has opened, or has stored a batch."""
+
     def _ended(self, link: IncomingLink) -> None:
         if self._incoming.get(link.source) is link:
             del self._incoming[link.source]
 
     def _hello(self) -> Mapping[str, Any]:
-        return {**self._introduce(), "source": self._database.id, "source_database": self._database.name}
+        database = self._database
+        return {
+            **self._introduce(),
+            "source": database.id,
+            "source_database": database.name,
+            "etag": database.last_etag,
+            "purged": last_purged(database),
+            "former": self.lineage.former,
+            "recovering": self.lineage.is_recovering,
+        }
 
     @property
     def outgoing(self) -> Sequence[OutgoingLink]:

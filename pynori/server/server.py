@@ -129,6 +129,7 @@ class Server:
             "state": state.accept_state,
             "join": self.nodes.accept,
             "replication": self.databases.accept,
+            "compare": self.databases.accept_comparison,
             keys.OPERATION: self.databases.keys.accept,
         }
         self.disk_watch = None if directory is None else DiskWatch(directory.path, settings, self.databases, state)

@@ -41,6 +41,7 @@ class Write:
     database: str  # its name, with the id of its group
     id: str
     instance: str  # that took it
+    node: str
     at: float
     is_replicated: bool = False  # another instance had it as well, before the client was told
 
@@ -56,9 +57,19 @@ class Work:
     deleted: set[int] = field(default_factory=set)  # by a client that had seen them
     transacted: dict[str, set[int]] = field(default_factory=dict)  # acknowledged, by database
     carried: list[Write] = field(default_factory=list)  # acknowledged changes of what CARRIER carries
+    deletions: list[tuple[Write, str]] = field(
+        default_factory=list
+    )  # acknowledged, with the vector that each has ended
+    forgotten: list[tuple[str, float, float]] = field(default_factory=list)  # a node was set back to a time, at a time
     deleted_instances: Counter[str] = field(default_factory=Counter)
     counts: Counter[str] = field(default_factory=Counter)
     numbers: Any = field(default_factory=lambda: itertools.count(1))
+
+    def is_forgotten(self, write: Write) -> bool:
+        """Whether the disk that had it may have been set back before any other had it."""
+        return not write.is_replicated and any(
+            node == write.node and begin <= write.at <= end for node, begin, end in self.forgotten
+        )
 
 
 def seen_in(body: bytes | None) -> set[int]:
@@ -88,11 +99,12 @@ class Clients:
         self._tasks: list[tuple[NodeLoop, asyncio.Task[None]]] = []
         self._chance = chance
         self._known: dict[tuple[str, str], int] = {}  # indexes of values, as somebody saw them last
+        self._short_lived: list[str] = []
         self._acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {
             "write": self.write, "delete": self.delete, "read value": self.read_value, "write value": self.write_value,
             "transact": self.transact, "create": self.create, "drop": self.drop, "add instance": self.add_instance,
             "delete instance": self.delete_instance, "add node": self.add_node, "remove node": self.remove_node,
-            "carry": self.carry,
+            "carry": self.carry, "short life": self.short_life,
         }  # fmt: skip
         self._names, self._weights = list(weights), list(weights.values())
 
@@ -153,7 +165,7 @@ class Clients:
             document = database.get(id)
         seen = {number} | seen_in(None if document is None else document.json)
         result = await database.put(id, body_of(seen), "" if document is None else document.change_vector)
-        write = Write(number, group, id, database.id, self._world.time.now)
+        write = Write(number, group, id, database.id, node.name, self._world.time.now)
         self.work.writes.append(write)
         self._world.note(node.name, f"write {number} of {id} in {db} as {result.change_vector}")
         if self._chance.random() < 0.2:
@@ -168,19 +180,44 @@ class Clients:
         others = [each for each in self._world.nodes if each is not node]
         found = [opened for each in others if (opened := each.find(db)) is not None]
         gone = self.work.deleted | self.work.resolved_away
-        if write.number in gone or len(found) < len(others) or not write.is_replicated:
+        if write.number in gone or len(found) < len(others) or not write.is_replicated or self.work.forgotten:
             return
         if not any(write.number in numbers_of(opened.database, write.id) for opened in found):
             self._world.watch.tell(f"{write} is told to be replicated, and no other instance has it")
 
     async def delete(self, node: Node, db: str) -> None:
+        await self._delete(node, db, f"docs/{self._chance.randrange(IDS)}")
+
+    async def short_life(self, node: Node, db: str) -> None:
+        """Make a document with a counter under an id that is never used again, or delete one of them."""
         assert node.server is not None
-        database = node.server.databases.find(db).database
-        id = f"docs/{self._chance.randrange(IDS)}"
+        database, group = node.server.databases.find(db).database, self._group(node, db)
+        if self._short_lived and self._chance.random() < 0.5:
+            await self._delete(node, db, self._chance.choice(self._short_lived))
+            return
+        number = next(self.work.numbers)
+        id = f"short/{number}"
+        self._short_lived.append(id)
+        if self._chance.random() < 0.3:
+            found, state = node.server.databases.find(db), node.server.state
+            documents = [{"id": id, "document": body_of({number}).decode(), "guard": 0}]
+            await found.transactions.run(state.transactions.propose(db, [], documents, guarded=True))
+        else:
+            batch = database.batch()
+            batch.put(id, body_of({number}))
+            increment(id, "made").add(batch)
+            await database.submit(batch)
+        self.work.writes.append(Write(number, group, id, database.id, node.name, self._world.time.now))
+
+    async def _delete(self, node: Node, db: str, id: str) -> None:
+        assert node.server is not None
+        database, group = node.server.databases.find(db).database, self._group(node, db)
         document = database.get(id)
         if document is not None:
             self.work.deleted |= seen_in(document.json)
             deleted = await database.delete(id, document.change_vector)
+            write = Write(0, group, id, database.id, node.name, self._world.time.now)
+            self.work.deletions.append((write, document.change_vector))
             self._world.note(node.name, f"deleted {id} in {db} as {deleted.change_vector}")
 
     async def carry(self, node: Node, db: str) -> None:
@@ -191,7 +228,7 @@ class Clients:
             await database.put(CARRIER, body_of(set()))
         self.work.counts["carry tried"] += 1
         await database.submit(batch_with(any_command(self._chance, CARRIER), increment(CARRIER, "acts")))
-        self.work.carried.append(Write(0, group, CARRIER, database.id, self._world.time.now))
+        self.work.carried.append(Write(0, group, CARRIER, database.id, node.name, self._world.time.now))
 
     # ---- compare exchange
 
@@ -262,7 +299,7 @@ class Clients:
 
     async def create(self, node: Node, db: str) -> None:
         assert node.server is not None
-        factor = self._chance.choice((1, 2, 2, 3))
+        factor = self._chance.choice((2, 3) if "old copy" in self._world.plan.armed else (1, 2, 2, 3))
         await node.server.databases.create(self._world.plan.record(f"extra{self._chance.randrange(3)}"), factor)
 
     async def drop(self, node: Node, db: str) -> None:

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING
 
 if TYPE_CHECKING:
     from tests.simulation.node import Node
+    from tests.simulation.storage import Copy
     from tests.simulation.world import World
 
 RATES = (0.9, 0.97, 1.03, 1.1)
@@ -26,12 +27,16 @@ class Faults:
         self._chance = chance
         self._mends: dict[int, Callable[[], None]] = {}  # of what goes on now
         self._number = 0
+        # Only one node of a run forgets: two that do may take with them what a majority had.
+        self._forgetful = chance.choice(world.nodes[: world.plan.nodes])
+        self._copy: tuple[Copy, float] | None = None  # of its files, and when that was made
         self._kinds: dict[str, Callable[[Node], Callable[[], None] | None]] = {
             "partition": self._partition, "one-way": self._one_way, "delay": self._delay,
             "kill": lambda node: self._crash([node], False), "power": lambda node: self._crash([node], True),
             "blackout": self._black_out, "stop": self._stop, "pause": self._pause,
             "drift": self._drift, "jump": self._jump, "slow disk": self._slow,
             "break": lambda node: self._break(False), "hang": lambda node: self._break(True),
+            "old copy": lambda node: self._set_back(),
         }  # fmt: skip
 
     def strike(self) -> None:
@@ -110,6 +115,25 @@ class Faults:
         """Several nodes lose their power at the same moment."""
         others = [each for each in self._world.nodes if each is not node]
         self._crash([node, *self._chance.sample(others, self._chance.randrange(1, len(others) + 1))], True)
+
+    def _set_back(self) -> Callable[[], None] | None:
+        """Copy the files of a running node; the next time, kill it and put them back. It may come up cut off."""
+        node, world = self._forgetful, self._world
+        if not node.is_member:
+            return None
+        if self._copy is None:
+            self._copy = node.storage.copy(), world.time.now
+            world.note(node.name, "its files are copied")
+            return None
+        (copy, made_at), self._copy = self._copy, None
+        is_snapshot = self._chance.random() < 0.3
+        node.crash(is_snapshot)
+        node.storage.put_back(copy, is_snapshot)
+        world.clients.work.forgotten.append((node.name, made_at, world.time.now))
+        world.note(node.name, f"is set back to {made_at:.4f}{' by a snapshot' if is_snapshot else ''}")
+        self.counts["set back"] += 1
+        node.want_up()
+        return self._partition(node) if self._chance.random() < 0.5 else None
 
     def _stop(self, node: Node) -> Callable[[], None] | None:
         if not node.is_up or node.is_paused:

@@ -83,6 +83,8 @@ def _unlike_instances(world: World, members: list[Node], name: str) -> Iterator[
         apart = [link.destination.name for link in each.replication.outgoing if not link.is_connected]
         if apart or len(each.replication.outgoing) != len(opened) - 1:
             yield f"{name} at {node.name} has no link to {apart} of {len(opened) - 1}"
+        if each.replication.lineage.is_recovering or _state(node).driver.guard.is_active:
+            yield f"{name} at {node.name} has not recovered from an old copy"
         if each.database.conflict_count and world.plan.rule != "none":
             yield f"{name} at {node.name} has {each.database.conflict_count} conflicts left"
     contents = [content(each) | values_of(each.database.snapshot()) for _, each in opened]
@@ -143,27 +145,38 @@ def _lost(world: World, members: list[Node]) -> Iterator[str]:
         group = f"{name}/{state.records.group_id(name)}"
         opened = [found for node in members if (found := node.find(name)) is not None]
         there = content(opened[0])
-        instances = {each.database.id for each in opened}
+        instances = _ids(opened)
         for write in work.writes:
             if write.database != group:
                 continue
             versions = there.get(write.id, [])
             if any(numbers is not None and write.number in numbers for _, numbers in versions):
                 continue
-            if write.number in work.deleted or write.number in work.resolved_away:
+            if write.number in work.deleted or write.number in work.resolved_away or work.is_forgotten(write):
                 continue
             removed = write.instance not in instances
-            if removed and (not write.is_replicated or work.deleted_instances[name] > 1):
+            if removed and (not write.is_replicated or work.deleted_instances[name] > 1 or work.forgotten):
                 continue  # the instance that took it was deleted, and its files kept if others lacked what they hold
             yield f"{write} is part of none of {versions}"
+        for write, vector in work.deletions:
+            is_back = any(vector == each and numbers is not None for each, numbers in there.get(write.id, []))
+            if is_back and write.database == group and write.instance in instances and not work.is_forgotten(write):
+                yield f"{write} has deleted {vector}, which is back"
         yield from _unlike_transacted(world, state, name, group, there)
         yield from _lost_extensions(world, group, opened)
 
 
+def _ids(opened: list[OpenDatabase]) -> set[str]:
+    """The ids of these instances, and those that they had before."""
+    return {id for each in opened for id in each.replication.lineage.ids}
+
+
 def _lost_extensions(world: World, group: str, opened: list[OpenDatabase]) -> Iterator[str]:
     """Each increment counts once, and each instance has the content of each attachment."""
-    work, instances = world.clients.work, {each.database.id for each in opened}
-    told = sum(each.database == group and each.instance in instances for each in work.carried)
+    work, instances = world.clients.work, _ids(opened)
+    told = sum(
+        each.database == group and each.instance in instances and not work.is_forgotten(each) for each in work.carried
+    )
     counted = values_of(opened[0].database.snapshot()).get(f"COUNTER {CARRIER}", {}).get("acts", 0)
     if not told <= counted <= work.counts["carry tried"]:
         yield f"{group} counts {counted} of {told} acknowledged increments"

@@ -44,7 +44,7 @@ MUTANTS = {
             ("            await self._loop.run_in_executor(self._executor, self._store.write, work)\n",
              "            for order in (*appends, *applies):\n                for response in order.responses:\n"
              "                    if response.target != self.node_id:\n"
-             "                        self.transport.send(response)\n"
+             "                        self._send(response)\n"
              "            await self._loop.run_in_executor(self._executor, self._store.write, work)\n"),
         ),
     ),

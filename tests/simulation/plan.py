@@ -11,7 +11,7 @@ from typing import Any
 
 FAULTS = (
     "partition", "one-way", "kill", "power", "blackout", "stop", "pause", "drift", "jump", "slow disk", "break", "hang",
-    "delay",
+    "delay", "old copy",
 )  # fmt: skip
 UNION = """
 const seen = new Set();
@@ -46,12 +46,18 @@ class Plan:
         weights: dict[str, float] = {"write": 8, "read value": 2, "write value": 3, "transact": 2}
         for name, weight in (("delete", 1.0), ("create", 0.3), ("drop", 0.2), ("add instance", 0.3),
                              ("delete instance", 0.25), ("add node", 0.4), ("remove node", 0.15),
-                             ("carry", 5.0)):  # fmt: skip
+                             ("carry", 5.0), ("short life", 4.0)):  # fmt: skip
             if chance.random() < 0.4:
                 weights[name] = weight
+        armed = tuple(kind for kind in FAULTS if chance.random() < 0.35)
+        if "old copy" in armed:
+            armed += ("old copy",) * (1 + len(armed) // 3)  # it takes two strikes
+            weights["short life"] = 4.0
+            for name in ("delete instance", "remove node"):  # the last instance of a database must not be set back
+                weights.pop(name, None)
         return cls(
             machines, nodes, min(nodes, 3), chance.choice((2, 3, 3)), chance.choice(("none", "script", "latest")),
-            chance.random() < 0.5, tuple(kind for kind in FAULTS if chance.random() < 0.35), weights,
+            chance.random() < 0.5, armed, weights,
             chance.choice((6.0, 12.0, 20.0)), chance.choice((3.0, 8.0, 16.0)), chance.choice((0.3, 0.6, 1.2)),
             chance.choice((300_000, 3_000)), chance.choice((8_192, 8_192, 60)),
         )  # fmt: skip

@@ -13,8 +13,10 @@ from __future__ import annotations
 
 import asyncio
 import random
+import shutil
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import dataclass
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -37,12 +39,24 @@ TORN_SHARE = 0.7  # of the crashes in which something was under way: how often i
 installed: dict[str, Storage] = {}  # of the running world, by the folder of each node
 
 
+@dataclass(frozen=True)
+class Copy:
+    """The folders and disks of a node as they were at one moment."""
+
+    folder: Path
+    disks: dict[str, SimDisk]
+    files_number: int
+
+
 class Storage:
     """The disks of one node, over all its processes."""
 
     def __init__(self, directory: Path, chance: random.Random, note: Callable[[str], None]) -> None:
         self.directory = directory
         self.slow_factor = 1.0
+        self.boots = 0  # of its machine
+        self.files_number = 0  # in place of inodes: another one when the files were replaced by copies
+        self._copies = 0
         self.ticks: Callable[[], int] = lambda: 0  # the node's wall clock
         self.threads: Threads
         self.held: HeldDirectory | None = None
@@ -81,6 +95,7 @@ class Storage:
 
         lost_power: what was not synced may be gone; else all is there that was written.
         """
+        self.boots += lost_power
         before = {number: disk.calls for number, disk in self._disks.items()}
         if under_way is not None and self._chance.random() < TORN_SHARE:
             under_way()
@@ -90,6 +105,22 @@ class Storage:
             if began < point and disk.at(began)[0]:
                 point = self._chance.randrange(began, point + 1)
             self._disks[number] = self._image(disk, point, lost_power)
+
+    def copy(self) -> Copy:
+        self._copies += 1
+        folder = self.directory.with_name(f"{self.directory.name}.copy{self._copies}")
+        shutil.copytree(self.directory, folder)
+        disks = {number: self._image(disk, disk.calls, False) for number, disk in self._disks.items()}
+        return Copy(folder, disks, self.files_number)
+
+    def put_back(self, copy: Copy, is_snapshot: bool) -> None:
+        """While no process runs. A snapshot of the machine has the very same files, and has to boot."""
+        shutil.rmtree(self.directory)
+        copy.folder.rename(self.directory)
+        self._disks = copy.disks
+        self._copies += 1
+        self.files_number = copy.files_number if is_snapshot else self._copies
+        self.boots += is_snapshot
 
     def _image(self, disk: SimDisk, point: int, lost_power: bool) -> SimDisk:
         exists, _, _, units, _ = disk.at(point)
@@ -322,6 +353,14 @@ def _place(text: str) -> tuple[Storage, Path]:
     raise AssertionError(f"{text} is no folder of this world")
 
 
+def _boot_id(folder: Path) -> str:
+    return str(_place(str(folder))[0].boots)
+
+
+def _files_identity(folder: Path, seal: int) -> list[int]:
+    return [_place(str(folder))[0].files_number, seal]
+
+
 class _Environments:
     """In place of the engine's Env."""
 
@@ -402,6 +441,8 @@ def simulated_engine() -> Iterator[None]:
     usage = SimpleNamespace(total=1 << 40, used=1 << 39, free=1 << 39)
     with (
         mock.patch("pynori.cluster.consensus.store.Env", _Environments),
+        mock.patch("pynori.cluster.state.folder_marks.boot_id", _boot_id),
+        mock.patch("pynori.cluster.state.folder_marks._identity", _files_identity),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.documents.database.DocumentWriter", Writer),
         mock.patch("pynori.documents.database.Dispatcher", Dispatcher),

@@ -19,6 +19,7 @@ from unittest import mock
 
 from pynori import limits
 from pynori.documents.database import Database
+from pynori.server.parts.replication import verify_members
 from tests.simulation import judge
 from tests.simulation.clients import Clients, seen_in
 from tests.simulation.faults import Faults
@@ -87,6 +88,7 @@ class World:
             self._set_up()
             self._work()
             self._quieten()
+            self._verify()
             problems = judge.problems(self)
             if problems:
                 raise Broken("; ".join(problems[:5]))
@@ -162,6 +164,20 @@ class World:
         if tasks and refused:
             raise Broken(f"in quiet no node can do this: {refused}")
         self._until("all is well again", lambda: not judge.not_well(self), QUIET_S, lambda: judge.not_well(self))
+
+    def _verify(self) -> None:
+        """The members are equal by now, and the comparison that operators use must say so."""
+        node = next(node for node in self.nodes if node.is_member)
+        server = node.server
+        assert server is not None
+        task = node.run(
+            "verify",
+            verify_members(server.state, DB, lambda: server.databases.find(DB).replication.side(), False, None),
+        )
+        self._until("the members are compared", task.done, QUIET_S)
+        report, _ = task.result()
+        if report.differences:
+            raise Broken(f"the comparison finds {report.differences[:2]}")
 
     def _invite_again(self) -> None:
         guests = [node for node in self.nodes if node.waits]

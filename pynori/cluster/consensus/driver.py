@@ -13,6 +13,7 @@ After a failed write nothing is known about the disk: this node takes no part an
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -30,6 +31,7 @@ from pynori.cluster.consensus.state_transfer import StateReceiver, StateSender
 from pynori.cluster.consensus.storage_orders import StorageOrders, stored_by
 from pynori.cluster.consensus.store import Changed, Loaded, Round, Store
 from pynori.cluster.consensus.transport import Transport
+from pynori.cluster.consensus.vote_guard import READ_CONTEXT, VoteGuard
 from pynori.cluster.raft.describe import Level, Sentence
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.raft.node import RaftNode
@@ -102,9 +104,12 @@ class Driver:
         self.applied_index = loaded.applied
         self.on_publish: Callable[[Changed], None] = lambda changed: None
         self.on_leader: Callable[[], None] = lambda: None
+        self.on_doubt: Callable[[], None] = lambda: None  # the guard has begun or ended
         self.node_id = node_id
         self._store = store
         self._log = RaftLog(loaded, self._want_snapshot)
+        self.guard = VoteGuard(self._log, 4 * election_ms / 1_000)
+        self.outgrown_at = -math.inf  # when a leader last spoke to this node, which takes itself to be alone
         self._node = RaftNode(
             Options(
                 node_id=node_id, random_ticks=rand.below, election_ticks=limits.RAFT_ELECTION_TICKS,
@@ -140,6 +145,7 @@ class Driver:
 
     def start(self) -> None:
         """Begin to take part. Who is alone leads at once."""
+        self._look_at_guard()
         if self.is_alone:
             self._node.campaign()
         self._pump()
@@ -310,11 +316,13 @@ class Driver:
         self._next_tick = None
         if self._closed or self._failure is not None:
             return
+        self._look_at_guard()
         if self._follows_quietly():
             self._count_ticks()
         elif not self.is_alone:
             self._ticked_at = self._loop.time()
             self._node.tick()
+        if not self.is_alone:
             self._ask_reads()
             self._pump()
         if self._proposals.has_any or self._reads.has_any:
@@ -354,6 +362,9 @@ class Driver:
     def _receive(self, message: Message) -> None:
         if self._closed or self._failure is not None:
             return
+        if (guarded := self._guarded(message)) is None:
+            return
+        message = guarded
         if message.kind in (MessageKind.VOTE, MessageKind.PRE_VOTE) and self._follows_quietly():
             self._count_ticks()  # whether it may vote depends on them
         try:
@@ -366,6 +377,8 @@ class Driver:
         if message.source == self._node.leader:
             self._ticked_at = self._loop.time()
             self.leaders.hear(self._ticked_at)
+            if self.guard.asks_leader(self._ticked_at):
+                self._node.read_index(READ_CONTEXT)
         self._pump()
 
     def _unreachable(self, node_id: int) -> None:
@@ -396,8 +409,10 @@ class Driver:
                 elif message.kind == MessageKind.SNAPSHOT:
                     self._state_sender.send(message)
                 elif message not in votes:
-                    self.transport.send(message)
+                    self._send(message)
             for read in ready.read_states:
+                if read.context == READ_CONTEXT:
+                    self.guard.confirmed(node.term, read.index)
                 self._reads.answered(read.context, read.index)
                 self._take_soon()  # others have come since that question was asked
             if ready.soft_state is not None:
@@ -483,7 +498,7 @@ class Driver:
                 except MessageRefused:
                     continue
             else:
-                self.transport.send(response)
+                self._send(response)
         self._pump()
 
     def _change_membership(self, change: MembershipChange, index: int) -> Membership:
@@ -509,6 +524,63 @@ class Driver:
             else:
                 still.append((wanted, future))
         self._index_waiters = still
+
+    # ------------------------------------------------------------ files that may be an old copy
+
+    @property
+    def position(self) -> tuple[int, int, int]:
+        """The term of this node, and term and index of its last entry."""
+        index, term = self._node.last_entry
+        return self._node.term, term, index
+
+    def _guarded(self, message: Message) -> Message | None:
+        """The message as the core may take it; None: it must not."""
+        guard, node = self.guard, self._node
+        if message.kind in (MessageKind.HEARTBEAT, MessageKind.APPEND) and node.is_leader and self.is_alone:
+            # What this node has committed alone is not in the log of the cluster that has grown out of it.
+            self.outgrown_at = self._loop.time()
+            return None
+        if message.kind == MessageKind.HEARTBEAT and message.term >= node.term:
+            message, has_lost = guard.checked(message, self.applied_index, self._loop.time())
+            if has_lost:
+                self._disown(message)
+        is_let_in = guard.lets_in(message)
+        self._look_at_guard()
+        return message if is_let_in else None
+
+    def _disown(self, heartbeat: Message) -> None:
+        """The leader counts on entries that are lost. Only a new term makes it ask again what this node has."""
+        if not (self.guard.is_active and self.guard.is_certain):
+            self.guard.begin()
+            self.on_doubt()
+        if not self.guard.is_silent:
+            self.transport.send(
+                Message(MessageKind.APPEND_RESPONSE, heartbeat.source, self.node_id, heartbeat.term + 1)
+            )
+
+    def _look_at_guard(self) -> None:
+        guard, node = self.guard, self._node
+        if not guard.is_active:
+            return
+        has_ended = guard.look(self.node_id, node.membership.all_voters(), self._loop.time())
+        if guard.floor is not None and node.term < guard.floor.term and self.node_id in node.membership.members():
+            # As a candidate of an earlier term it would vote for itself where it may have voted for another.
+            node.step(Message(MessageKind.HEARTBEAT_RESPONSE, self.node_id, self.node_id, guard.floor.term))
+            self._pump()
+        if has_ended:
+            self.on_doubt()
+
+    def resume_voting(self) -> bool:
+        """Take this node's files as they are, whatever it may have forgotten; returns whether it was not voting."""
+        if not self.guard.is_active:
+            return False
+        self.guard.end()
+        self.on_doubt()
+        return True
+
+    def _send(self, message: Message) -> None:
+        if self.guard.lets_out(message):
+            self.transport.send(message)
 
     # ------------------------------------------------------------ snapshots
 

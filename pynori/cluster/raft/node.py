@@ -300,6 +300,11 @@ class RaftNode:
         return self._raft.term
 
     @property
+    def last_entry(self) -> tuple[int, int]:
+        """Index and term of the last entry of the log, which may not be stored yet."""
+        return self._raft.log.last_id()
+
+    @property
     def applied(self) -> int:
         """The entry up to which the application has applied, as far as it said so."""
         return self._raft.log.applied

@@ -6,9 +6,13 @@ A new node is passive: it has no cluster. It founds one with itself as node A, o
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, Generic, ParamSpec
+
+import msgspec
 
 from pynori import limits
 from pynori.cluster.commands import certificates
@@ -24,6 +28,7 @@ from pynori.cluster.state.compare_exchange import CompareExchange
 from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.decisions import Decisions
 from pynori.cluster.state.definitions import Definitions
+from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.instance_files import InstanceFiles
 from pynori.cluster.state.replica import FIRST_TAG, Replica
@@ -34,6 +39,7 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand, guid
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
@@ -62,6 +68,14 @@ class Listeners(Generic[P]):
                 listener(*args, **kwargs)
             except Exception as error:
                 log.error("cluster", f"a listener failed: {error}", error=error)
+
+
+class _Position(msgspec.Struct):
+    """What the guard of votes reads of a hello."""
+
+    id: int
+    log: tuple[int, int, int]
+    voters: set[int]
 
 
 class ClusterState(Replica):
@@ -95,6 +109,8 @@ class ClusterState(Replica):
         self._election_ms = election_ms
         self._tasks = Tasks()
         self._levels: dict[str, object] = {}  # of the other nodes, by tag, as each has last said
+        self._directory: Path | None = None
+        self._marking = asyncio.Lock()
         self._is_moving = False  # to another cluster, or out of one
 
     @classmethod
@@ -104,16 +120,18 @@ class ClusterState(Replica):
     ) -> ClusterState:  # fmt: skip
         """Open the state in `directory`, made when it is not there; None: in memory."""
         store = await asyncio.get_running_loop().run_in_executor(None, Store.open, directory, key)
-        return await cls.over(store, clock, rand, election_ms, probe_ms)
+        return await cls.over(store, clock, rand, election_ms, probe_ms, directory)
 
     @classmethod
     async def over(
         cls, store: Store, clock: Clock, rand: Rand, election_ms: int = limits.RAFT_ELECTION_MS,
-        probe_ms: int = limits.SWIM_PERIOD_MS,
+        probe_ms: int = limits.SWIM_PERIOD_MS, directory: Path | None = None,
     ) -> ClusterState:  # fmt: skip
-        """The state that `store` holds. The state closes the store."""
+        """The state that `store` holds, whose folder is `directory`. The state closes the store."""
         loaded = await asyncio.get_running_loop().run_in_executor(None, _load, store, rand)
         state = cls(store, loaded, clock, rand, election_ms, probe_ms)
+        state._directory = directory
+        await state._read_mark()
         state._take_part()
         if state.driver.membership.members() == {state.driver.node_id}:
             await state.records.purge()
@@ -169,6 +187,7 @@ class ClusterState(Replica):
         driver = self.driver
         driver.on_publish = self._published
         driver.on_leader = self._leader_changed
+        driver.on_doubt = self._doubt_changed
         driver.transport.on_removed = self._removed
         driver.transport.on_report = lambda payload: self.on_report(payload)
         driver.transport.tls = self.tls
@@ -185,7 +204,18 @@ class ClusterState(Replica):
         """What this node says of itself to the others."""
         topology_id = self.topology_id or self._node["topology_id"]
         node_id = self.driver.node_id
-        return {"topology": topology_id, "node": self.node_tag, "id": node_id, "url": self.url, "level": LEVEL}
+        return {
+            "topology": topology_id,
+            "node": self.node_tag,
+            "id": node_id,
+            "url": self.url,
+            "level": LEVEL,
+            "log": self.driver.position,
+            "voters": self._voters(),
+        }
+
+    def _voters(self) -> list[int]:
+        return sorted(node["id"] for node in topology.nodes(self.topology).values() if node["role"] != topology.WATCHER)
 
     def require_upgraded(self, feature: str, level: int = 2) -> None:
         """Raises: OperationFailed when a node is known to be below the level: a new command would stop it."""
@@ -207,6 +237,8 @@ class ClusterState(Replica):
         nodes = topology.nodes(self.topology)
         others = {tag: node for tag, node in nodes.items() if node["id"] != self.driver.node_id and node["url"]}
         self.driver.transport.set_peers({node["id"]: node["url"] for node in others.values()})
+        if topology.KEY[1] in self.tables["cluster"]:
+            self.driver.guard.hear_voters(self.driver.node_id, set(self._voters()))
         self.gossip.set_nodes({node["id"]: tag for tag, node in others.items()})
         self.gossip.clock_watch.set_nodes(others.keys(), len(self.driver.membership.voters))
 
@@ -219,11 +251,68 @@ class ClusterState(Replica):
         """Another node opens a channel for Raft. Raises: Forbidden when it is not of this cluster."""
         channel = self.driver.transport.accept(hello, topology.is_removed(self.topology, hello.get("id")))
         self._levels[str(hello.get("node"))] = hello.get("level", 1)
+        with contextlib.suppress(msgspec.ValidationError):  # earlier versions do not tell it
+            told = msgspec.convert(hello, _Position)
+            if not topology.is_removed(self.topology, told.id):
+                self.driver.guard.hear(told.id, told.log[0], told.log[1:])
+                self.driver.guard.hear_voters(told.id, told.voters)
         return channel
 
     def accept_state(self, hello: dict[str, Any]) -> Channel:
         """Another node is about to send its whole state. Raises: Forbidden, Unavailable."""
         return self.driver.accept_state(hello)
+
+    # ------------------------------------------------------------ files that may be an old copy
+
+    async def _read_mark(self) -> None:
+        if self._directory is None:
+            return
+        loop = asyncio.get_running_loop()
+        origin = (await loop.run_in_executor(None, read_mark, self._directory)).origin
+        if origin is Origin.SAME or self.driver.is_alone:
+            await self._write_mark()
+        elif origin is Origin.REBOOTED:
+            self.driver.guard.begin(loop.time() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
+        else:
+            self.driver.guard.begin()
+            log.warn("cluster", "this node was started from a copy of its files, and does not vote until it catches up")
+
+    def _doubt_changed(self) -> None:
+        guard = self.driver.guard
+        if guard.is_active:
+            log.warn("cluster", "this node's files were set back to an old copy; it does not vote until it catches up")
+        elif guard.floor is None:
+            log.warn(
+                "cluster", "this node votes again, although the others could not confirm that its files are recent"
+            )
+        else:
+            log.info("cluster", "this node has caught up with the cluster, and votes again")
+        self._tasks.start("mark of the cluster's state", self._write_mark())
+
+    async def _write_mark(self) -> None:
+        """A doubt outlasts a restart."""
+        async with self._marking:
+            if self._directory is not None:
+                write = partial(write_mark, self._directory, is_old=self.driver.guard.is_active)
+                await asyncio.get_running_loop().run_in_executor(None, write)
+
+    def copy_problems(self) -> list[Problem]:
+        """What is wrong because this node's files are, or may be, an old copy."""
+        driver = self.driver
+        if asyncio.get_running_loop().time() - driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
+            text = "this node was started from an old copy of its files, made before the other nodes joined its cluster"
+            advice = "Export what was written to it, remove it from the cluster, and add it with an empty directory."
+            return [Problem("old-copy", text, advice)]
+        if not driver.guard.is_active:
+            return []
+        cause = "was set back to a copy of its files" if driver.guard.is_certain else "may have booted from a snapshot"
+        return [
+            Problem(
+                "old-copy",
+                f"this node {cause}, and does not vote until it has caught up with a leader or with all other members",
+                "Start the other nodes. If one is lost for good, run: pynori cluster resume-voting",
+            )
+        ]
 
     # ------------------------------------------------------------ to another cluster
 
@@ -273,6 +362,7 @@ class ClusterState(Replica):
             loop = asyncio.get_running_loop()
             await loop.run_in_executor(None, self.store.begin, node, membership, index)
             before = self._continue_from(await loop.run_in_executor(None, self.store.load, SMALL_TABLES))
+            await self._write_mark()
         finally:
             self._is_moving = False
         self._change_listeners.call(before)
@@ -285,8 +375,10 @@ class ClusterState(Replica):
             table.clear()
             table.update(loaded.tables[name])
         loaded.tables = self.tables
-        self._node = loaded.node
+        self._node, earlier = loaded.node, self.driver
         self.driver = Driver(self.store, loaded, self._node["id"], self._rand, self._election_ms)
+        if earlier.guard.is_active and earlier.node_id == self.driver.node_id:
+            self.driver.guard.begin(earlier.guard.until)
         self._take_part()
         return before
 

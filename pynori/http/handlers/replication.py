@@ -1,4 +1,4 @@
-"""Conflicts and the rules that resolve them, and the links of an instance."""
+"""Conflicts and the rules that resolve them, the links of an instance, and the comparison of members."""
 
 from __future__ import annotations
 
@@ -9,6 +9,8 @@ import msgspec
 
 from pynori import limits
 from pynori.documents.database import Database, Version
+from pynori.documents.kinds import Kind
+from pynori.errors import InvalidArgument
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, StreamResponse, encode_json, json_response
@@ -17,10 +19,19 @@ from pynori.http.handlers.databases import named_record
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
+from pynori.replication.verify import DELETE, KEEP, Difference
 from pynori.runtime.clock import wire_time
 from pynori.server.databases.code_checks import checked_solver
+from pynori.server.parts.replication import verify_members
 
 CONFLICTS_PAGE_SIZE = 2**31 - 1  # of a list when none is asked for
+ITEM_TYPES: dict[int, str] = {
+    Kind.REVISION: "Revision",
+    Kind.ATTACHMENT: "Attachment",
+    Kind.COUNTER: "Counter",
+    Kind.SERIES: "TimeSeries",
+    Kind.SEGMENT: "TimeSeries",
+}
 
 
 def conflicts(request: Request) -> Response | StreamResponse:
@@ -129,4 +140,41 @@ def outgoing_shape(link: OutgoingLink) -> dict[str, Any]:
         "Items": link.sent_items,
         "SizeInBytes": link.sent_bytes,
         "Error": link.failure or None,
+    }
+
+
+async def verify(request: Request) -> Response:
+    """Compare the members of database `name`. `repair=true` repairs; `missing` is `keep` or `delete`."""
+    server, name, missing = request.server, request.named_database(), request.text("missing") or None
+    if missing not in (None, KEEP, DELETE):
+        raise InvalidArgument(f"missing must be '{KEEP}' or '{DELETE}', got '{request.text('missing')[:40]}'")
+    await server.databases.loading.load(name)
+    report, unreached = await verify_members(
+        server.state, name, lambda: server.databases.find(name).replication.side(), request.flag("repair"), missing
+    )
+    return json_response(
+        {
+            "Items": report.items,
+            "NotCompared": unreached,
+            "Behind": report.behind,
+            "IsPartial": report.is_partial,
+            "Differences": [difference_shape(each) for each in report.differences],
+            "Repaired": [difference_shape(each) for each in report.repaired],
+        }
+    )
+
+
+def difference_shape(difference: Difference) -> dict[str, Any]:
+    key = difference.key
+    # The name of a revision is not a string, and that of a time series' row goes on behind a zero.
+    name = "" if key.kind == Kind.REVISION else key.name.partition(b"\0")[0].decode("utf-8", "replace")
+    return {
+        "Id": key.id,
+        "Type": ITEM_TYPES.get(key.kind, "Document"),
+        "Name": name or None,
+        "Versions": {
+            tag: [{"ChangeVector": row.vector, "Deleted": row.is_deletion} for row in rows]
+            for tag, rows in difference.rows.items()
+        },
+        "MayBeDeleted": difference.may_be_deleted,
     }

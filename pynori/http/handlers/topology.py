@@ -90,6 +90,11 @@ async def demote_node(request: Request) -> Response:
     return Response(204)
 
 
+def resume_voting(request: Request) -> Response:
+    """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
+    return json_response({"WasAbstaining": request.server.state.driver.resume_voting()})
+
+
 def reelect(request: Request) -> Response:
     """Ask the leader to transfer leadership to the most up-to-date member. Send it to the leader."""
     state = request.server.state

@@ -81,7 +81,11 @@ class Databases(OpenDatabases):
         name = hello.get("database")
         if not isinstance(name, str):
             raise InvalidArgument("the sender must name the receiver's database in 'database'")
-        return self.find(name).replication.accept(hello)
+        return self.files.copies.tell_position(hello) or self.find(name).replication.accept(hello)
+
+    def accept_comparison(self, hello: dict[str, Any]) -> Channel:
+        """The channel on which another node compares an instance of this one. Raises: why it is refused."""
+        return self.find(str(hello.get("database"))).replication.accept_comparison(hello)
 
     async def catch_up(self, name: str) -> bool:
         """Follow all that the cluster has agreed on before this call; returns whether this node was behind.
@@ -339,6 +343,7 @@ class Databases(OpenDatabases):
             await self.restart_failed()
             await self.abandon_restores()
             self._instances.look_at_notes()
+            self._instances.renew_set_back()
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
 
     def look_at_majority(self) -> None:

@@ -25,6 +25,7 @@ from pynori.runtime.folders import finish_removal, leftovers, remove_folder, syn
 from pynori.runtime.rand import Rand
 from pynori.security.key_ring import KeyRing, is_encrypted
 from pynori.security.keys import Key
+from pynori.server.databases.old_copies import OldCopies, begin_recovery
 
 
 class DatabaseFiles:
@@ -40,6 +41,7 @@ class DatabaseFiles:
         self._options = options
         self._clock = clock
         self._rand = rand
+        self.copies = OldCopies(state, clock, rand)
         self.ring = ring  # None: this node cannot hold encrypted databases
 
     @property
@@ -63,11 +65,26 @@ class DatabaseFiles:
     async def open(self, name: str, may_make: bool = False) -> Database:
         """Open the files of a database. may_make: it is new, so they may be missing, and are made then.
 
-        Raises: DatabaseLoadFailure when they are missing; EngineError, OSError.
+        Files that may be an old copy get a new id first. Raises: DatabaseLoadFailure when they are missing;
+        EngineError, OSError.
         """
         path = self.path(name)
-        if path is None or (may_make and not path.exists()):
-            return await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
+        group = self._state.records.group_id(name) if self._state.records.has(name) else ""
+        was_forgotten = path is not None and await self.copies.was_forgotten(name, path, may_make)
+        if path is not None and (path.exists() or not (may_make or was_forgotten)):
+            return await self.copies.checked(await self._open(name, path), self.index_path(name), may_make)
+        database = await Database.create(path, name, self._options_now(name), clock=self._clock, rand=self._rand)
+        try:
+            if was_forgotten:
+                await begin_recovery(database)
+            if path is not None:
+                await self.copies.mark(name, group, path)
+        except BaseException:
+            await database.close()
+            raise
+        return database
+
+    async def _open(self, name: str, path: Path) -> Database:
         if not path.exists():
             raise DatabaseLoadFailure(f"the files of database '{name}' are missing: there is no folder {path}")
         return await Database.open(path, name, self._options_now(name), clock=self._clock)
@@ -95,7 +112,7 @@ class DatabaseFiles:
         return key
 
     def folders_named(self, name: str) -> list[Path]:
-        """The folders that share the key of a name: a deletion may have kept one in another letter case."""
+        """The folders that share the key of a name: a deletion may have kept one that differs in case."""
         if self._directory is None:
             return []
         return [each for each in self._directory.iterdir() if each.name.lower() == name.lower()]
@@ -108,10 +125,10 @@ class DatabaseFiles:
 
     async def has_more(self, name: str, covered: str) -> bool:
         """Whether a closed database has changes beyond a change vector. Files that cannot be read may have some."""
-        if not self.exist(name):
+        if (path := self.path(name)) is None or not path.exists():
             return False
         try:
-            database = await self.open(name)
+            database = await self._open(name, path)
             mine = database.change_vector
             await database.close()
             return not change_vectors.covers(change_vectors.read(covered), change_vectors.read(mine))
@@ -122,6 +139,8 @@ class DatabaseFiles:
     async def remove(self, name: str, database: Database | None) -> None:
         """Remove the files of a closed database and of its indexes. database: it, if it was open."""
         existed = database is not None or self.exist(name)  # at a second call, a key is that of the next database
+        if self._state.records.has(name):
+            self.copies.held.discard(self._state.records.group_id(name))
         await self.remove_indexes(name)
         loop = asyncio.get_running_loop()
         if database is not None:

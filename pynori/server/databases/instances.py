@@ -24,6 +24,7 @@ from pynori.parts.assembly import has_periodic_work
 from pynori.runtime import log
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.databases.ongoing import TASK_TYPES
+from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.databases.open_databases import OpenDatabases
 from pynori.server.process import open_files
 
@@ -36,6 +37,7 @@ class Instances:
         self._files = databases.files
         self._state = state
         self._tasks = Tasks()
+        self._unfollowed: set[str] = set()  # lower-case names for which `_follow` has not come to its end
         state.listen(self._state_changed)
 
     # ------------------------------------------------------------ what the cluster has decided
@@ -51,6 +53,8 @@ class Instances:
                 opened, _ = self._databases.look_up(key)
                 if opened is not None:
                     opened.follow()
+                    if self._files.copies.lacks_mark(key, opened.group_id):
+                        self._tasks.start(f"mark of {key}", self._mark(opened))
             if table in ("records", "deleting") and not self._databases.is_closing:
                 if not self.is_wanted(key):
                     self._databases.forget_failure(key)
@@ -106,12 +110,14 @@ class Instances:
             return not self.may_load(key) or self.stays_loaded(key)
         opened, failure = self._databases.look_up(key)
         if opened is not None:
-            return not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
+            is_another = not self.is_wanted(key) or opened.group_id != self._state.records.group_id(key)
+            return is_another or opened.group_id in self._files.copies.shared
         return self.is_wanted(key) and failure is None
 
     async def _follow(self, key: str) -> None:
         """Do for one database what the state says."""
         # Without a leader the cluster takes no note; `look_at_notes` tries again.
+        self._unfollowed.add(key)
         with contextlib.suppress(Unavailable, RequestTimeout):
             async with self._databases.turn(key):
                 if not self._databases.is_closing and self._is_due(key):
@@ -119,6 +125,22 @@ class Instances:
                     await self.finish_deletion(key, database)
                     if self.is_wanted(key) and self._databases.look_up(key)[1] is None:
                         await self.open(key)
+            self._unfollowed.discard(key)
+
+    async def _mark(self, opened: OpenDatabase) -> None:
+        """Mark the files of a database that has got its first receiver."""
+        path = opened.database.directory
+        async with self._databases.turn(opened.name):
+            if path is not None and self._databases.look_up(opened.name.lower())[0] is opened:
+                await self._files.copies.mark(opened.name, opened.group_id, path)
+
+    def renew_set_back(self) -> None:
+        """Open the instances again, under new ids, of which a receiver has turned out to have more than they have."""
+        for each in self._databases.open_databases():
+            lineage = each.replication.lineage
+            if lineage.is_set_back and each.database.directory is not None and not self._databases.has_turn(each.name):
+                self._files.copies.shared[each.group_id] = lineage.published
+                self._tasks.start(f"new id of {each.name}", self._follow(each.name.lower()))
 
     # ------------------------------------------------------------ one instance; the turn is the caller's
 
@@ -181,7 +203,9 @@ class Instances:
 
         async def open_one(name: str) -> None:
             async with gate:
-                if self._state.files.deleted_here(name) is None:
+                if await self._files.copies.may_wait(name, self._files.path(name)):
+                    self._tasks.start(f"record of {name}", self._follow(name.lower()))  # this node has to listen first
+                elif self._state.files.deleted_here(name) is None:
                     async with self._databases.turn(name):
                         if self.is_wanted(name) and self._databases.look_up(name.lower())[0] is None:
                             await self.open(name)
@@ -198,7 +222,8 @@ class Instances:
         """Repeat the changes of notes that the cluster did not take, for want of a leader."""
         if not self._state.leader_tag or self._databases.is_closing:
             return
-        for key in self._state.files.noted_here():
+        self._unfollowed = set(filter(self._is_due, self._unfollowed))
+        for key in sorted({*self._state.files.noted_here(), *self._unfollowed}):
             if self._databases.has_turn(key):
                 continue
             if self._is_due(key):
@@ -209,4 +234,5 @@ class Instances:
     async def close(self) -> None:
         """Finish what is under way. The next start repeats the changes of notes that the cluster has not taken."""
         self._state.driver.give_up()
+        self._files.copies.is_closing = True
         await self._tasks.finish()

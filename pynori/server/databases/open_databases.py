@@ -126,7 +126,7 @@ class OpenDatabases:
             await self.serve(name, await self.files.open(name, may_make))
         except Exception as error:  # whatever it is, the other databases and the server go on
             self.unloaded.pop(name.lower(), None)
-            if self._state.records.has(name):
+            if self._state.records.has(name) and not self.is_closing:
                 self._failures[name.lower()] = failure = _load_failure(record, error)
                 log.error("databases", f"database {name} cannot be opened: {failure}", db=name)
 

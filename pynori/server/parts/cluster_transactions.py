@@ -104,10 +104,15 @@ class ClusterTransactions(Part):
 
         The cluster's state keeps those transactions until this instance has applied them.
         """
-        if not self._state.records.has(self._name):
-            return ""
+        return self.own_from(self.first_command) if self._state.records.has(self._name) else ""
+
+    @property
+    def first_command(self) -> int:
+        """The number of the first document command that this instance has yet to apply."""
         left = self._state.transactions.oldest(self._name, 1, self._applied)
-        first = left[0].first if left else self._state.transactions.command_count(self._name) + 1
+        return left[0].first if left else self._state.transactions.command_count(self._name) + 1
+
+    def own_from(self, first: int) -> str:
         return f"RAFT:{first}-{group_id(self._record)}, TRXN:1-{self._trxn_id}"
 
     @property

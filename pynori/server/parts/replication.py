@@ -1,26 +1,36 @@
 """Replication follows the cluster: which instances a database sends to and by which rules it resolves conflicts.
 
 An instance takes links from the other instances of its group, which its record names, and from anybody who replicates
-from outside; it opens links as its place in the topology says.
+from outside; it opens links as its place in the topology says. One that was set back to an old copy of its files is fed
+again by the same links: `replication/PROTOCOL.md`, "Old copies".
 """
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
+from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
 from pynori.cluster.model.database_topology import destinations
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.errors import Forbidden
+from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part
 from pynori.parts.runner import TaskRunner
 from pynori.replication.conflicts import ConflictRules
+from pynori.replication.incoming import IncomingLink
+from pynori.replication.lineage import last_purged, start_position, tell_position
+from pynori.replication.missed_deletions import apply_missed_deletions
 from pynori.replication.outgoing import INTERNAL, Destination, owner_of
 from pynori.replication.replication import Replication
+from pynori.replication.sides import LocalSide, Side, Standing, remote_side, serve_side
+from pynori.replication.verify import Report, verify
+from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
+from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.cluster_transactions import ClusterTransactions
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.responsible import responsible_node
@@ -34,11 +44,25 @@ class DatabaseReplication(Replication, Part):
         tasks: TaskRunner, clock: Clock,
     ) -> None:  # fmt: skip
         super().__init__(
-            database, database.scripts, clock, ConflictRules(), self._introduce, lambda: transactions.own, state.tls
+            database, database.scripts, clock, ConflictRules(), self._introduce, self._own_for, state.tls
         )  # fmt: skip
         self._state = state
         self._group = group_id(record)
         self._runner = tasks
+        self._transactions = transactions
+        self._is_holder = False  # a Member or a Rehab
+        self._fed_by: set[str] = set()  # tags of the instances that have sent everything since this one opened
+        self._has_recovered = False
+        self._deletions_from: dict[
+            str, int
+        ] = {}  # by id of a sender: its last dropped tombstone, when compared with it
+        self._comparing: set[str] = set()  # ids of senders
+        self._comparisons = Tasks()
+
+    async def close(self) -> None:
+        self._closed = True
+        await self._comparisons.cancel()
+        await super().close()
 
     def _introduce(self) -> Mapping[str, Any]:
         return {"node": self._state.node_tag, "url": self._state.url, "group": self._group}
@@ -58,15 +82,166 @@ class DatabaseReplication(Replication, Part):
                 receivers.append(external_replication.destination_of(record, task).owner)
         self._runner.assign(self, external_replication.feeds(self, record))
         wanted += [each.destination for each in self._runner.tasks() if isinstance(each, external_replication.Feed)]
-        holders = {*record["Topology"]["Members"], *record["Topology"]["Rehabs"]}.intersection(siblings)
-        self.link_to(wanted, ConflictRules.of_record(record), receivers, holders)
+        holders = {*record["Topology"]["Members"], *record["Topology"]["Rehabs"]}
+        self._is_holder = node in holders
+        self.link_to(wanted, ConflictRules.of_record(record), receivers, holders - {node})
+        self._end_recovery(False)
 
     def is_busy(self) -> bool:
         return bool(self.incoming or self.outgoing)
 
+    def problems(self) -> list[Problem]:
+        found = super().problems()
+        if self.lineage.is_set_back:
+            text = "a receiver has changes of this instance that it lacks: its files were set back to an old copy"
+            found.append(Problem("old-copy", text, "It is about to get a new id."))
+        elif self.lineage.is_renewed:
+            text = f"this instance may have been set back to an old copy, and has the new id {self._database.id}"
+            if self.lineage.is_recovering:
+                advice = "It lacks recent changes until another member has fed it. Make sure that one can reach it."
+                found.append(Problem("old-copy", text, advice))
+            else:
+                advice = (
+                    f"It has been fed again. To compare the members, run: pynori database verify {self._database.name}"
+                )
+                found.append(Problem("old-copy", text, advice, severity=Severity.HINT))
+        return found
+
     def accept(self, hello: dict[str, Any]) -> Channel:
-        """As `Replication.accept`. Raises: Forbidden, for an instance of another database that has the same name."""
-        if hello.get("kind") == INTERNAL and hello.get("group") != self._group:
+        """As `Replication.accept`. Raises: Forbidden, Unavailable."""
+        if hello.get("kind") == INTERNAL:
+            self._check_group(hello)
+        if hello.get("asks"):
+            return tell_position(self._database, hello)
+        if hello.get("kind") == INTERNAL:
+            self._check_deletions(hello)
+        return super().accept(hello)
+
+    def _check_group(self, hello: Mapping[str, Any]) -> None:
+        """Raises: Forbidden, for a caller that means another database of the same name."""
+        if hello.get("group") != self._group:
             name, node = self._database.name, hello.get("node")
             raise Forbidden(f"database '{name}' of node {node} is not the same as the database of that name here")
-        return super().accept(hello)
+
+    # ------------------------------------------------------------ being fed again
+
+    @property
+    def _is_complete(self) -> bool:
+        return self._is_holder and not self.lineage.is_recovering
+
+    def _own_for(self, hello: Mapping[str, Any]) -> str:
+        if self.lineage.is_recovering:
+            return ""  # the cluster may have forgotten transactions that this instance had applied, and has lost
+        if hello.get("former") and self._is_complete:
+            return self._transactions.own_from(1)  # the sender may apply some again whose documents are deleted by now
+        return self._transactions.own
+
+    def _received(self, link: IncomingLink) -> None:
+        if self.lineage.is_recovering and link.hello.get("kind") == INTERNAL and link.source_node in self._holders:
+            etag = link.hello.get("etag", 0)
+            if isinstance(etag, int) and link.position >= etag:
+                self._fed_by.add(link.source_node)
+                self._end_recovery(not link.hello.get("recovering"))
+
+    def _end_recovery(self, has_everything: bool) -> None:
+        if self.lineage.is_recovering and not self._has_recovered and (has_everything or self._holders <= self._fed_by):
+            self._has_recovered = True
+            self._tasks.start(f"recovery of {self._database.name}", self._note_recovery())
+
+    async def _note_recovery(self) -> None:
+        try:
+            await self.lineage.set_recovering(False)
+            log.info("replication", "this instance has been fed again", db=self._database.name)
+        except PynoriError:
+            self._has_recovered = False  # the next batch tries again
+
+    def _check_deletions(self, hello: dict[str, Any]) -> None:
+        """Raises: Unavailable, while deletions may be missing here whose tombstones the sender does not have.
+
+        A sender that joined its group later never had them. So an instance that was set back compares with each.
+        """
+        source, purged = str(hello.get("source")), hello.get("purged")
+        if not isinstance(purged, int) or not self._database.last_etag or self._closed:
+            return
+        position = start_position(self._database, hello)
+        if source in self._deletions_from:
+            if max(position, self._deletions_from[source]) >= purged:
+                return
+        elif position >= purged and (position or not self.lineage.is_recovering):
+            return
+        if source not in self._comparing:
+            self._comparing.add(source)
+            self._comparisons.start(
+                f"deletions of {self._database.name}", self._catch_up(source, str(hello.get("node")))
+            )
+        raise Unavailable(f"database '{self._database.name}' is looking for deletions that it has missed")
+
+    async def _catch_up(self, source: str, tag: str) -> None:
+        name = self._database.name
+        try:
+            async with _side_at(self._state, tag, name, self._group) as there:
+                standing = await there.standing()
+                if standing.first_command > 1:
+                    # Cluster-wide transactions that are applied afterwards would bring deleted documents back.
+                    await self._state.wait_for_index(standing.raft_index)
+                    await self._transactions.catch_up()
+                count = await apply_missed_deletions(self.side(), there, standing, tag, self.lineage.ids, self._group)
+            self._deletions_from[standing.id] = standing.purged_etag
+            if count:
+                log.warn("replication", f"deleted {count} items that node {tag} had deleted earlier", db=name)
+        except PynoriError as error:
+            log.warn("replication", f"deletions cannot be compared with node {tag}: {error.message}", db=name)
+        finally:
+            self._comparing.discard(source)
+
+    # ------------------------------------------------------------ comparisons
+
+    def side(self) -> LocalSide:
+        """This instance, for one comparison."""
+        return LocalSide(self._database, self._standing, self.resolver.found)
+
+    def accept_comparison(self, hello: dict[str, Any]) -> Channel:
+        """The channel on which another node compares this instance. Raises: Forbidden."""
+        self._check_group(hello)
+        channel, serve = serve_side(self.side())
+        self._comparisons.start(f"comparison of {self._database.name}", serve())
+        return channel
+
+    def _standing(self) -> Standing:
+        database = self._database
+        return Standing(
+            database.id,
+            database.change_vector,
+            last_purged(database),
+            self._transactions.first_command,
+            self._state.raft_index,
+            self._is_complete,
+        )
+
+
+def _side_at(state: ClusterState, tag: str, name: str, group: str) -> AbstractAsyncContextManager[Side]:
+    if not (url := state.node_urls("").get(tag)):
+        raise InvalidArgument(f"there is no node '{tag}' in the cluster")
+    return remote_side(url, name, group, state.tls)
+
+
+async def verify_members(
+    state: ClusterState, name: str, local: Callable[[], Side], repairs: bool, missing: str | None
+) -> tuple[Report, dict[str, str]]:
+    """Compare the members of a database that can be reached; see `verify`. Also returns why the others cannot be.
+
+    local: gives the instance on this node.
+    """
+    record = state.records.shared(name)
+    sides: dict[str, Side] = {}
+    unreached: dict[str, str] = {}
+    async with AsyncExitStack() as stack:
+        for tag in sorted(record["Topology"]["Members"]):
+            try:
+                if tag == state.node_tag:
+                    sides[tag] = local()
+                else:
+                    sides[tag] = await stack.enter_async_context(_side_at(state, tag, name, group_id(record)))
+            except PynoriError as error:
+                unreached[tag] = error.message
+        return await verify(sides, repairs, missing), unreached

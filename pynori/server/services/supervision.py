@@ -20,6 +20,7 @@ from pynori.config import Settings
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.problems import Problem
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
@@ -60,6 +61,9 @@ class Supervision(Service):
                     await self.round()
                 except PynoriError as error:
                     log.warn("supervisor", f"a round of supervision failed: {error}")
+
+    def problems(self) -> list[Problem]:
+        return self._state.copy_problems()
 
     async def round(self) -> None:
         """Send one report, and look once at all groups if this node leads."""

@@ -1,0 +1,160 @@
+"""The ids under which an instance has written, and how it gets a new one when its files may be an old copy.
+
+Change vectors count the writes of an instance by its id and its etags. Files that were set back would give etags again
+which others have seen with other content. So they are copied into a database with a new id, in which every item keeps
+its etag and its change vector. PROTOCOL.md, "Old copies", has the whole procedure.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import struct
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import closing
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot, DocumentStore, format_database_id, key_of, parse_vector
+from pynori_core.tools import (
+    ETAGS_PER_BITMAP,
+    backup_records,
+    backup_rows,
+    purged_etag,
+    restore_records,
+    restore_rows,
+    restore_state,
+)
+
+from pynori import limits
+from pynori.documents.database import REPLICATION_POSITION, Database
+from pynori.errors import InvalidArgument, with_our_errors
+from pynori.replication import messages
+from pynori.replication.messages import Accepted
+from pynori.replication.session import SetBack
+from pynori.runtime.net.channel import Channel
+
+Ids = Mapping[str, int]  # by each id of an instance, the etag up to which its present files share that id's history
+
+_FORMER = "former id/"  # position: the etag at which an id was given up
+_RECOVERING = "recovering"  # position: 1 until the instance has been fed again
+_POSITION = b"position/"  # before the name of a position in the tree `database`
+_SET_BACK = "a receiver has changes of this instance that the instance lacks: its files were set back to an old copy"
+_ALL_ALIVE = b"\xff" * (ETAGS_PER_BITMAP // 8)
+
+
+class Lineage:
+    """What an open instance knows of its ids, and of what has left it under the present one."""
+
+    def __init__(self, database: Database) -> None:
+        self._database = database
+        etags = {id: database.position(_FORMER + id) for id in counts_of(database.store.change_vector)}
+        self.former: Ids = {id: etag for id, etag in etags.items() if etag and id != database.id}
+        self.is_recovering = bool(database.position(_RECOVERING))
+        self.is_renewed = self.is_recovering  # it stays so when the instance has been fed
+        self.published = database.last_etag  # no receiver can have more of this id
+        self.is_set_back = False  # one has more: nothing is sent until the instance has a new id
+
+    @property
+    def ids(self) -> Ids:
+        return {**self.former, self._database.id: self._database.last_etag}
+
+    def check(self, start: Accepted, is_sibling: bool) -> None:
+        """Look at a receiver's first message. Raises: SetBack."""
+        database = self._database
+        if start.position > self.published or counts_of(start.vector).get(database.id, 0) > database.last_etag:
+            # Another database must not be able to make this one take id after id.
+            self.is_set_back = self.is_set_back or is_sibling or not self.is_renewed
+            raise SetBack(_SET_BACK)
+
+    def publish(self, etag: int) -> None:
+        """Call before a position is sent. Raises: SetBack."""
+        if self.is_set_back:
+            raise SetBack(_SET_BACK)
+        self.published = max(self.published, etag)
+
+    async def set_recovering(self, is_recovering: bool) -> None:
+        batch = self._database.batch()
+        batch.set_position(_RECOVERING, int(is_recovering))
+        await self._database.submit_accepted(batch)
+        self.is_recovering = is_recovering
+
+
+@with_our_errors
+def counts_of(vector: str) -> dict[str, int]:
+    """The etags of a database's change vector, by id."""
+    return {format_database_id(id): etag for _, etag, id in parse_vector(vector)}
+
+
+def reached(ids: Ids, etag_of: Callable[[str], int]) -> int:
+    """The etag up to which somebody has an instance's items. etag_of: how far it has come under each id."""
+    return max((min(etag_of(id), shared) for id, shared in ids.items()), default=0)
+
+
+def start_position(database: Database, hello: Mapping[str, Any]) -> int:
+    """Where the link of a sender goes on: at its position, or at what is left of that of a former id."""
+    former = hello.get("former") or {}
+    if not isinstance(former, dict) or not all(isinstance(etag, int) and etag >= 0 for etag in former.values()):
+        raise InvalidArgument("'former' must be an object of ids and etags")
+    return max(database.replicated_position(str(hello.get("source"))), reached(former, database.replicated_position))
+
+
+def tell_position(database: Database, hello: Mapping[str, Any]) -> Channel:
+    """The channel for a hello with `asks`: it sends the first message of a link, and ends."""
+    start = Accepted(start_position(database, hello), database.change_vector)
+
+    def opened() -> None:
+        channel.send(messages.ACCEPTED, messages.encode_accepted(start))
+        channel.close()
+
+    channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
+    return channel
+
+
+@with_our_errors
+def last_purged(database: Database) -> int:
+    """The etag of the last tombstone that was dropped."""
+    with closing(DocumentSnapshot(database.store)) as snapshot:
+        return purged_etag(snapshot)
+
+
+# ---------------------------------------------------------------- a new id
+
+
+async def fill_from(old: Database, shared: int, check: Callable[[], None], store: DocumentStore) -> None:
+    """Fill a new store with everything that an instance has, which nobody writes to meanwhile.
+
+    shared: the etag up to which others may know the old id's items as they are here. check: raises to stop the copy.
+    """
+    await asyncio.get_running_loop().run_in_executor(None, _fill, old, shared, check, store)
+
+
+@with_our_errors
+def _fill(old: Database, shared: int, check: Callable[[], None], store: DocumentStore) -> None:
+    with closing(DocumentSnapshot(old.store)) as snapshot:
+        count = 0
+        for rows in _rows(snapshot):
+            check()
+            count += restore_rows(store, old.store.database_id, [(rows, _ALL_ALIVE)])
+        # Without its positions the instance is offered everything again, also what it once was to make by itself.
+        positions = _POSITION + REPLICATION_POSITION.encode()
+        for of_collections in (True, False):
+            start = b""
+            while records := backup_records(snapshot, of_collections, start, limits.REPLICATION_BATCH_ITEMS_MAX):
+                restore_records(store, of_collections, [each for each in records if not each[0].startswith(positions)])
+                start = records[-1][0] + b"\0"
+    noted = {_FORMER + old.id: shared, _RECOVERING: 1}
+    restore_records(store, False, [(_POSITION + key_of(name), struct.pack("<Q", n)) for name, n in noted.items()])
+    entries = [(tag, etag, format_database_id(id)) for tag, etag, id in parse_vector(old.store.change_vector)]
+    kept = ((tag, shared if id == old.id else etag, id) for tag, etag, id in entries)
+    restore_state(store, ", ".join(f"{tag}:{etag}-{id}" for tag, etag, id in kept if etag).encode(), count)
+
+
+def _rows(snapshot: DocumentSnapshot) -> Iterator[bytes]:
+    buffer, after = bytearray(limits.REPLICATION_BATCH_SIZE_BYTES_MAX), 0
+    while True:
+        size_bytes, count, after, _ = backup_rows(snapshot, after, buffer)
+        if count:
+            yield bytes(memoryview(buffer)[:size_bytes])
+        elif size_bytes:
+            buffer = bytearray(size_bytes)
+        else:
+            return

@@ -1,0 +1,149 @@
+"""Single rows of an instance as a comparison sees them, and the two repairs of one: publish it again, or delete it.
+
+Both repairs are frames that the instance applies to itself, so the engine checks them, and replication does the rest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+
+import msgspec
+from pynori_core.documents import (
+    Batch,
+    DocumentSnapshot,
+    StreamItem,
+    format_database_id,
+    key_of,
+    merge_vectors,
+    parse_vector,
+)
+from pynori_core.tools import digest_row
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.export.frames import add_items, frame_item
+from pynori.documents.kinds import Flag, Kind
+from pynori.errors import with_our_errors
+
+DOCUMENT, _TOMBSTONE = 1, 2  # kinds of items
+_FROM_CLUSTER, _FROM_INDEX = 1, 4  # flags of a version
+_KEPT_FLAGS = _FROM_CLUSTER | Flag.HAS_REVISIONS | Flag.ARCHIVED | Flag.REVERTED
+
+
+class ItemKey(msgspec.Struct, array_like=True, frozen=True, order=True):
+    """What names an item on all instances."""
+
+    id: str  # as one of them spells it
+    kind: int  # DOCUMENT, also for its tombstone and its versions in conflict; or a `Kind`
+    name: bytes  # of an extension
+
+    @property
+    def folded(self) -> tuple[bytes, int, bytes]:
+        return key_of(self.id), self.kind, self.name
+
+
+class Row(msgspec.Struct, array_like=True, frozen=True):
+    """One version of an item."""
+
+    etag: int
+    vector: str
+    digest: int
+    is_deletion: bool
+
+
+class Repair(msgspec.Struct, array_like=True, frozen=True):
+    """What to do with a row, if it is still alive."""
+
+    etag: int
+    # "TAG:1-ID" of an instance that has deleted the row. "": the row becomes a new version, which all others get.
+    deleted_by: str = ""
+
+
+def head_of(snapshot: DocumentSnapshot, etag: int) -> StreamItem | None:
+    """A row without its body; None: it is not alive."""
+    found = snapshot.heads_since(etag - 1, 1, True) if etag > 0 else []
+    return found[0] if found and found[0].etag == etag else None
+
+
+def item_key(head: StreamItem) -> ItemKey:
+    return ItemKey(head.id, int(Kind[head.kind]) if head.kind in Kind.__members__ else DOCUMENT, head.name)
+
+
+def can_be_published(head: StreamItem) -> bool:
+    """A revision is named by its change vector, so it cannot get a new one; the others never travel."""
+    return item_key(head).kind not in (Kind.REVISION, Kind.CONTENT, Kind.NOTE) and not head.item_flags & _FROM_INDEX
+
+
+def keys_of(snapshot: DocumentSnapshot, etags: Sequence[int]) -> list[ItemKey]:
+    return [item_key(head) for etag in etags if (head := head_of(snapshot, etag)) is not None]
+
+
+def rows_of(snapshot: DocumentSnapshot, database: Database, keys: Sequence[ItemKey]) -> list[list[Row]]:
+    found = []
+    for key in keys:
+        heads: Sequence[StreamItem | None]
+        if key.kind != DOCUMENT:
+            heads = snapshot.extensions(key.kind, key.id, key.name, last=key.name, deletions=True, bodies=False)
+        elif (newest := snapshot.newest(key.id)) is not None and newest.kind == "CONFLICT":
+            heads = [head_of(snapshot, version.etag) for version in database.conflicts(key.id)]
+        else:
+            heads = [newest]
+        found.append([_row(snapshot, head) for head in heads if head is not None])
+    return found
+
+
+def _row(snapshot: DocumentSnapshot, head: StreamItem) -> Row:
+    digest, _, body = digest_row(snapshot, head.etag) or (0, 0, b"")
+    return Row(head.etag, head.change_vector, digest, not body)
+
+
+async def repair(database: Database, repairs: Sequence[Repair]) -> list[str]:
+    """Carry repairs out, some in each transaction; returns the ids that are in conflict by them."""
+    conflicts, waiting = [], iter(repairs)
+    while batch := await asyncio.get_running_loop().run_in_executor(None, _next_batch, database, waiting):
+        conflicts += (await database.apply_batch(batch)).conflicts
+    return conflicts
+
+
+@with_our_errors
+def _next_batch(database: Database, waiting: Iterator[Repair]) -> Batch:
+    items: list[bytes] = []
+    size_bytes, batch = 0, Batch()
+    with closing(DocumentSnapshot(database.store)) as snapshot:
+        own = f"{database.node_tag}:{database.store.last_etag + 1}-{database.id}"
+        for each in waiting:
+            head, parts = head_of(snapshot, each.etag), digest_row(snapshot, each.etag)
+            if head is None or parts is None:
+                continue
+            _, ticks, body = parts
+            if each.deleted_by:
+                items.append(_deletion(snapshot, head, ticks, each.deleted_by))
+            else:
+                items.append(_item(head, body, merge_vectors(head.change_vector, own), ticks, head.item_flags))
+            size_bytes += len(items[-1])
+            if size_bytes >= limits.REPLICATION_BATCH_SIZE_BYTES_MAX:
+                break
+    if items:
+        add_items(batch, items)
+    return batch
+
+
+def _deletion(snapshot: DocumentSnapshot, head: StreamItem, ticks: int, deleted_by: str) -> bytes:
+    """The least deletion that ends a row, so that whatever has followed the true one follows this one too."""
+    if item_key(head).kind == DOCUMENT:
+        # Of equal vectors the deletion stays. The flag says that its revision, if it has one, comes by itself.
+        flags = Flag.HAS_REVISIONS if snapshot.extension_counts(Kind.REVISION)[0] else 0
+        return _item(head, b"", head.change_vector, ticks, flags)
+    ((tag, _, id),) = parse_vector(deleted_by)
+    seen = max((etag for _, etag, each in parse_vector(head.change_vector) if each == id), default=0)
+    return _item(head, b"", merge_vectors(head.change_vector, f"{tag}:{seen + 1}-{format_database_id(id)}"), ticks, 0)
+
+
+def _item(head: StreamItem, body: bytes, vector: str, ticks: int, flags: int) -> bytes:
+    kind = item_key(head).kind
+    if kind != DOCUMENT:
+        return frame_item(kind, head.id, head.name, body, vector, head.collection, ticks)
+    kind = DOCUMENT if body else _TOMBSTONE
+    return frame_item(kind, head.id, b"", body, vector, head.collection, ticks, flags & _KEPT_FLAGS)

@@ -1,0 +1,271 @@
+"""One instance as a side of a comparison, on this node or on another one; and the keys in which sides differ.
+
+The keys of all items are spread over DIGEST_RANGES ranges by their hashes. Sides tell one hash of everything; if these
+differ, the sums of the ranges; and for the ranges that differ, a hash of each item. No side holds a snapshot for long,
+so an item that is written meanwhile may seem to differ: callers look at each key again. PROTOCOL.md has the messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import hashlib
+import struct
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable, Coroutine, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, closing
+from typing import Any, Protocol, TypeVar
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+from pynori_core.tools import DIGEST_RANGES, digest_rows
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
+from pynori.replication import rows
+from pynori.replication.rows import ItemKey, Repair, Row
+from pynori.runtime.net.channel import Channel, ChannelClosed, connect
+from pynori.runtime.net.sockets import ClientTls, only_nodes
+
+T = TypeVar("T")
+OPERATION = "compare"
+_REQUEST, _RESULT, _REFUSED = 1, 2, 3
+_RANGE = struct.Struct("<QQ")  # sum of the hashes, number of rows
+_ENTRY = struct.Struct("<QQQ")  # hash of the key, hash of the content, etag
+
+
+class Standing(msgspec.Struct):
+    """How far an instance has come."""
+
+    id: str
+    vector: str
+    purged_etag: int  # of the last tombstone that it has dropped
+    first_command: int  # of cluster-wide transactions that it has not applied
+    raft_index: int
+    is_complete: bool  # it has been fed with everything
+
+
+class Side(Protocol):
+    """What a comparison asks of an instance. Raises: PynoriError."""
+
+    async def standing(self) -> Standing: ...
+
+    async def total(self) -> tuple[int, bytes]:
+        """Read all items; returns their number and one hash."""
+
+    async def sums(self) -> bytes:
+        """Those of all ranges, as `total` has found them."""
+
+    async def entries(self, wanted: bytes) -> bytes:
+        """Read the items of the ranges whose byte is not 0."""
+
+    async def keys(self, etags: list[int]) -> list[ItemKey]:
+        """The keys of those of these rows that are still alive."""
+
+    async def rows(self, keys: list[ItemKey]) -> list[list[Row]]:
+        """For each key its rows, with deletions."""
+
+    async def repair(self, repairs: list[Repair]) -> None: ...
+
+
+class LocalSide:
+    """The instance on this node."""
+
+    def __init__(
+        self, database: Database, standing: Callable[[], Standing], on_conflicts: Callable[[Sequence[str]], None]
+    ) -> None:
+        self._database = database
+        self._standing = standing
+        self._on_conflicts = on_conflicts
+        self._sums = bytearray()
+
+    async def standing(self) -> Standing:
+        return self._standing()
+
+    async def total(self) -> tuple[int, bytes]:
+        self._sums = bytearray(DIGEST_RANGES * _RANGE.size)
+        await self._scan(self._sums, None)
+        return sum(memoryview(self._sums).cast("Q")[1::2]), hashlib.blake2b(self._sums, digest_size=16).digest()
+
+    async def sums(self) -> bytes:
+        return bytes(self._sums)
+
+    async def entries(self, wanted: bytes) -> bytes:
+        if len(wanted) != DIGEST_RANGES:
+            raise InvalidArgument(f"a comparison must name {DIGEST_RANGES} ranges, got {len(wanted)}")
+        return await self._scan(None, wanted)
+
+    async def keys(self, etags: list[int]) -> list[ItemKey]:
+        return await self.read(rows.keys_of, etags)
+
+    async def rows(self, keys: list[ItemKey]) -> list[list[Row]]:
+        return await self.read(rows.rows_of, self._database, keys)
+
+    async def repair(self, repairs: list[Repair]) -> None:
+        self._on_conflicts(await rows.repair(self._database, repairs))
+
+    async def read(self, call: Callable[..., T], *arguments: Any) -> T:
+        """Make a call with a snapshot and these arguments, in a thread."""
+
+        @with_our_errors
+        def read() -> T:
+            with closing(DocumentSnapshot(self._database.store)) as snapshot:
+                return call(snapshot, *arguments)
+
+        return await asyncio.get_running_loop().run_in_executor(None, read)
+
+    async def _scan(self, sums: bytearray | None, wanted: bytes | None) -> bytes:
+        after, found = 0, bytearray()
+        while True:
+            after, entries = await self.read(digest_rows, after, sums, wanted)
+            found += entries
+            if len(found) > limits.CHANNEL_FRAME_SIZE_BYTES_MAX // 2:
+                raise OperationFailed("the database has grown too much during the comparison. Try again.")
+            if not after:
+                return bytes(found)
+
+
+class RemoteSide:
+    """An instance on another node; made by `remote_side`."""
+
+    def __init__(self) -> None:
+        self.channel: Channel
+        self._responses: asyncio.Queue[tuple[int, bytes]] = asyncio.Queue()
+
+    def take(self, kind: int, payload: bytes) -> None:
+        self._responses.put_nowait((kind, payload))
+
+    def end(self, reason: str) -> None:
+        self.take(_REFUSED, reason.encode())
+
+    async def standing(self) -> Standing:
+        found: Standing = await self._call(Standing, "standing")
+        return found
+
+    async def total(self) -> tuple[int, bytes]:
+        count, digest = await self._call(tuple[int, bytes], "total")
+        return count, digest
+
+    async def sums(self) -> bytes:
+        return bytes(await self._call(bytes, "sums"))
+
+    async def entries(self, wanted: bytes) -> bytes:
+        return bytes(await self._call(bytes, "entries", wanted))
+
+    async def keys(self, etags: list[int]) -> list[ItemKey]:
+        return [key for part in _parts(etags) for key in await self._call(list[ItemKey], "keys", part)]
+
+    async def rows(self, keys: list[ItemKey]) -> list[list[Row]]:
+        return [found for part in _parts(keys) for found in await self._call(list[list[Row]], "rows", part)]
+
+    async def repair(self, repairs: list[Repair]) -> None:
+        for part in _parts(repairs):
+            await self._call(None, "repair", part)
+
+    async def _call(self, result: Any, name: str, *arguments: object) -> Any:
+        if not self.channel.is_open and self._responses.empty():
+            raise ChannelClosed("the connection has ended")
+        self.channel.send(_REQUEST, msgspec.msgpack.encode((name, arguments)), compress=True)
+        kind, payload = await self._responses.get()
+        if kind != _RESULT:
+            raise ChannelClosed(payload.decode("utf-8", "replace"))
+        return msgspec.msgpack.decode(payload, type=result)
+
+
+def _parts(values: list[T]) -> Iterator[list[T]]:
+    step = limits.REPLICATION_BATCH_ITEMS_MAX
+    return (values[start : start + step] for start in range(0, len(values), step))
+
+
+@asynccontextmanager
+async def remote_side(url: str, database: str, group: str, tls: ClientTls | None) -> AsyncIterator[Side]:
+    """The instance of a group on the node at `url`. Raises: ChannelClosed."""
+    side, hello = RemoteSide(), {"database": database, "group": group}
+    side.channel = await connect(url, OPERATION, hello, side.take, side.end, only_nodes(tls))
+    try:
+        yield side
+    finally:
+        side.channel.close()
+
+
+def serve_side(side: Side) -> tuple[Channel, Callable[[], Coroutine[Any, Any, None]]]:
+    """The other end of `remote_side`: a channel, and what serves it until it ends."""
+    calls: dict[str, tuple[Callable[..., Awaitable[object]], Any]] = {
+        "standing": (side.standing, tuple[()]),
+        "total": (side.total, tuple[()]),
+        "sums": (side.sums, tuple[()]),
+        "entries": (side.entries, tuple[bytes]),
+        "keys": (side.keys, tuple[list[int]]),
+        "rows": (side.rows, tuple[list[ItemKey]]),
+        "repair": (side.repair, tuple[list[Repair]]),
+    }
+    requests: asyncio.Queue[tuple[str, Any] | None] = asyncio.Queue()
+
+    def take(kind: int, payload: bytes) -> None:
+        name, arguments = msgspec.msgpack.decode(payload, type=tuple[str, msgspec.Raw])
+        if kind != _REQUEST or name not in calls or not requests.empty():
+            raise ValueError(f"unexpected request '{name[:40]}'")
+        requests.put_nowait((name, msgspec.msgpack.decode(arguments, type=calls[name][1])))
+
+    async def serve() -> None:
+        try:
+            while (request := await requests.get()) is not None:
+                result = await calls[request[0]][0](*request[1])
+                channel.send(_RESULT, msgspec.msgpack.encode(result), compress=True)
+        except PynoriError as error:
+            channel.send(_REFUSED, error.message.encode())
+        finally:
+            channel.close()
+
+    channel = Channel(take, lambda reason: requests.put_nowait(None))
+    return channel, serve
+
+
+# ---------------------------------------------------------------- comparing
+
+
+async def ask_all(sides: Mapping[str, Side], ask: Callable[[Side], Awaitable[T]]) -> dict[str, T]:
+    """Ask all sides at once. Raises: OperationFailed, which names the node."""
+    results = await asyncio.gather(*(ask(side) for side in sides.values()), return_exceptions=True)
+    found = {}
+    for tag, result in zip(sides, results, strict=True):
+        if isinstance(result, PynoriError):
+            raise OperationFailed(f"node {tag} cannot be compared: {result.message}") from result
+        if isinstance(result, BaseException):
+            raise result
+        found[tag] = result
+    return found
+
+
+async def differing_rows(sides: Mapping[str, Side]) -> AsyncGenerator[list[dict[str, list[int]]]]:
+    """After `total`, a page at a time: for each key that differs, the etags of its rows on the sides that have any."""
+    loop = asyncio.get_running_loop()
+    for wanted in await loop.run_in_executor(None, _pages, await ask_all(sides, lambda side: side.sums())):
+        entries = await ask_all(sides, lambda side: side.entries(wanted))  # noqa: B023 (awaited at once)
+        yield await loop.run_in_executor(None, _differing, entries)
+
+
+def _pages(sums: Mapping[str, bytes]) -> list[bytes]:
+    """The ranges that differ, in pages of COMPARISON_PAGE_ITEMS or fewer rows on each side."""
+    pages: list[bytearray] = []
+    room = 0
+    for place, ranges in enumerate(zip(*map(_RANGE.iter_unpack, sums.values()), strict=True)):
+        if len(set(ranges)) > 1:
+            count = max(count for _, count in ranges)
+            if count > room:
+                pages.append(bytearray(DIGEST_RANGES))
+                room = limits.COMPARISON_PAGE_ITEMS
+            pages[-1][place] = 1
+            room -= count
+    return [bytes(page) for page in pages]
+
+
+def _differing(entries: Mapping[str, bytes]) -> list[dict[str, list[int]]]:
+    # The hash of the content covers the key.
+    common = set.intersection(*(set(memoryview(each).cast("Q")[1::3]) for each in entries.values()))
+    keys = {key for each in entries.values() for key, content, _ in _ENTRY.iter_unpack(each) if content not in common}
+    found: dict[int, dict[str, list[int]]] = {key: {} for key in keys}
+    for tag, each in entries.items():
+        for key, _, etag in _ENTRY.iter_unpack(each):
+            if key in found:
+                found[key].setdefault(tag, []).append(etag)
+    return list(found.values())

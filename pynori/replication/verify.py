@@ -1,0 +1,133 @@
+"""Compares the members of a group while they are in use, names the items that differ, and repairs them.
+
+Hashes give the keys that may differ (`sides.py`). A key does differ if its rows are not the same on all members after
+each has got everything that the others had, and nobody has written it meanwhile.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+
+from pynori_core.documents import compare_vectors
+
+from pynori import limits
+from pynori.documents.kinds import Kind
+from pynori.replication.rows import ItemKey, Repair, Row
+from pynori.replication.sides import Side, Standing, ask_all, differing_rows
+
+KEEP, DELETE = "keep", "delete"  # what to do with an item that some members lack and may have deleted
+_REPAIR_ROUNDS = 3  # a repair that races with other writes of its instance can be taken for known, and is repeated
+
+
+@dataclass(frozen=True, slots=True)
+class Difference:
+    """One item that is not the same on all members."""
+
+    key: ItemKey
+    rows: dict[str, list[Row]]  # by tag
+    may_be_deleted: bool  # the members without it have dropped tombstones, and one may have been its own
+
+
+@dataclass(slots=True)
+class Report:
+    items: dict[str, int]  # how many each member has, by tag
+    behind: list[str] = field(default_factory=list)  # members that did not catch up: items may be on their way to them
+    differences: list[Difference] = field(default_factory=list)  # that are left
+    repaired: list[Difference] = field(default_factory=list)
+    is_partial: bool = False  # more than COMPARISON_DIFFERENCES_MAX keys seem to differ
+
+
+async def verify(sides: Mapping[str, Side], repairs: bool = False, missing: str | None = None) -> Report:
+    """sides: by tag. missing: KEEP, DELETE or None, which leaves such items. Raises: OperationFailed."""
+    totals = await ask_all(sides, lambda side: side.total())
+    report = Report({tag: count for tag, (count, _) in totals.items()})
+    if len(set(totals.values())) < 2:
+        return report
+    found = await _confirm(sides, await _suspects(sides, report), report)
+    for _ in range(_REPAIR_ROUNDS if repairs else 0):
+        standings = await ask_all(sides, lambda side: side.standing())
+        planned = [each for difference in report.differences for each in _plan(difference, missing, standings)]
+        if report.behind or not planned:
+            break
+        for tag, side in sides.items():
+            await side.repair([repair for holder, repair in planned if holder == tag])
+        await _catch_up(sides)
+        await _confirm(sides, [each.key for each in report.differences], report)
+    left = {each.key for each in report.differences}
+    report.repaired = [each for each in found if each.key not in left]
+    return report
+
+
+async def _suspects(sides: Mapping[str, Side], report: Report) -> list[ItemKey]:
+    found: dict[object, ItemKey] = {}
+    async with aclosing(differing_rows(sides)) as pages:
+        async for page in pages:
+            room = limits.COMPARISON_DIFFERENCES_MAX - len(found)
+            firsts = [next(iter(etags.items())) for etags in page[:room]]
+            for tag, side in sides.items():
+                keys = await side.keys([etags[0] for holder, etags in firsts if holder == tag])
+                found.update((key.folded, key) for key in keys)
+            if len(page) > room:
+                report.is_partial = True
+                break
+    return sorted(found.values())
+
+
+async def _confirm(sides: Mapping[str, Side], keys: list[ItemKey], report: Report) -> list[Difference]:
+    """Put those of the keys into the report that do differ."""
+    before = await ask_all(sides, lambda side: side.rows(keys))
+    standings, report.behind = await _catch_up(sides)
+    after = await ask_all(sides, lambda side: side.rows(keys))
+    report.differences = []
+    for place, key in enumerate(keys):
+        rows = {tag: after[tag][place] for tag in sides}
+        if any(before[tag][place] != rows[tag] for tag in sides) or len(set(map(_content, rows.values()))) == 1:
+            continue
+        lacking = [tag for tag in sides if not rows[tag]]
+        has_dropped = key.kind == Kind.REVISION or all(standings[tag].purged_etag for tag in lacking)
+        report.differences.append(Difference(key, rows, bool(lacking) and has_dropped))
+    return report.differences
+
+
+def _content(rows: Sequence[Row]) -> frozenset[int]:
+    """A deletion is as good as no row, unless it is in conflict."""
+    return frozenset(row.digest for row in rows if len(rows) > 1 or not row.is_deletion)
+
+
+async def _catch_up(sides: Mapping[str, Side]) -> tuple[dict[str, Standing], list[str]]:
+    """Wait until each member has what all have now. Returns how they stand, and the tags of those that have not."""
+    loop = asyncio.get_running_loop()
+    deadline = loop.time() + limits.COMPARISON_CATCH_UP_MS / 1_000
+    goals = standings = await ask_all(sides, lambda side: side.standing())
+    while True:
+        behind = [tag for tag, each in standings.items() if not all(_has(each, goal) for goal in goals.values())]
+        if not behind or loop.time() >= deadline:
+            return standings, behind
+        await asyncio.sleep(limits.REPLICATION_RETRY_MS_MIN / 1_000)
+        standings = await ask_all(sides, lambda side: side.standing())
+
+
+def _has(standing: Standing, goal: Standing) -> bool:
+    is_covered = compare_vectors(standing.vector, goal.vector) in ("equal", "newer")
+    return is_covered and standing.is_complete and standing.first_command >= goal.first_command
+
+
+def _plan(difference: Difference, missing: str | None, standings: Mapping[str, Standing]) -> list[tuple[str, Repair]]:
+    """The repairs of an item, each with the tag of the member that makes it."""
+    held = [(tag, row) for tag, rows in difference.rows.items() for row in rows]
+    if difference.may_be_deleted and missing == DELETE:
+        lacking = next(tag for tag, rows in difference.rows.items() if not rows)
+        deleted_by = f"{lacking}:1-{standings[lacking].id}"
+        return [(tag, Repair(row.etag, deleted_by)) for tag, row in held if not row.is_deletion]
+    # See `rows.can_be_published` for revisions.
+    if difference.key.kind == Kind.REVISION or (difference.may_be_deleted and missing != KEEP):
+        return []
+    newest = {
+        row.digest: (tag, Repair(row.etag))
+        for tag, row in held
+        if all(compare_vectors(row.vector, other.vector) != "older" for _, other in held)
+    }
+    return list(newest.values())
