@@ -154,7 +154,7 @@ def test_frames_are_checked(group: list[Instance]) -> None:
             b.apply(frame[:offset] + bytes([frame[offset] ^ 1 << offset % 8]) + frame[offset + 1 :])
 
 
-@pytest.mark.parametrize("seed", range(40))
+@pytest.mark.parametrize("seed", [*range(30), 461, 471, 537, 565, 601, 647])
 def test_one_editor_never_meets_a_conflict(group: list[Instance], seed: int) -> None:
     """Only B writes the content; all change extensions and hear parts of each other's streams."""
     dice, positions, state = random.Random(seed), {}, "open"

@@ -280,7 +280,7 @@ def test_damaged_page_is_named_again_and_again(tmp_path: Path) -> None:
     data.write_bytes(data.read_bytes()[: 5 * 8192] + page[6] + page[5] + data.read_bytes()[7 * 8192 :])
     with Env.open(directory) as env, env.read() as txn:
         assert txn.page(3)
-        for number, reason in ((4, "hash"), (5, "another page"), (6, "another page"), (4, "hash")):
+        for number, reason in ((4, "checksum"), (5, "another page"), (6, "another page"), (4, "checksum")):
             with env.read() as reader, pytest.raises(CorruptError, match=f"page {number}: .*{reason}") as caught:
                 reader.page(number)
             assert caught.value.offset == number * 8192

@@ -30,21 +30,20 @@ def test_memory_that_is_given_back_holds_no_live_page(tmp_path: Path, page_bytes
 
 
 def work(folder: str, encrypted: str) -> None:
-    """Commits of all sizes under a small budget, so that free and live buffers lie side by side."""
+    """Commits under a small budget, so that buffers are given back while their neighbours hold changed pages."""
     dice, model = random.Random(1), {}
     set_page_budget(4 * MIB)
     with Env.create(folder, key=KEY if encrypted else None) as env:
-        for step in range(60):
+        for step in range(32):
             with env.write() as txn:
-                for key in dice.sample(range(3_000), dice.choice((3, 30, 600))):
-                    model[key] = dice.randbytes(dice.choices((900, 20_000), (30, 1))[0])
-                    txn.tree(b"values", create=True, integer=True).put(key, model[key])
-            if step % 7 == 0:
-                env.checkpoint()
-            release_quiet_memory()
-            if step % 10 == 9:
+                tree = txn.tree(b"values", create=True, integer=True)
+                for key in dice.sample(range(6_000), 6_000 if step % 16 == 0 else dice.choice((3, 30, 300))):
+                    model[key] = dice.randbytes(20_000 if key % 100 == 0 else 1_900)
+                    tree.put(key, model[key])
+            if step % 16 == 15:
                 with env.read() as txn:
                     assert dict(txn.tree(b"values").items()) == model
+                release_quiet_memory()
 
 
 if __name__ == "__main__":

@@ -32,7 +32,11 @@ def test_a_replaced_certificate_does_not_come_back(certificates: Certificates, t
     file = HeldFile(tmp_path, "second", None)
     assert file.read(new) == Held(new, new, new, has_peers=True)
     whole = (tmp_path / PLAIN).read_bytes()
-    for content, words in ((whole, "does not open"), (whole[:-9], "truncated"), (b'{"version":2}', "has version 2")):
+    for content, words in (
+        (whole, "password of the private key is wrong"),
+        (whole[:-9], "truncated"),
+        (b'{"version":2}', "has version 2"),
+    ):
         (tmp_path / PLAIN).write_bytes(content)
         with pytest.raises(CannotStart, match=words):
             file.read(old)

@@ -513,6 +513,16 @@ cdef int version_of_extension(Writer* writer, const Command* command, Output* re
     return version_result(&subject, VERSION_STORED if writer.state.last_etag > before else VERSION_IGNORED, results)
 
 
+cdef bint repeats_content(Writer* writer, Version interim, Version here) noexcept nogil:
+    """Such an interim version has changed only extensions, and may lack its content version: it is not stored.
+
+    Both are listed again first, since the first extension also gives a document `@metadata` if it had none.
+    """
+    return interim.body_size != 0 and here.body_size != 0 \
+        and body_relist(&interim.body, &interim.body_size, NULL, &writer.listed) == OK \
+        and body_relist(&here.body, &here.body_size, NULL, &writer.kept) == OK and same_content(&interim, &here)
+
+
 cdef int version_apply(Writer* writer, const Command* command, Output* results,
                        CommandFailure* failure) noexcept nogil:
     cdef Version versions[CONFLICT_VERSIONS_MAX]
@@ -532,6 +542,8 @@ cdef int version_apply(Writer* writer, const Command* command, Output* results,
         code = versions_load(writer, &subject, versions, &count)
     if code != OK:
         return code
+    if order.flags & ITEM_INTERIM and count == 1 and repeats_content(writer, arriving, versions[0]):
+        return version_result(&subject, VERSION_IGNORED, results)
     settled.left = settled.flags = 0
     code = settle(writer, command, &arriving, versions, count, &settled)
     # An interim version starts no conflict: the version that follows it may have seen what is here.
