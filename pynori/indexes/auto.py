@@ -18,7 +18,7 @@ from hashlib import blake2b
 from typing import Any
 
 from pynori.indexes.definition import AUTO_PREFIX
-from pynori.indexes.fields import VectorFieldOptions
+from pynori.indexes.fields import DOCUMENT_ID_FIELD, VectorFieldOptions
 from pynori.limits import INDEX_GROUP_SUMS_MAX
 from pynori.text.filters import lower
 from pynori.vectors.values import EMBEDDINGS, TEXT
@@ -294,13 +294,17 @@ class AutoIndexDefinition:
 
     def shown(self) -> dict[str, Any]:
         """In the form of a static definition, for those who list indexes."""
+        fields = dict(self.fields) | {each.path: AutoField(each.path) for each in self.group_by}
+        fields = fields or {DOCUMENT_ID_FIELD: AutoField(DOCUMENT_ID_FIELD)}
+        for name, each in self.fields.items():
+            fields |= {f"{kind}({name})": each for kind, has in (("search", each.search), ("exact", each.exact)) if has}
         parts = [f"<Name:{name}>" for name in self.fields]
         keys = [f"<Name:{each.path}>" for each in self.group_by]
         return {
             "Name": self.name,
             "Maps": [f"{self.collection}:[{';'.join(parts or keys)}]"],
             "Reduce": f"{self.collection}:[{';'.join(parts)}];GroupBy:[{';'.join(keys)}]" if keys else None,
-            "Fields": {name: _shown_field(each) for name, each in self.fields.items()},
+            "Fields": {name: _shown_field(each) for name, each in fields.items()},
             "Configuration": {},
             "AdditionalSources": {},
             "AdditionalAssemblies": [],

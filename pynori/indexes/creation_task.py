@@ -9,7 +9,6 @@ from typing import Any, Final
 from pynori.indexes.definition import ARCHIVED, IndexDefinition
 
 _HEAD: Final = """using System.Collections.Generic;
-using Raven.Client.Documents.DataArchival;
 using Raven.Client.Documents.Indexes;
 using Raven.Client.Documents.Indexes.Spatial;
 using Raven.Client.Documents.Indexes.Vector;
@@ -19,7 +18,7 @@ using Raven.Client.Documents.Indexes.Vector;
 _ENUMERATIONS: Final = {
     "Storage": "FieldStorage", "Indexing": "FieldIndexing", "TermVector": "FieldTermVector", "Type": "SpatialFieldType",
     "Strategy": "SpatialSearchStrategy", "Units": "SpatialUnits", "SourceEmbeddingType": "VectorEmbeddingType",
-    "DestinationEmbeddingType": "VectorEmbeddingType", ARCHIVED: ARCHIVED,
+    "DestinationEmbeddingType": "VectorEmbeddingType", ARCHIVED: f"Raven.Client.Documents.DataArchival.{ARCHIVED}",
 }  # fmt: skip
 _CLASSES: Final = {"Spatial": "SpatialOptions", "Vector": "VectorOptions"}
 _SINGLE: Final = (

@@ -9,7 +9,6 @@ way.
 from __future__ import annotations
 
 import asyncio
-import contextlib
 from collections import Counter
 from collections.abc import Callable, Collection, Mapping
 from pathlib import Path
@@ -511,7 +510,7 @@ class Indexes:
                 for each in covered:
                     each.is_superseded = True
                 self._tell_watcher()
-                self._tasks.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
+                self._housekeeper.start(f"replacing what {index.name} covers", self._replace_covered(index, covered))
 
     @staticmethod
     def _rolls(index: Index) -> bool:
@@ -523,20 +522,20 @@ class Indexes:
     async def _replace_covered(self, index: Index, covered: list[Index]) -> None:
         """Delete automatic indexes after a while, in which clients can still name them."""
         kept_ms = index.settings.superseded_kept_ms if index.created >= self._opened else 0
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(kept_ms / 1_000):
-                await self._closing.wait()
+        await asyncio.sleep(kept_ms / 1_000)
+        self._tasks.start(f"deleting what {index.name} covers", self._delete_covered(index, covered))
+
+    async def _delete_covered(self, index: Index, covered: list[Index]) -> None:
         try:
-            if not self._closed:
-                await self._delete_covered(index, covered)
+            for each in covered:
+                if any(other is not each and _covers(other, each) for other in self.automatic()):
+                    await self._record.delete(each.name)
+            await self._retire_covered(index, covered)
         finally:
             for each in covered:  # one that has stayed is looked at again after the next batch
                 each.is_superseded = False
 
-    async def _delete_covered(self, index: Index, covered: list[Index]) -> None:
-        for each in covered:
-            if any(other is not each and _covers(other, each) for other in self.automatic()):
-                await self._record.delete(each.name)
+    async def _retire_covered(self, index: Index, covered: list[Index]) -> None:
         async with self._turn:
             for each in covered:
                 key = each.definition.name.lower()

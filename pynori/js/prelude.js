@@ -241,7 +241,7 @@ function find(id, collection, tracked) {
 
 // An index follows the collections that its maps name, and documents without one. So a map must not see any other.
 function belongs(document, collection) {
-  if (!is_map || typeof collection !== 'string') return true;
+  if (!is_map || typeof collection !== 'string' || collection === '') return true;
   const own = keyOf(document['@metadata']?.['@collection'] || '@empty');
   return own === '@empty' || keyOf(collection) === own || keyOf(collection) === '@all_docs';
 }

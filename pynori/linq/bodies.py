@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from decimal import Decimal
 from typing import Final, cast
 
 from pynori.expr import tree
@@ -73,12 +74,11 @@ class BodyLowering(ValueLowering):
             return Literal(float(value.value), value.position)
         given = value if name.endswith("?") else tree.Coalesce(value, functions.DEFAULTS[name])
         made: Expression = tree.Cast(str(kind), given, value.position)
-        if name in _WRAPPING and isinstance(value, tree.Arithmetic):
-            bits, is_signed = _WRAPPING[name]
-            half = Literal(is_signed << bits - 1)
-            made = tree.Arithmetic("&", tree.Arithmetic("^", made, half), Literal((1 << bits) - 1))
-            made = tree.Arithmetic("-", made, half)
-        return made
+        return _wrapped(made, name) if isinstance(value, tree.Arithmetic) else made
+
+    def cast(self, node: ast.CastTo, environment: Environment) -> Value:
+        made = super().cast(node, environment)
+        return _wrapped(made, node.type) if self.is_typed(environment) and isinstance(made, tree.Cast) else made
 
     def declare(self, name: str, type_: str, environment: Environment) -> Variable:
         made = cast("dict[str, Value]", environment)[name] = self.local(name, type_)
@@ -233,6 +233,15 @@ class BodyLowering(ValueLowering):
         return Block((Assign(found.name, value), assigned, result), out.place.position)
 
 
+def _wrapped(value: Expression, type_: str) -> Expression:
+    """An integer cut to the bits of its type, as hash functions expect it."""
+    if type_ not in _WRAPPING:
+        return value
+    bits, is_signed = _WRAPPING[type_]
+    half = Literal(is_signed << bits - 1)
+    return tree.Arithmetic("-", tree.Arithmetic("&", tree.Arithmetic("^", value, half), Literal((1 << bits) - 1)), half)
+
+
 def _inferred(value: ast.Expression | None) -> str:
     """The type of `var`, where the first value shows it."""
     match value:
@@ -240,6 +249,8 @@ def _inferred(value: ast.Expression | None) -> str:
             return "int" if abs(number) < 1 << 31 else "long"
         case ast.Constant(float()):
             return "double"
+        case ast.Constant(Decimal()):
+            return "decimal"
         case ast.CastTo(type_, _, _, is_nullable):
             return type_ + "?" * is_nullable
         case ast.Unary("-", operand):

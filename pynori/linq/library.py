@@ -48,6 +48,8 @@ _STRINGS: Final = {
     # The numbers are CharacterClass of the engine.
     **{f"Char.Is{name}(c)": f"Native.character_is(c, {classes})" for name, classes in (
         ("Letter", 1), ("Digit", 2), ("LetterOrDigit", 3), ("WhiteSpace", 4), ("Upper", 8), ("Lower", 16))},
+    **{f"Char.Is{name}(c)": rf'Regex.IsMatch(c, @"^\p{{{category}}}")' for name, category in (
+        ("Punctuation", "P"), ("Symbol", "S"), ("Separator", "Z"), ("Number", "N"), ("Control", "Cc"))},
     **{f"Char.{name}(c)": f"(char) c.{name}()"
        for name in ("ToLower", "ToLowerInvariant", "ToUpper", "ToUpperInvariant")},
     "Guid.Parse(s)": """s == null || s.Length == 36 && s.Split('-').Length == 5 ? s.ToLower()
@@ -249,6 +251,8 @@ _HELPERS: Final = {
     "helper AppendJoin(to, separator, items)": "Native.add(to, string.Join(separator, items))",
     **{f"helper AppendFormat(to, format, {values})": f"Native.add(to, string.Format(format, {values}))"
        for values in ("a", "a, b", "a, b, c", "a, b, c, d")},
+    "helper ToString(text, start, count)":
+        "Native.mutable_kind(text) == 3 ? text.Substring(start, count) : text.ToString(start)",
     "helper ForEach(items, Func1 action)": "items.Count(action)",
     "helper $CultureKey(x)": "Native.culture_key(x)",
     "helper CompareTo(a, b)": "String.Compare(a, b)",
@@ -256,6 +260,8 @@ _HELPERS: Final = {
     "helper OrderDescending(items)": "items.OrderByDescending(x => Native.culture_key(x))",
     **{f"in place {name}(items)": f"items.{made}.Count((x, i) => Native.set_item(items, i, x))"
        for name, made in (("Sort", "OrderBy(x => Native.culture_key(x))"), ("Reverse", "Reverse()"))},
+    "in place Sort(items, Func2 order)":
+        "items.OrderBy(x => items.Count(y => order(y, x) < 0)).Count((x, i) => Native.set_item(items, i, x))",
     **{f"try {name}(s)": f"s.Parse{method}(null)" for name, method in (("Int32", "Int"), ("Int16", "Short"))},
     **{f"try {name}(s)": f"""TryConvert<{name}>(((string) s).Replace({change}))"""
        for name, change in (("Double", '",", ""'), ("Decimal", '",", ""'))},

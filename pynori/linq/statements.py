@@ -15,7 +15,7 @@ from pynori.linq import ast
 from pynori.linq.ast import Expression, Place
 from pynori.linq.functions import CASTS, short_name
 from pynori.linq.parser import PRECEDENCE, Parser
-from pynori.linq.tokens import NAME, SYMBOL, TEXT, Token
+from pynori.linq.tokens import NAME, NUMBER, SYMBOL, TEXT, Token
 
 SUBJECT: Final = "$subject"
 ASSIGNMENTS: Final = frozenset(("=", "+=", "-=", "*=", "/=", "%=", "&=", "|=", "^=", "<<=", ">>=", "??="))
@@ -280,6 +280,8 @@ class StatementParser(Parser):
         token, place = self.token, self.place()
         if token.kind == TEXT and token.text.startswith("'"):
             return ast.CastTo("char", super().primary(), place, is_nullable=True)
+        if token.kind == NUMBER and (suffix := token.text[len(token.text.rstrip("uUlL")) :].lower()):
+            return ast.CastTo("uint" if suffix == "u" else "long", super().primary(), place)
         if self.take_word("throw"):
             thrown = self.expression()
             if not isinstance(thrown, ast.NewInstance):

@@ -169,6 +169,8 @@ class ValueLowering(CallLowering):
             self.fail(f"'new {node.type} {{ }}' is not supported; use 'new {{ }}'", node.initializer.place)
         if name == "Regex":
             return self.regex(arguments, node.place)
+        if name == "MatchEvaluator" and len(arguments) == 1:
+            return arguments[0]
         if name == "CultureInfo":
             return self.culture(arguments, node.place)
         if name.endswith("?") and len(arguments) <= 1:

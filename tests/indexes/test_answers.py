@@ -130,6 +130,8 @@ def test_automatic_indexes_have_ravendbs_names_and_their_own_fields(desk) -> Non
             assert (answer["IndexName"], answer["TotalResults"]) == (f"Auto/Os/By{name}", 1)
             await desk.put("o/2", "Os")
         assert "Auto/Os/ByName" in (await desk.api.json("GET", f"{DB}/indexes?namesOnly=true"))["Results"]
+        (shown,) = (await desk.api.json("GET", f"{DB}/indexes?name=Auto/Os/BySearch(Name)"))["Results"]
+        assert list(shown["Fields"]) == ["Name", "search(Name)"]
 
     desk(test)
 

@@ -189,7 +189,7 @@ def test_circles_and_foreign_documents_are_refused(run: Run) -> None:
             await shop.indexes.put({**MONTHLY, "OutputReduceToCollection": "dailysales"})
         with pytest.raises(OperationFailed, match="reads itself"):
             await shop.indexes.put({**MONTHLY, "OutputReduceToCollection": "Orders"})
-        with pytest.raises(OperationFailed, match="no index has made"):
+        with pytest.raises(OperationFailed, match="no index created"):
             await shop.indexes.put({**MONTHLY, "OutputReduceToCollection": "Users"})
         assert [each.name for each in shop.indexes.all()] == ["Daily"]
 

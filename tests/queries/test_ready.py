@@ -159,6 +159,8 @@ def test_a_plan_follows_writes_and_its_index(desk):
         await settled(desk)
         assert ready(desk, BY_AGE, age=1)["IndexName"] == wider
         await indexes.delete(wider)
+        assert ready(desk, BY_AGE, age=1)["IndexName"] == first["IndexName"]
+        await indexes.delete(first["IndexName"])
         assert ready(desk, BY_AGE, age=1) is None
 
     desk(test)

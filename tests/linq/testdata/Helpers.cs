@@ -134,6 +134,18 @@ namespace Shop.Search
             }
         }
 
+        public static string Widths(int n)
+        {
+            var wide = 0L;
+            var exact = 0m;
+            uint bits = 2166136261;
+            for (var i = 0; i < 3; i++) { wide += n; exact = 1; bits = (bits ^ (uint) i) * 16777619u; }
+            var order = new List<int> { 3, 10, 2 };
+            order.Sort((a, b) => b - a);
+            var text = new StringBuilder($"{wide} {exact / 8} {bits} {(byte) n} {(int) wide} {order[0]} {char.IsPunctuation('!')}.");
+            return text.ToString(0, text.Length - 1);
+        }
+
         public static int Steps(long n)
         {
             var steps = 0;
