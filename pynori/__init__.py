@@ -12,16 +12,23 @@ from typing import TYPE_CHECKING, Any, Literal, Unpack, overload
 
 if TYPE_CHECKING:
     from pynori import errors
-    from pynori.api.aio import AsyncDatabase
+    from pynori.api.aio import AsyncDatabase, Opening
     from pynori.api.aio_calls import AsyncWatch
     from pynori.api.aio_collection import AsyncBatch, AsyncCollection
+    from pynori.api.aio_parts import AsyncAttachments, AsyncCounters, AsyncSelection, AsyncTimeSeries
     from pynori.api.aio_session import AsyncLazy, AsyncSession
     from pynori.api.batch import Batch
     from pynori.api.collection import Collection
     from pynori.api.database import Database
     from pynori.api.document import Document
+    from pynori.api.extensions import Attachment, Attachments, Counters, Entries, IndexState, Revision, TimeSeries
     from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
+    from pynori.api.mapping.vector import VectorArray as Vector
+    from pynori.api.models import register_type
     from pynori.api.options import Keywords
+    from pynori.api.querying.fields import Condition, Field, Fields
+    from pynori.api.querying.selection import Match, Selection
+    from pynori.api.records import WriteResult
     from pynori.api.results import Results
     from pynori.api.session import Lazy, Session
     from pynori.api.snapshot import Scan, Snapshot
@@ -31,16 +38,22 @@ if TYPE_CHECKING:
 __version__ = "0.2.0"
 # In the order of the reference.
 __all__ = [  # noqa: RUF022
-    "open", "aopen", "errors", "__version__",
-    "Database", "Collection", "Results", "Document", "Batch",
+    "open", "aopen", "restore", "register_type", "errors", "__version__",
+    "Database", "Collection", "Results", "Document", "Batch", "WriteResult",
+    "Selection", "Fields", "Field", "Condition", "Vector", "Match",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
+    "Attachments", "Attachment", "Counters", "TimeSeries", "Entries", "Revision", "IndexState",
     "AsyncDatabase", "AsyncCollection", "AsyncBatch", "AsyncSession", "AsyncLazy", "AsyncWatch",
+    "AsyncSelection", "AsyncAttachments", "AsyncCounters", "AsyncTimeSeries",
 ]  # fmt: skip
 _MODULES = {
     "aio": "AsyncDatabase", "aio_calls": "AsyncWatch", "aio_collection": "AsyncBatch AsyncCollection",
     "aio_session": "AsyncLazy AsyncSession", "batch": "Batch", "collection": "Collection", "database": "Database",
     "document": "Document", "hooks": "DocumentEvent Hooks QueryEvent", "results": "Results", "session": "Lazy Session",
-    "snapshot": "Scan Snapshot", "watch": "Change Watch",
+    "snapshot": "Scan Snapshot", "watch": "Change Watch", "records": "WriteResult", "models": "register_type",
+    "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
+    "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
+    "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
 }  # fmt: skip
 
 
@@ -78,7 +91,7 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
     """
     places = [os.fspath(path), *more] if isinstance(path, str | os.PathLike) else [*path, *more]
     database: Database
-    if len(places) == 1 and not places[0].lstrip().lower().startswith(("http:", "https:")):
+    if len(places) == 1 and not _is_url(places[0]):
         from pynori.embed import open_database
 
         database = open_database(places[0], **options)
@@ -93,14 +106,44 @@ def open(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Un
     return database
 
 
-async def aopen(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Unpack[Keywords]) -> AsyncDatabase:
-    """Open a database for asyncio. It takes the same arguments as `open`."""
-    import asyncio
-
-    from pynori.api.aio import AsyncDatabase
+def aopen(path: os.PathLike[str] | str | Sequence[str], *more: str, **options: Unpack[Keywords]) -> Opening:
+    """Open a database for asyncio, with the arguments of `open`. Await the call, or use it in `async with`."""
+    from pynori.api.aio import Opening
 
     place = os.fspath(path) if isinstance(path, os.PathLike) else path
-    return AsyncDatabase(await asyncio.to_thread(lambda: open(place, *more, **options)))
+    return Opening(lambda: open(place, *more, **options))
+
+
+def restore(backups: os.PathLike[str] | str, target: os.PathLike[str] | str, **options: Unpack[Keywords]) -> Database:
+    """Create a new database from the latest backup in a folder, and open it.
+
+    The CLI command `pynori restore` also restores earlier backups, and reads buckets.
+
+    Args:
+        backups: The folder that was passed to `Database.backup`. For a server, it is on the server's disk.
+        target: The folder or URL of the new database.
+        options: As for `open`. An encrypted backup needs `key`.
+
+    Raises:
+        AlreadyExists: The target exists.
+        BackupDoesNotExist: The folder contains no backup.
+    """
+    from pynori.api.options import Options
+
+    folder, place = os.path.abspath(backups), os.fspath(target)
+    if _is_url(place):
+        from pynori.client.operations import restore_on_server
+
+        restore_on_server(folder, place, Options(**options))
+    else:
+        from pynori.embed.operations import restore_in_folder
+
+        restore_in_folder(folder, place, Options(**options))
+    return open(place, **options)
+
+
+def _is_url(place: str) -> bool:
+    return place.lstrip().lower().startswith(("http:", "https:"))
 
 
 def _first_use(name: str) -> Any:

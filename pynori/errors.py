@@ -19,10 +19,12 @@ from __future__ import annotations
 import errno
 import functools
 import os
+import sys
 from collections.abc import Callable
-from typing import Any, ClassVar, ParamSpec, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, ParamSpec, TypeVar
 
-from pynori_core import base as engine
+if TYPE_CHECKING:
+    from pynori_core import base as engine
 
 Parameters = ParamSpec("Parameters")
 Result = TypeVar("Result")
@@ -78,6 +80,17 @@ class DocumentDoesNotFit(InvalidArgument):
     """A document or a value does not have the fields and types of its class. The message names the field."""
 
     code = "document_does_not_fit"
+    document_id = ""
+
+
+class UnknownField(InvalidArgument, AttributeError):
+    """A field expression names a field that the class does not have."""
+
+    code = "unknown_field"
+
+
+class UnknownFieldWarning(UserWarning):
+    """An RQL query on a typed collection names a field that the class does not have."""
 
 
 class InvalidJson(BadRequest):
@@ -264,9 +277,20 @@ class RequestIdExpired(Conflict):
 
 
 class AlreadyExists(Conflict):
-    """A database with this name exists."""
+    """A database or document that must be new already exists."""
 
     code = "already_exists"
+
+
+class DuplicateValue(AlreadyExists):
+    """The document `document_id` already has this value in the unique `fields`."""
+
+    code = "duplicate_value"
+
+    def __init__(self, message: str, document_id: str = "", fields: list[str] | None = None) -> None:
+        super().__init__(message)
+        self.document_id = document_id
+        self.fields = fields or []
 
 
 class RaftConcurrency(Conflict):
@@ -669,26 +693,27 @@ class CannotStart(PynoriError):
     code = "cannot_start"
 
 
-_FROM_ENGINE: dict[type[engine.EngineError], type[PynoriError]] = {
-    engine.CollectionMismatch: CollectionMismatch,
-    engine.InvalidArgument: InvalidArgument,
-    engine.WrongKey: WrongKey,
-    engine.DueDateError: OperationFailed,
-    engine.JsonError: InvalidJson,
-    engine.TooLarge: LimitExceeded,
-    engine.Busy: Overloaded,
-    engine.Closed: DatabaseClosed,
-    engine.ExpressionError: ExpressionFailed,
-    engine.DiskError: StorageFailed,
-    engine.DiskFull: DiskFull,
-    engine.UnknownOutcome: UnknownOutcome,
-    engine.Poisoned: WritesStopped,
-    engine.OutOfMemory: StorageFailed,
-    engine.CorruptError: Corrupt,
-    engine.VersionError: UnsafeFilesystem,
-    engine.UnsafeFilesystem: UnsafeFilesystem,
-    engine.InvariantError: InternalError,
-    engine.NotFound: OperationFailed,
+# By the name of the class, since a client of servers does not load the engine.
+_FROM_ENGINE: dict[str, type[PynoriError]] = {
+    "CollectionMismatch": CollectionMismatch,
+    "InvalidArgument": InvalidArgument,
+    "WrongKey": WrongKey,
+    "DueDateError": OperationFailed,
+    "JsonError": InvalidJson,
+    "TooLarge": LimitExceeded,
+    "Busy": Overloaded,
+    "Closed": DatabaseClosed,
+    "ExpressionError": ExpressionFailed,
+    "DiskError": StorageFailed,
+    "DiskFull": DiskFull,
+    "UnknownOutcome": UnknownOutcome,
+    "Poisoned": WritesStopped,
+    "OutOfMemory": StorageFailed,
+    "CorruptError": Corrupt,
+    "VersionError": UnsafeFilesystem,
+    "UnsafeFilesystem": UnsafeFilesystem,
+    "InvariantError": InternalError,
+    "NotFound": OperationFailed,
 }
 
 
@@ -714,6 +739,8 @@ def lacks_space(error: BaseException) -> bool:
 
 def from_engine(error: engine.EngineError) -> PynoriError:
     """The error that stands for one of the engine. It has the same message, and the engine's error as its cause."""
+    from pynori_core import base as engine
+
     if isinstance(error, engine.ConflictError):
         ours: PynoriError = DocumentConflict(str(error), error.document_id, error.offset)
     elif (refusal := getattr(error, "refusal", 0)) in REFUSALS:
@@ -726,11 +753,17 @@ def from_engine(error: engine.EngineError) -> PynoriError:
             actual=getattr(error, "actual_change_vector", ""),
         )
     else:
-        ours = _FROM_ENGINE.get(type(error), InternalError)(str(error))
+        ours = _FROM_ENGINE.get(type(error).__name__, InternalError)(str(error))
     ours.__cause__ = error
     for listener in DAMAGE_LISTENERS.copy() if isinstance(ours, Corrupt) else ():
         listener(ours.message)
     return ours
+
+
+def engine_errors() -> tuple[type[engine.EngineError], ...]:
+    """For an `except` clause of code that may run without the engine."""
+    base = sys.modules.get("pynori_core.base")
+    return () if base is None else (base.EngineError,)
 
 
 def _classes() -> list[type[PynoriError]]:
@@ -759,7 +792,7 @@ def with_our_errors(method: Callable[Parameters, Result]) -> Callable[Parameters
     def wrapped(*args: Parameters.args, **keywords: Parameters.kwargs) -> Result:
         try:
             return method(*args, **keywords)
-        except engine.EngineError as error:
+        except engine_errors() as error:
             raise from_engine(error) from error
 
     return wrapped

@@ -575,6 +575,17 @@ CHUNK_SIZE_BYTES: Final = 256 * KIB  # pieces in which files and streams are rea
 
 PUT_MANY_DOCUMENTS: Final = 4_096  # of one transaction of put_many
 PUT_MANY_SIZE_BYTES: Final = 4 * MIB  # such a transaction ends with the document that goes beyond it
+MIGRATION_STEP_DOCUMENTS: Final = 256  # of one transaction of a migration, which any other write to them repeats
+UPDATE_TURN_WAIT_MS: Final = 5_000  # for other threads that update a document; then it tries beside them
+TRANSACTION_PAUSE_MS_MAX: Final = 50  # before a transaction runs again after a conflict
+UNIQUE_RESERVATION_KEPT_S: Final = 7 * 86_400  # a write that has not been replicated by then may get a duplicate
+UNIQUE_KEYS_STEP: Final = 64  # reservations of unique values that one URL names
+NEW_IDS_CHECKED: Final = 64  # that a batch or session looks up at a time, since it cannot pass over a taken one
+DECIMAL_SUM_DIGITS: Final = 1_000  # the sum of stored decimals is exact within so many
+ATTACHMENT_READ_SIZE_BYTES: Final = MIB  # that a Python program fetches at a time
+SERIES_ARRAY_ENTRIES: Final = 65_536  # that a Python program writes or fetches at a time
+UNIQUE_LEASE_TIMEOUTS: Final = 3  # a reservation outlasts the check and the write of its client
+EMBEDDING_PROBE_SIMILARITY: Final = 0.99  # below it, two vectors of one text are those of different models
 SCAN_DOCUMENTS_STEP: Final = 256  # that a scan fetches at a time from another thread or process
 SESSION_REQUESTS_MAX: Final = 30  # more are mostly a loop that reads one document at a time
 ID_RANGE_MIN: Final = 32  # numbers that an embedded database reserves ahead; a crash leaves them unused

@@ -16,6 +16,9 @@ def test_a_postponed_task_is_not_due(pynori_db: pynori.Database) -> None:
     assert chores.due_by(pynori_db, DAY) == ["Buy milk"]
     chores.postpone_all(pynori_db, 1)
     assert chores.due_by(pynori_db, DAY) == []
+    assert chores.add(pynori_db, "Buy milk", DAY) == id and chores.snooze(pynori_db, id) == 1
+    assert chores.clear_finished(pynori_db) == 0
+    assert_type(chores.tasks_of(pynori_db).where().first(), chores.Task | None)
     assert assert_type(pynori_db.collection(chores.Task).get(id), chores.Task | None) is not None
 
 

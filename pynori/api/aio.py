@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+import asyncio
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Generator
 from functools import partial
+from types import UnionType
 from typing import Any, Self, TypeVar, overload
 
 from pynori.api.aio_calls import AsyncWatch, Calls, awaited, immediate, like
 from pynori.api.aio_collection import AsyncBatch, AsyncCollection
 from pynori.api.aio_session import AsyncSession
-from pynori.api.collection import collection_of
+from pynori.api.collection import Unique, collection_of
 from pynori.api.database import Database
 from pynori.api.document import Document
-from pynori.limits import SESSION_REQUESTS_MAX
+from pynori.api.session import Session, pause_ms
+from pynori.errors import ConcurrencyError
+from pynori.limits import SESSION_REQUESTS_MAX, UPDATE_TRIES_MAX
 
 T = TypeVar("T")
 
@@ -35,12 +39,15 @@ class AsyncDatabase:
     put = awaited(Database.put)
     update = awaited(Database.update)
     delete = awaited(Database.delete)
-    query = awaited(Database.query)
+    query = awaited(Database.query, only_reads=True)
     get_json = awaited(Database.get_json)
     collections = awaited(Database.collections)
     put_index = awaited(Database.put_index)
     delete_index = awaited(Database.delete_index)
     indexes = awaited(Database.indexes)
+    index_state = awaited(Database.index_state)
+    reset_index = awaited(Database.reset_index)
+    backup = awaited(Database.backup)
     studio = immediate(Database.studio)
 
     def __repr__(self) -> str:
@@ -61,12 +68,14 @@ class AsyncDatabase:
         await self.close()
 
     @overload
-    def collection(self, kind: str) -> AsyncCollection[Document]: ...
+    def collection(self, kind: str, *, unique: Unique = ()) -> AsyncCollection[Document]: ...
     @overload
-    def collection(self, kind: type[T], name: str | None = None) -> AsyncCollection[T]: ...
+    def collection(self, kind: type[T], name: str | None = None, *, unique: Unique = ()) -> AsyncCollection[T]: ...
+    @overload
+    def collection(self, kind: UnionType, name: str | None = None, *, unique: Unique = ()) -> AsyncCollection[Any]: ...
     @like(Database.collection)
-    def collection(self, kind: str | type[T], name: str | None = None) -> AsyncCollection[Any]:
-        return AsyncCollection(collection_of(self.sync.connected, kind, name), self.sync.backend, self._calls)
+    def collection(self, kind: Any, name: str | None = None, *, unique: Unique = ()) -> AsyncCollection[Any]:
+        return AsyncCollection(collection_of(self.sync.connected, kind, name, unique), self._calls)
 
     @like(Database.get)
     async def get(self, id: str) -> Document | None:
@@ -86,6 +95,20 @@ class AsyncDatabase:
     def session(self, *, requests_max: int | None = SESSION_REQUESTS_MAX) -> AsyncSession:
         return AsyncSession(self.sync.session(requests_max=requests_max), self._calls)
 
+    async def transaction(self, function: Callable[[AsyncSession], Awaitable[T]]) -> T:
+        """As `Database.transaction`, for a coroutine function that takes an `AsyncSession`."""
+        for attempt in range(UPDATE_TRIES_MAX):
+            blocking = Session(self.sync.connected, self.session_hooks.copy(), None, guards_reads=True)
+            result = await function(session := AsyncSession(blocking, self._calls))
+            try:
+                await session.save()
+                return result
+            except ConcurrencyError:
+                if attempt == UPDATE_TRIES_MAX - 1:
+                    raise
+            await asyncio.sleep(pause_ms(attempt) / 1_000)
+        raise AssertionError("the last try returns or raises")
+
     @like(Database.scan)
     def scan(
         self, *, prefix: str | None = None, collection: str | None = None, start_after: str = "", skip: int = 0,
@@ -93,3 +116,32 @@ class AsyncDatabase:
     ) -> AsyncIterator[Document]:  # fmt: skip
         order = partial(self.sync.scan, prefix=prefix, collection=collection, newest_first=newest_first)
         return self._calls.each(partial(order, start_after=start_after, skip=skip, limit=limit))
+
+
+class Opening(Coroutine[Any, Any, AsyncDatabase]):
+    """What `pynori.aopen` returns: a coroutine that `async with` takes too."""
+
+    def __init__(self, open: Callable[[], Database]) -> None:
+        async def opened() -> AsyncDatabase:
+            return AsyncDatabase(await asyncio.to_thread(open))
+
+        self._coroutine = opened()
+
+    def __await__(self) -> Generator[Any, None, AsyncDatabase]:
+        return self._coroutine.__await__()
+
+    def send(self, value: Any) -> Any:
+        return self._coroutine.send(value)
+
+    def throw(self, *error: Any) -> Any:
+        return self._coroutine.throw(*error)
+
+    def close(self) -> None:
+        self._coroutine.close()
+
+    async def __aenter__(self) -> AsyncDatabase:
+        self._database = await self._coroutine
+        return self._database
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self._database.close()

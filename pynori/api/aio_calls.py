@@ -6,11 +6,12 @@ import asyncio
 import contextvars
 from collections.abc import AsyncIterator, Callable, Coroutine, Iterator
 from concurrent.futures import Future, wait
-from functools import wraps
+from functools import partial, wraps
 from itertools import islice
 from typing import Any, Concatenate, ParamSpec, Self, TypeVar
 
 from pynori import limits
+from pynori.api.cancellation import Cancellation
 from pynori.api.watch import Change, Watch
 from pynori.runtime.scheduling.threads import Pool
 
@@ -29,12 +30,15 @@ def like(blocking: Callable[..., Any]) -> Callable[[F], F]:
     return documented
 
 
-def awaited(blocking: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
+def awaited(
+    blocking: Callable[Concatenate[Any, P], T], only_reads: bool = False
+) -> Callable[Concatenate[Any, P], Coroutine[Any, Any, T]]:
     """The asyncio form of a method, for a class with the attributes `sync` and `_calls`."""
 
     @wraps(blocking)
     async def method(self: Any, /, *arguments: P.args, **keywords: P.kwargs) -> T:
-        result: T = await self._calls(getattr(self.sync, blocking.__name__), *arguments, **keywords)
+        run = self._calls.read if only_reads else self._calls
+        result: T = await run(getattr(self.sync, blocking.__name__), *arguments, **keywords)
         return result
 
     return method
@@ -68,6 +72,15 @@ class Calls:
 
         return await asyncio.wrap_future(self._pool.submit(contextvars.copy_context().run, run))
 
+    async def read(self, call: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
+        """A call that only reads, and so ends with its coroutine."""
+        cancellation = Cancellation()
+        try:
+            return await self(cancellation.run, partial(call, *arguments, **keywords))
+        except asyncio.CancelledError:
+            cancellation.cancel()
+            raise
+
     def begin(self, call: Callable[[], T]) -> Future[T]:
         """Begin a call that ends before any later one begins."""
         future = self._pool.submit(call)
@@ -92,6 +105,9 @@ class AsyncWatch(AsyncIterator[Change[T]]):
     def __init__(self, calls: Calls, begin: Callable[[], Watch[T]]) -> None:
         self._begun = calls.begin(begin)
         self._calls = Calls()  # its waits take no thread from other calls
+
+    def __repr__(self) -> str:
+        return f"Async{self._begun.result()!r}" if self._begun.done() else "AsyncWatch(starting)"
 
     async def _watch(self) -> Watch[T]:
         return self._begun.result() if self._begun.done() else await asyncio.shield(asyncio.wrap_future(self._begun))

@@ -2,16 +2,25 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+import asyncio
+from collections.abc import AsyncIterable, AsyncIterator, Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from decimal import Decimal
 from typing import Any, Generic, Self, TypeVar
 
+from pynori import limits
 from pynori.api.aio_calls import AsyncWatch, Calls, immediate, like
-from pynori.api.backend import Backend
+from pynori.api.aio_parts import AsyncAttachments, AsyncCounters, AsyncSelection, AsyncTimeSeries
 from pynori.api.batch import Batch
 from pynori.api.collection import Collection, Table
+from pynori.api.document import Document
+from pynori.api.extensions import Revision
 from pynori.api.models import Key
+from pynori.api.querying.fields import Condition, Field, Fields
+from pynori.api.querying.selection import Match
 from pynori.api.records import Written
 from pynori.api.results import Results
+from pynori.errors import DocumentDoesNotFit, OperationCanceled
 
 T = TypeVar("T")
 
@@ -25,6 +34,9 @@ class AsyncBatch:
 
     put = immediate(Batch.put)
     delete = immediate(Batch.delete)
+
+    def __repr__(self) -> str:
+        return f"Async{self.sync!r}"
 
     def __len__(self) -> int:
         return len(self.sync)
@@ -49,16 +61,16 @@ class AsyncBatch:
 class AsyncCollection(Generic[T]):
     """The asyncio form of `Collection`. Iterate over it with `async for`.
 
-    A function passed to `update` is an ordinary function, and runs in a thread.
+    Functions passed to `update` and `migrate` are ordinary functions, and run in a thread. `put_many` also accepts an
+    async iterable. `key in collection` blocks; `await collection.get(key)` does not.
 
     Attributes:
         sync: The same collection with blocking methods.
     """
 
-    def __init__(self, collection: Collection[T], backend: Backend, calls: Calls) -> None:
+    def __init__(self, collection: Collection[T], calls: Calls) -> None:
         self.sync = collection
         self.name = collection.name
-        self._backend = backend
         self._calls = calls
 
     def __repr__(self) -> str:
@@ -66,7 +78,8 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.get)
     async def get(self, id: Key) -> T | None:
-        return self.sync.get(id) if self._backend.is_local else await self._calls(self.sync.get, id)
+        is_local = self.sync.documents.database.backend.is_local
+        return self.sync.get(id) if is_local else await self._calls(self.sync.get, id)
 
     @like(Collection.get_many)
     async def get_many(self, ids: Iterable[Key]) -> list[T | None]:
@@ -77,31 +90,112 @@ class AsyncCollection(Generic[T]):
 
     @like(Collection.query)
     async def query(self, condition: str = "", /, **parameters: Any) -> Results[T]:
-        return await self._calls(self.sync.query, condition, **parameters)
+        return await self._calls.read(self.sync.query, condition, **parameters)
 
     @like(Collection.count)
     async def count(self, condition: str = "", /, **parameters: Any) -> int:
-        return await self._calls(self.sync.count, condition, **parameters)
+        return await self._calls.read(self.sync.count, condition, **parameters)
 
     @like(Collection.watch)
     def watch(self, *, since: str | None = None, timeout: float | None = None) -> AsyncWatch[T]:
         return AsyncWatch(self._calls, lambda: self.sync.watch(since=since, timeout=timeout))
 
+    id_of = immediate(Collection.id_of)
+    key_of = immediate(Collection.key_of)
+
+    def __contains__(self, id: Key) -> bool:
+        return id in self.sync
+
+    @property
+    def fields(self) -> Fields:
+        """The fields, for building conditions."""
+        return self.sync.fields
+
+    @like(Collection.get_versioned)
+    async def get_versioned(self, id: Key) -> tuple[T, str] | None:
+        return await self._calls(self.sync.get_versioned, id)
+
+    @like(Collection.scan)
+    def scan(self, *, on_error: Callable[[DocumentDoesNotFit], object] | None = None) -> AsyncIterator[T]:
+        return self._calls.each(lambda: self.sync.scan(on_error=on_error))
+
+    @like(Collection.where)
+    def where(self, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.where(*conditions, **parameters), self._calls)
+
+    @like(Collection.nearest)
+    async def nearest(
+        self, to: Any, k: int = 10, *, where: Condition | None = None, field: Field | None = None
+    ) -> list[Match[T]]:
+        return await self._calls.read(self.sync.nearest, to, k, where=where, field=field)
+
     @like(Collection.put)
     async def put(
         self, value: T | Mapping[str, Any], *, id: Key | None = None, expected_change_vector: str | None = None,
-        batch: AsyncBatch | None = None,
+        batch: AsyncBatch | None = None, ttl: timedelta | float | None = None,
     ) -> str:  # fmt: skip
-        into = None if batch is None else batch.sync
-        return await self._calls(self.sync.put, value, id=id, expected_change_vector=expected_change_vector, batch=into)
+        into, expected = None if batch is None else batch.sync, expected_change_vector
+        return await self._calls(self.sync.put, value, id=id, expected_change_vector=expected, batch=into, ttl=ttl)
+
+    @like(Collection.insert)
+    async def insert(
+        self, value: T | Mapping[str, Any], *, id: Key | None = None, ttl: timedelta | float | None = None
+    ) -> str:
+        return await self._calls(self.sync.insert, value, id=id, ttl=ttl)
+
+    @like(Collection.upsert)
+    async def upsert(
+        self, value: T | Mapping[str, Any], *, on: str | Sequence[str], ttl: timedelta | float | None = None
+    ) -> str:
+        return await self._calls(self.sync.upsert, value, on=on, ttl=ttl)
 
     @like(Collection.put_many)
-    async def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
-        return await self._calls(self.sync.put_many, values, id=id)
+    async def put_many(
+        self, values: Iterable[T | Mapping[str, Any]] | AsyncIterable[T | Mapping[str, Any]] | Table, *,
+        id: str | None = None,
+    ) -> list[str]:  # fmt: skip
+        if not isinstance(values, AsyncIterable):
+            return await self._calls(self.sync.put_many, values, id=id)
+        feed = _Feed(aiter(values))
+        try:
+            return await self._calls(self.sync.put_many, feed.items(), id=id)
+        finally:
+            feed.close()
 
     @like(Collection.update)
-    async def update(self, id: Key, change: Callable[[T], object] | None = None, /, **fields: Any) -> T:
-        return await self._calls(self.sync.update, id, change, **fields)
+    async def update(
+        self, id: Key, change: Callable[[T], object] | Mapping[str, Any] | None = None, /, *,
+        expected_change_vector: str | None = None, **fields: Any,
+    ) -> T:  # fmt: skip
+        return await self._calls(self.sync.update, id, change, expected_change_vector=expected_change_vector, **fields)
+
+    @like(Collection.increment)
+    async def increment(self, id: Key, /, **amounts: int | float | Decimal) -> T:
+        return await self._calls(self.sync.increment, id, **amounts)
+
+    @like(Collection.migrate)
+    async def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
+        return await self._calls(self.sync.migrate, function, name=name)
+
+    @like(Collection.attachments)
+    def attachments(self, id: Key) -> AsyncAttachments:
+        return AsyncAttachments(self.sync.attachments(id), self._calls)
+
+    @like(Collection.counters)
+    def counters(self, id: Key) -> AsyncCounters:
+        return AsyncCounters(self.sync.counters(id), self._calls)
+
+    @like(Collection.series)
+    def series(self, id: Key, name: str) -> AsyncTimeSeries:
+        return AsyncTimeSeries(self.sync.series(id, name), self._calls)
+
+    @like(Collection.keep_revisions)
+    async def keep_revisions(self, count: int | None = None, *, age: timedelta | None = None) -> None:
+        await self._calls(self.sync.keep_revisions, count, age=age)
+
+    @like(Collection.revisions)
+    async def revisions(self, id: Key, *, skip: int = 0, limit: int = 100) -> list[Revision[T]]:
+        return await self._calls(self.sync.revisions, id, skip=skip, limit=limit)
 
     @like(Collection.delete)
     async def delete(
@@ -109,3 +203,36 @@ class AsyncCollection(Generic[T]):
     ) -> bool:
         into = None if batch is None else batch.sync
         return await self._calls(self.sync.delete, id, expected_change_vector=expected_change_vector, batch=into)
+
+
+class _Feed(Generic[T]):
+    """Hands the items of an async iterator to a thread."""
+
+    def __init__(self, source: AsyncIterator[T]) -> None:
+        self._source = source
+        self._loop = asyncio.get_running_loop()
+        self._is_closed = False
+        self._stop: Callable[[], object] = bool
+
+    def close(self) -> None:
+        self._is_closed = True
+        self._stop()
+
+    def items(self) -> Iterator[T]:
+        async def next_part() -> list[T]:
+            part: list[T] = []
+            async for each in self._source:
+                part.append(each)
+                if len(part) == limits.SCAN_DOCUMENTS_STEP:
+                    break
+            return part
+
+        while True:
+            future = asyncio.run_coroutine_threadsafe(next_part(), self._loop)
+            self._stop = future.cancel
+            if self._is_closed:
+                future.cancel()
+                raise OperationCanceled("put_many() was cancelled")
+            if not (part := future.result()):
+                return
+            yield from part

@@ -40,6 +40,9 @@ class AsyncSession:
     id_of = immediate(Session.id_of)
     metadata = immediate(Session.metadata)
 
+    def __repr__(self) -> str:
+        return f"Async{self.sync!r}"
+
     async def __aenter__(self) -> Self:
         return self
 
@@ -52,12 +55,12 @@ class AsyncSession:
         """The number of requests made so far."""
         return self.sync.requests
 
-    async def _in_turn(self, call: Callable[[], T]) -> T:
+    async def _in_turn(self, call: Callable[[], T], only_reads: bool = False) -> T:
         def run() -> T:
             with self._turn:
                 return call()
 
-        return await self._calls(run)
+        return await (self._calls.read if only_reads else self._calls)(run)
 
     def _lazy(self, lazy: Lazy[T]) -> AsyncLazy[T]:
         return AsyncLazy(lambda: self._in_turn(lambda: lazy.value))
@@ -84,7 +87,7 @@ class AsyncSession:
     async def query(self, kind: Typed[T], condition: str = "", /, **parameters: Any) -> Results[T]: ...
     @like(Session.query)
     async def query(self, kind: Any, condition: str = "", /, **parameters: Any) -> Any:
-        return await self._in_turn(lambda: self.sync.query(_sync(kind), condition, **parameters))
+        return await self._in_turn(lambda: self.sync.query(_sync(kind), condition, **parameters), True)
 
     @overload
     def lazy_get(self, kind: str, id: Key, *, include: Paths = ()) -> AsyncLazy[Document | None]: ...

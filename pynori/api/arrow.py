@@ -1,14 +1,18 @@
 """Documents as an Arrow table, and the rows of an Arrow stream as documents.
 
 Objects become structs, arrays become lists, and texts that are all dates or all moments become such. Where the values
-of a property have no common type that holds each of them exactly, they become JSON text.
+of a property have no common type that holds each of them exactly, they become JSON text. The class of a collection
+decides the columns, and the types that the values leave open.
 """
 
 from __future__ import annotations
 
 import contextlib
 import re
+import sys
 from collections.abc import Iterator, Sequence
+from datetime import date, datetime
+from decimal import Decimal
 from itertools import accumulate, chain
 from types import NoneType
 from typing import Any, BinaryIO
@@ -16,8 +20,11 @@ from typing import Any, BinaryIO
 import msgspec
 
 from pynori import limits
-from pynori.api.columns import columns_of, json_text, with_ids
+from pynori.api.columns import columns_of, fields_of, json_text, with_ids
 from pynori.api.document import METADATA, decode
+from pynori.api.mapping import shapes
+from pynori.api.mapping.vector import as_vector
+from pynori.api.values import plain
 from pynori.errors import InvalidArgument
 
 try:
@@ -33,26 +40,48 @@ PLAIN_TYPES = {
     frozenset({float}): pa.float64(),
     frozenset({int, float}): pa.float64(),
 }
+EMPTY_TYPES = {bool: pa.bool_(), int: pa.int64(), float: pa.float64(), date: pa.date32(), datetime: pa.timestamp("us")}
 DATE = re.compile(r"\d{4}-\d\d-\d\d(T\d\d:\d\d:\d\d[.\d]*(Z|[+-]\d\d:\d\d)?)?")
 
 
-def table_of(documents: Sequence[msgspec.Raw], names: Sequence[str]) -> Any:
-    """names: the columns of a table without rows."""
-    if len(documents) > SAMPLE_ROWS:
+def table_of(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
+    """kind: the class of the documents, or Any."""
+    fields = fields_of(kind)
+    if len(documents) > SAMPLE_ROWS and not any(
+        each is Decimal or shapes.is_vector(each) for each in shapes.types_within(kind)
+    ):
         with contextlib.suppress(pa.ArrowException, TypeError):
-            return _like_a_sample(documents)
-    return pa.table({name: _array(values, 0) for name, values in columns_of(documents, names).items()})
+            return _like_a_sample(documents, kind)
+    kinds = {"id": str} | {name: each.kind for name, each in fields.items()}
+    return pa.table({name: _array(each, 0, kinds.get(name, Any)) for name, each in columns_of(documents, kind).items()})
 
 
-def _like_a_sample(documents: Sequence[msgspec.Raw]) -> Any:
+def frame_of(table: Any) -> Any:
+    """A data frame of pandas, in which integers with gaps stay integers."""
+    frame = table.to_pandas(integer_object_nulls=True)
+    gaps = [each.name for each in table.schema if pa.types.is_integer(each.type) and table[each.name].null_count]
+    return frame.astype(dict.fromkeys(gaps, "Int64")) if gaps else frame
+
+
+def shows_as_json(values: list[Any]) -> bool:
+    """Whether a column of these values has JSON text."""
+    return any(not isinstance(each, str | NoneType) for each in values) and _array(values, 0).type == pa.large_string()
+
+
+def _like_a_sample(documents: Sequence[msgspec.Raw], kind: Any) -> Any:
     """The same table by Arrow's own parser. Raises, unless all documents have the types of a sample of them."""
     from pyarrow import json
 
     step = len(documents) // SAMPLE_ROWS | 1
-    row = _array([decode(bytes(each)) for each in chain(documents[:SAMPLE_ROWS], documents[::step])], -1).type
+    row = _array([decode(bytes(each)) for each in chain(documents[:SAMPLE_ROWS], documents[::step])], -1, kind).type
     strictly = json.ParseOptions(pa.schema(_as_in_json(row)), unexpected_field_behavior="error")
     read = json.read_json(pa.BufferReader(b"\n".join(documents)), parse_options=strictly)
     columns = {each.name: read[each.name].cast(each.type) for each in row if each.name != METADATA}
+    defaulted = [name for name, each in fields_of(kind).items() if each.default and each.default() is not None]
+    if any(columns[name].null_count for name in (*defaulted, *{"id"} & fields_of(kind).keys())):
+        raise TypeError("a document may lack a field that has a default")
+    if any(name[1:].endswith("@class") for name in columns):
+        raise TypeError("the dtype of an array is no column")
     for chunk in (chunk for column in columns.values() for chunk in column.chunks):
         _check_exact(chunk)
     known = read.select([name for name in read.column_names if name == METADATA]).flatten()
@@ -88,17 +117,26 @@ def write_parquet(table: Any, file: BinaryIO) -> None:
     parquet.write_table(table, file)
 
 
-def _array(values: list[Any], depth: int) -> Any:
+def _array(values: list[Any], depth: int, kind: Any = Any) -> Any:
     kinds = set(map(type, values))
     has_nulls = NoneType in kinds
     kinds.discard(NoneType)
+    fields, kind = fields_of(kind), shapes.sole(kind)
+    if (declared := _as_declared(values, kinds, kind)) is not None:
+        return declared
+    if not kinds and depth < NESTING_MAX and (fields or shapes.is_sequence(kind)):
+        kinds = {dict if fields else list}
     if not kinds:
         return pa.nulls(len(values))
     if kinds == {str}:
         return _texts(values)
+    if Decimal in kinds:  # beside a field that has them
+        return _array([float(each) if type(each) is Decimal else each for each in values], depth)
     if frozenset(kinds) in PLAIN_TYPES:
         try:
-            return pa.array(values, PLAIN_TYPES[frozenset(kinds)])
+            return pa.array(
+                values, pa.float64() if kind is float and bool not in kinds else PLAIN_TYPES[frozenset(kinds)]
+            )
         except (OverflowError, pa.ArrowException):
             return _json_texts(values)
     if depth == NESTING_MAX or kinds not in ({list}, {dict}):
@@ -107,25 +145,64 @@ def _array(values: list[Any], depth: int) -> Any:
     filled = [each or {} for each in values] if has_nulls else values
     if kinds == {list}:
         offsets = pa.array(list(accumulate(map(len, filled), initial=0)), pa.int32())
-        return pa.ListArray.from_arrays(offsets, _array(list(chain.from_iterable(filled)), depth + 1), mask=mask)
-    names = list(dict.fromkeys(chain.from_iterable(filled)))
+        item = shapes.item_of(kind) if shapes.is_sequence(kind) else Any
+        items = list(chain.from_iterable(filled))
+        return pa.ListArray.from_arrays(offsets, _array(items, depth + 1, _unless_endless(item, items)), mask=mask)
+    names = list(dict.fromkeys(chain(fields, *filled)))
     if not 0 < len(names) <= limits.TABLE_COLUMNS_MAX:
         return _json_texts(values)
-    children = [_array([each.get(name) for each in filled], depth + 1) for name in names]
+    children = []
+    for name in names:
+        column = [each.get(name) for each in filled]
+        children.append(
+            _array(column, depth + 1, _unless_endless(fields[name].kind, column) if name in fields else Any)
+        )
     return pa.StructArray.from_arrays(children, names, mask=mask)
+
+
+def _unless_endless(kind: Any, values: list[Any]) -> Any:
+    """A class that contains itself describes a column only as deep as its values go."""
+    if any(each is not None for each in values) or (shape := shapes.shape_of(shapes.sole(kind))) is None:
+        return kind
+    return Any if any(shape.of in shapes.types_within(each.kind) for each in shape.fields) else kind
+
+
+def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
+    """The array for an annotation that says more than the values; None: they decide."""
+    with contextlib.suppress(pa.ArrowException, ValueError):
+        if shapes.is_a(kind, str) and kinds <= {str}:
+            return pa.array(values, pa.large_string())
+        if shapes.is_vector(kind):
+            return pa.array(
+                [None if each is None else as_vector(each, None) for each in values], pa.list_(pa.float32())
+            )
+        if kind is Decimal and kinds <= {Decimal, int, float, str}:
+            exact = [None if each is None else Decimal(str(each)) for each in values]
+            places = max((-int(each.as_tuple().exponent) for each in exact if each is not None), default=0)
+            return pa.array(exact, pa.decimal128(38, max(places, 0)))
+        if not kinds and isinstance(kind, type) and kind in EMPTY_TYPES:
+            return pa.nulls(len(values), EMPTY_TYPES[kind])
+    return None
 
 
 def _texts(values: list[Any]) -> Any:
     texts = pa.array(values, pa.large_string())
-    date = DATE.fullmatch(next(each for each in values if each is not None))
-    if date is None:
+    form = DATE.fullmatch(next(each for each in values if each is not None))
+    if form is None:
         return texts
-    zone = "UTC" if date[2] else None
-    for kind in (pa.timestamp("us", zone), pa.timestamp("ns", zone)) if date[1] else (pa.date32(),):
-        try:
-            return texts.cast(kind)
-        except pa.ArrowInvalid:
-            continue
+    if not form[1]:
+        with contextlib.suppress(pa.ArrowInvalid):
+            return texts.cast(pa.date32())
+        return texts
+    from pyarrow import compute
+
+    zone = "UTC" if form[2] else None
+    with contextlib.suppress(pa.ArrowInvalid):  # .NET writes seven digits, and mostly needs six
+        return compute.replace_substring_regex(texts, r"(\.\d{6})0+($|\D)", r"\1\2").cast(pa.timestamp("us", zone))
+    years = compute.min_max(texts).as_py()
+    if years["min"] >= "1678" and years["max"] < "2262":  # beyond them, older versions of Arrow wrap around
+        with contextlib.suppress(pa.ArrowInvalid):
+            return texts.cast(pa.timestamp("ns", zone))
     return texts
 
 
@@ -134,15 +211,69 @@ def _json_texts(values: list[Any]) -> Any:
 
 
 def rows_of(table: Any) -> Iterator[dict[str, Any]]:
-    """The rows of anything with `__arrow_c_stream__`. Raises: InvalidArgument."""
+    """The rows of a data frame, or of anything with `__arrow_c_stream__`. Raises: InvalidArgument."""
     try:
-        reader = pa.RecordBatchReader.from_stream(table)
-        # What pandas adds for the positions of a filtered frame is no data.
-        names = [name for name in reader.schema.names if not re.fullmatch(r"__index_level_\d+__", name)]
-        if len(set(names)) < len(names):
-            raise InvalidArgument(f"column names must be unique, got '{max(names, key=names.count)}' twice")
+        if "pandas" in sys.modules and isinstance(table, sys.modules["pandas"].DataFrame):
+            yield from _rows_of_pandas(table)
+            return
+        reader = pa.RecordBatchReader.from_stream(table.collect() if type(table).__name__ == "LazyFrame" else table)
+        # pandas names an index so that has no name. Of integers, it holds the positions of a filtered frame.
+        unnamed = [each for each in reader.schema if re.fullmatch(r"__index_level_\d+__", each.name)]
+        renamed = {each.name: "index" if len(unnamed) == 1 else each.name[8:-2] for each in unnamed}
+        positions = [each.name for each in unnamed if len(unnamed) == 1 and pa.types.is_integer(each.type)]
+        kept = [name for name in reader.schema.names if name not in positions]
+        names = _unique([renamed.get(name, name) for name in kept])
+        if periods := [
+            each.name for each in reader.schema if getattr(each.type, "extension_name", "") == "pandas.period"
+        ]:
+            raise InvalidArgument(f"the column '{periods[0]}' holds periods. Pass the pandas frame itself.")
         for batch in reader:
             for start in range(0, len(batch), limits.PUT_MANY_DOCUMENTS):
-                yield from batch.select(names).slice(start, limits.PUT_MANY_DOCUMENTS).to_pylist()
-    except (pa.ArrowException, ValueError) as error:
+                yield from _rows(
+                    names,
+                    [each.to_pylist() for each in batch.select(kept).slice(start, limits.PUT_MANY_DOCUMENTS).columns],
+                )
+    except (pa.ArrowException, ValueError, OverflowError) as error:
         raise InvalidArgument(f"the table cannot be read: {error}") from error
+
+
+def _rows_of_pandas(frame: Any) -> Iterator[dict[str, Any]]:
+    """Column by column, since Arrow has no type for objects of several kinds."""
+    index = frame.index
+    if index.nlevels > 1 or index.name is not None or (index.dtype.kind not in "iu" and len(index)):
+        is_copy = index.name in frame.columns and index.tolist() == frame[index.name].tolist()
+        frame = frame.reset_index(drop=is_copy)
+    names = _unique(
+        ["_".join(filter(None, map(str, each))) if isinstance(each, tuple) else str(each) for each in frame.columns]
+    )
+    for start in range(0, len(frame), limits.PUT_MANY_DOCUMENTS):
+        part = frame.iloc[start : start + limits.PUT_MANY_DOCUMENTS]
+        yield from _rows(names, [_cells_of(part.iloc[:, at]) for at in range(len(names))])
+
+
+def _cells_of(column: Any) -> list[Any]:
+    if not str(column.dtype).startswith(("object", "period", "interval", "category")):
+        return list(pa.array(column, from_pandas=True).to_pylist())
+    return [
+        None if is_missing else _cell(each) for each, is_missing in zip(column.tolist(), column.isna(), strict=True)
+    ]
+
+
+def _cell(value: Any) -> Any:
+    if isinstance(value, dict):
+        return {name: _cell(each) for name, each in value.items()}
+    if getattr(value, "ndim", 0) or isinstance(value, list):
+        return [_cell(each) for each in value]
+    if type(value).__name__ == "Interval":
+        return str(value)
+    return plain(value) if type(value).__module__ == "numpy" else value
+
+
+def _rows(names: list[str], columns: list[list[Any]]) -> Iterator[dict[str, Any]]:
+    return (dict(zip(names, cells, strict=True)) for cells in zip(*columns, strict=True))
+
+
+def _unique(names: list[str]) -> list[str]:
+    if len(set(names)) < len(names):
+        raise InvalidArgument(f"column names must be unique, got '{max(names, key=names.count)}' twice")
+    return names

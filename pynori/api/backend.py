@@ -6,27 +6,44 @@ Any thread may call a backend. Its methods block, and raise the errors of `pynor
 from __future__ import annotations
 
 import atexit
+import os
 import threading
 import weakref
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack
-from typing import Any
+from typing import TYPE_CHECKING, Any, Protocol, TypeVar
 
 import msgspec
-from pynori_core.base import EngineError
-from pynori_core.documents import Batch
 
-from pynori.api.document import Document
+import pynori
+from pynori import limits
+from pynori.api.document import METADATA, Document, body_of, stored_members
+from pynori.api.names import folded
 from pynori.api.options import Options
-from pynori.api.records import Stored, Written
+from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
-from pynori.documents.statistics import DatabaseStatistics
-from pynori.documents.watching import ChangePage
-from pynori.errors import InvalidArgument, from_engine
+from pynori.documents.wire import ChangePage
+from pynori.errors import (
+    ConcurrencyError,
+    InvalidArgument,
+    LimitExceeded,
+    OperationFailed,
+    engine_errors,
+    from_engine,
+    with_our_errors,
+)
 from pynori.runtime.scheduling.threads import run_aside
 
+if TYPE_CHECKING:
+    from pynori_core.documents import Batch
+
+    from pynori.documents.statistics import DatabaseStatistics
+
+T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
+Rules = dict[str, list[tuple[str, ...]]]  # by lower-case collection, the fields that are unique together
+Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
 
 
 class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
@@ -36,16 +53,26 @@ class Command(msgspec.Struct, frozen=True, array_like=True, gc=False):
     body: bytes | None
     expected: str | None = None  # change vector; "": the document must be new
     keeps_collection: bool = False  # the caller has named none, so that of a stored document counts
+    is_generated: bool = False  # its id, which no other client has
 
 
 class Transaction:
-    """Commands that are written together, once. The engine checks each as it is added, wherever it will be written."""
+    """Commands that are written together, once.
 
-    __slots__ = ("_adding", "_is_closed", "commands", "native")
+    checks: change vectors by id, which documents must have; "": there is none. is_native: the engine checks each
+    command as it is added, else when it is written.
+    """
 
-    def __init__(self, commands: Iterable[Command] = ()) -> None:
+    __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "size_bytes", "unique")
+
+    def __init__(
+        self, commands: Iterable[Command] = (), checks: dict[str, str] | None = None, is_native: bool = False
+    ) -> None:
         self.commands: list[Command] = []
-        self.native = Batch()
+        self.checks = checks or {}
+        self.unique: Rules = {}
+        self.size_bytes = 0
+        self._native = self._new_native() if is_native else None
         self._is_closed = False
         self._adding = threading.Lock()  # coroutines add from several threads
         for command in commands:
@@ -55,21 +82,49 @@ class Transaction:
         """Raises: InvalidArgument, InvalidJson, LimitExceeded; nothing is added then."""
         if self._is_closed:
             raise InvalidArgument(HANDED_OVER)
-        try:
-            with self._adding:
-                if command.body is None:
-                    self.native.delete(command.id, command.expected)
-                else:
-                    self.native.put(command.id, command.body, command.expected)
-                self.commands.append(command)
-        except EngineError as error:
-            raise from_engine(error) from error
+        with self._adding:
+            if self._native is not None:
+                _add_native(self._native, command)
+            elif not isinstance(command.id, str):
+                raise InvalidArgument(f"an id must be a string, got {command.id!r:.60}")
+            elif (size := len(command.id.encode(errors="replace"))) > limits.ID_SIZE_BYTES_MAX:
+                raise LimitExceeded(f"a document id must have at most {limits.ID_SIZE_BYTES_MAX} bytes, got {size}")
+            self.commands.append(command)
+            self.size_bytes += len(command.body or b"")
+
+    @with_our_errors
+    def _new_native(self) -> Batch:
+        from pynori_core.documents import Batch
+
+        batch = Batch()
+        for id, change_vector in self.checks.items():
+            batch.check(id, change_vector)
+        for command in self.commands:
+            _add_native(batch, command)
+        return batch
+
+    @property
+    def native(self) -> Batch:
+        """The checks, then the commands."""
+        if self._native is None:
+            self._native = self._new_native()
+        return self._native
 
     def close(self) -> None:
-        """Take no more commands. Raises: InvalidArgument the second time."""
-        if self._is_closed:
+        """Take no more commands. Raises: InvalidArgument the second time, unless it is empty."""
+        if self._is_closed and self.commands:
             raise InvalidArgument(HANDED_OVER)
         self._is_closed = True
+
+
+def _add_native(batch: Batch, command: Command) -> None:
+    try:
+        if command.body is None:
+            batch.delete(command.id, command.expected)
+        else:
+            batch.put(command.id, command.body, command.expected)
+    except engine_errors() as error:
+        raise from_engine(error) from error
 
 
 class Load(msgspec.Struct, frozen=True, tag=True):
@@ -88,12 +143,50 @@ class Query(msgspec.Struct, frozen=True, tag=True):
 Question = Load | Query
 
 
+class Operations(Protocol):
+    """What a database does beside reading and writing whole documents. Times are milliseconds since 1970."""
+
+    def change_matching(self, query: bytes, patches: bool) -> int:
+        """Patch or delete what the body of a query finds; returns how many documents that was."""
+
+    def configuration(self, field: str) -> dict[str, Any] | None:
+        """`Expiration` or `Revisions` of a database record."""
+
+    def configure(self, field: str, value: dict[str, Any]) -> None: ...
+    def index_state(self, name: str) -> dict[str, Any]:
+        """The statistics of an index as a server gives them, with its `Errors`."""
+
+    def reset_index(self, name: str) -> None: ...
+    def counters(self, id: str) -> dict[str, int]: ...
+    def add_to_counter(self, id: str, name: str, delta: int) -> int: ...
+    def delete_counter(self, id: str, name: str) -> None: ...
+    def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None: ...
+    def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
+        """The hash of the whole content, and a range of it. "": there is no such attachment."""
+
+    def delete_attachment(self, id: str, name: str) -> None: ...
+    def revisions(self, id: str, skip: int, limit: int) -> list[bytes]: ...
+    def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
+        """times: int64, ascending. values: float64, a row for each time."""
+
+    def read_series(self, id: str, name: str, low: int, high: int) -> tuple[bytes, bytes, list[str | None]]:
+        """The first entries of a range, in the form of `append_series`."""
+
+    def delete_series(self, id: str, name: str, low: int, high: int) -> None: ...
+    def back_up_to(self, folder: str, incremental: bool) -> str:
+        """Returns the path of the file within the folder."""
+
+
 class Backend(ABC):
     """One open database."""
 
     name: str
     location: str  # a folder, mem:// or an address
     is_local = False  # reads take microseconds
+    operations: Operations
+
+    def __init__(self) -> None:
+        self._turns: weakref.WeakValueDictionary[str, threading.RLock] = weakref.WeakValueDictionary()
 
     @abstractmethod
     def close(self) -> None:
@@ -138,8 +231,53 @@ class Backend(ABC):
     @abstractmethod
     def write(self, transaction: Transaction) -> Sequence[Written]: ...
 
-    def put(self, id: str, body: bytes, expected: str | None) -> Written:
-        return self.write(Transaction([Command(id, body, expected)]))[0]
+    def transaction(self) -> Transaction:
+        return Transaction()
+
+    def put(self, command: Command) -> Written:
+        return self.write(Transaction([command]))[0]
+
+    def retried(self, id: str, attempt: Callable[[], T]) -> T:
+        """Repeat a read and a write of a document until no other write comes between. Threads that meet take turns."""
+        turn = self._turns.get(key := folded(id))
+        for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
+            has_turn = turn is not None and turn.acquire(timeout=limits.UPDATE_TURN_WAIT_MS / 1_000)
+            try:
+                return attempt()
+            except ConcurrencyError:
+                if not tries_left:
+                    raise
+            finally:
+                if turn is not None and has_turn:
+                    turn.release()
+            turn = self._turns.setdefault(key, threading.RLock())
+        raise AssertionError("the last try returns or raises")
+
+    def increment(
+        self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
+    ) -> Stored | None:
+        """Add to properties of a document atomically; returns its new version. None: the collection lacks it."""
+
+        def attempt() -> Stored | None:
+            stored = self.read_latest(id)
+            if stored is None or folded(stored.collection) != folded(collection):
+                return None
+            members, metadata = stored_members(stored.json)
+            for name, amount, default in amounts:
+                held = msgspec.json.decode(members.get(name, b"null"))
+                if held is not None and type(held) not in (int, float):
+                    raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
+                members[name] = (default if held is None else held) + amount
+                if abs(members[name]) == float("inf"):
+                    raise InvalidArgument(f"the sum in '{name}' must be finite, got {members[name]}")
+            body = body_of(members | {METADATA: metadata}, stored.collection)
+            return ReceivedDocument.written((put or self.put)(Command(stored.id, body, stored.change_vector)), body)
+
+        return self.retried(id, attempt)
+
+    def new_id(self, prefix: str, waiting_in: object = None) -> str:
+        """waiting_in: the batch or session that writes it later, and so cannot take another if it is in use."""
+        return self.new_ids(prefix, 1)[0]
 
     @abstractmethod
     def new_ids(self, prefix: str, count: int) -> list[str]:
@@ -204,21 +342,73 @@ class Connected:
     """A backend in use. Whatever needs the backend keeps this, and the last one to drop it closes the backend."""
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        self.backend = backend
         self.options = options
+        self.unique: Rules = {}
+        self.reopen: Callable[[], Backend] | None = None  # gives the backend for the child of a fork
+        self.users: weakref.WeakSet[Any] = weakref.WeakSet()  # each has an attribute `read` of the backend
         self.closers = ExitStack()
-        self.closers.callback(backend.close)
+        self._expires = False
+        self._use(backend)
         self._finalizer = weakref.finalize(self, run_aside, self.closers.close)
         self._finalizer.atexit = False
         _in_use.add(self)
+
+    def _use(self, backend: Backend) -> None:
+        self.backend = backend
+        self.read = backend.reader(None)
+        self.closers.callback(backend.close)
+        for each in self.users:
+            each.read = backend.reader(self)
 
     def close(self) -> None:
         if self._finalizer.detach() is not None:
             _in_use.discard(self)
             self.closers.close()
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        if self.backend.location.startswith("mem:"):
+            raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
+        return _reconnected, (self.backend.location, self.options, self.unique)
+
+    def write(self, transaction: Transaction) -> Sequence[Written]:
+        transaction.unique = dict(self.unique)
+        return self.backend.write(transaction)
+
+    def put(self, command: Command) -> Written:
+        return self.write(Transaction([command]))[0] if self.unique else self.backend.put(command)
+
+    def expires(self) -> bool:
+        """Whether documents are deleted when they are due."""
+        if not self._expires:
+            known = self.backend.operations.configuration("Expiration")
+            self._expires = known is not None and not known.get("Disabled")
+        return self._expires
+
+    def enable_expiration(self) -> None:
+        if not self.expires():
+            if self.backend.operations.configuration("Expiration") is not None and not self.expires():
+                raise OperationFailed("ttl needs expiration, which is disabled in this database. Enable it first.")
+            self.backend.operations.configure("Expiration", {"Disabled": False, "DeleteFrequencyInSec": 1})
+
 
 _in_use: weakref.WeakSet[Connected] = weakref.WeakSet()
+_unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
+
+
+def _reconnected(location: str, options: Options, unique: Rules) -> Connected:
+    if (known := _unpickled.get(location)) not in _in_use or known is None or known.options.key != options.key:
+        known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
+    known.unique |= unique
+    return known
+
+
+def _rejoin_all() -> None:
+    for each in list(_in_use):
+        if each.reopen is not None:
+            each._use(each.reopen())
+
+
+os.register_at_fork(after_in_child=_rejoin_all)
 
 
 @atexit.register

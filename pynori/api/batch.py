@@ -6,12 +6,11 @@ from collections.abc import Callable, Sequence
 from types import TracebackType
 from typing import Any, Self
 
-from pynori_core.documents import key_of
-
-from pynori.api.backend import Backend, Command, Transaction
-from pynori.api.document import encode_for, in_collection
+from pynori.api.backend import Backend, Command, Connected, Transaction
+from pynori.api.document import encode_for, in_collection, members_of
+from pynori.api.names import folded
 from pynori.api.records import Written, metadata_of
-from pynori.errors import CollectionMismatch
+from pynori.errors import CollectionMismatch, InvalidArgument
 
 
 class Batch:
@@ -24,12 +23,16 @@ class Batch:
         results: The write result of each command, after the commit.
     """
 
-    __slots__ = ("_transaction", "_write", "results")
+    __slots__ = ("__weakref__", "_is_native", "_transaction", "_write", "results")
 
-    def __init__(self, write: Callable[[Transaction], Sequence[Written]]) -> None:
+    def __init__(self, write: Callable[[Transaction], Sequence[Written]], is_native: bool = False) -> None:
         self._write = write
-        self._transaction = Transaction()
+        self._transaction = Transaction(is_native=is_native)
+        self._is_native = is_native
         self.results: list[Written] = []
+
+    def __repr__(self) -> str:
+        return f"Batch({len(self)} commands)"
 
     def __len__(self) -> int:
         return len(self._transaction.commands)
@@ -38,20 +41,18 @@ class Batch:
         self, id: str, value: Any, *, collection: str | None = None, expected_change_vector: str | None = None
     ) -> None:
         """Add a put to the batch. The arguments are those of `Database.put`."""
-        body, keeps_collection = encode_for(id, value, collection)
-        self._transaction.add(Command(id, body, expected_change_vector, keeps_collection))
+        self._transaction.add(put_command(id, value, collection, expected_change_vector, self._is_native))
 
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> None:
         """Add a delete to the batch. The arguments are those of `Database.delete`."""
-        self.add(Command(id, None, expected_change_vector))
+        self.add(Command(plain_id(id), None, expected_change_vector))
 
     def add(self, command: Command) -> None:
         self._transaction.add(command)
 
     def commit(self) -> list[Written]:
         """Write all commands and return their results. The `with` block calls this. A batch commits only once."""
-        if self._transaction.commands:
-            self._transaction.close()
+        self._transaction.close()
         self.results = list(self._write(self._transaction))
         return self.results
 
@@ -65,24 +66,40 @@ class Batch:
             self.commit()
 
 
-def write(backend: Backend, transaction: Transaction) -> Sequence[Written]:
+def plain_id(id: str) -> str:
+    """The engine takes no subclass of str. Raises: InvalidArgument."""
+    if not isinstance(id, str):
+        raise InvalidArgument(f"an id must be a string such as 'users/1', got {id!r:.60}")
+    return str.__str__(id)
+
+
+def put_command(id: str, value: Any, collection: str | None, expected: str | None, is_native: bool) -> Command:
+    """is_native: the engine parses the text. A server would read it as a part of its request."""
+    id = id if type(id) is str else plain_id(id)
+    body, keeps_collection = encode_for(id, value, collection)
+    if not is_native and isinstance(value, str | bytes | bytearray | memoryview):
+        members_of(body)
+    return Command(id, body, expected, keeps_collection)
+
+
+def write(database: Connected, transaction: Transaction) -> Sequence[Written]:
     """Write a transaction. The guessed collections are mostly right, so stored ones are read only after a refusal."""
     try:
-        return backend.write(transaction)
+        return database.write(transaction)
     except CollectionMismatch:
         if not any(each.keeps_collection for each in transaction.commands):
             raise
-    return backend.write(with_stored_collections(backend, transaction.commands))
+    return database.write(with_stored_collections(database.backend, transaction.commands))
 
 
 def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Transaction:
     """The commands, each in the collection that its document has when its turn comes."""
     transaction = Transaction()
-    collections: dict[bytes, str | None] = {}  # after the commands so far; None: deleted
+    collections: dict[str, str | None] = {}  # after the commands so far; None: deleted
     for command in commands:
         body = command.body
         if command.id and not command.id.endswith("/"):
-            key = key_of(command.id)
+            key = folded(command.id)
             if body is not None and command.keeps_collection:
                 if key not in collections:
                     stored = backend.head(command.id)
@@ -90,5 +107,5 @@ def with_stored_collections(backend: Backend, commands: Sequence[Command]) -> Tr
                 if (collection := collections[key]) is not None:
                     body = in_collection(body, collection)
             collections[key] = None if body is None else metadata_of(body).collection or "@empty"
-        transaction.add(Command(command.id, body, command.expected))
+        transaction.add(Command(command.id, body, command.expected, False, command.is_generated))
     return transaction

@@ -2,34 +2,43 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from itertools import islice
-from typing import Any, Generic, Protocol, TypeVar
-from uuid import UUID
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from datetime import timedelta
+from decimal import Decimal
+from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar
 
 import msgspec
 
 from pynori import limits
-from pynori.api import queries
-from pynori.api.backend import Backend, Command, Connected, Load, Transaction
+from pynori.api import frameworks, queries
+from pynori.api.backend import Command, Connected, Transaction
 from pynori.api.batch import Batch
-from pynori.api.document import Document, Members, body_of
+from pynori.api.document import METADATA, Document, Members, members_of
+from pynori.api.documents import Documents
+from pynori.api.mapping import shapes
 from pynori.api.models import DICTS, Key, Model, model_of
 from pynori.api.names import folded
-from pynori.api.records import Stored, Written
-from pynori.api.results import Results, fresh_answer, read_answer, received
+from pynori.api.records import ReceivedDocument
+from pynori.api.results import Results
 from pynori.api.watch import Watch
-from pynori.documents.numbers import id_prefix
 from pynori.errors import (
+    AlreadyExists,
     ConcurrencyError,
-    DocumentDoesNotExist,
+    DocumentDoesNotFit,
+    DuplicateValue,
     InvalidArgument,
-    InvalidJson,
-    LimitExceeded,
     with_our_errors,
 )
+from pynori.runtime.clock import SystemClock, wire_time
+
+if TYPE_CHECKING:
+    from pynori.api.extensions import Attachments, Counters, Revision, TimeSeries
+    from pynori.api.querying.fields import Condition, Field, Fields
+    from pynori.api.querying.selection import Match, Selection
 
 T = TypeVar("T")
+Unique = Sequence[str | Sequence[str]]
 
 
 class Table(Protocol):
@@ -44,6 +53,8 @@ class Collection(Generic[T]):
     A collection never reads or changes documents of another collection. It supports `len(products)`,
     `key in products`, `products[key]` (which raises `KeyError`), and iteration, which streams the documents.
 
+    Every `id` argument is a full id such as `"products/1-A"`, or a short key: `"1-A"`, an integer or a UUID.
+
     Attributes:
         name: The collection name.
     """
@@ -53,24 +64,24 @@ class Collection(Generic[T]):
             raise InvalidArgument("a collection name must not be empty")
         self.name = name
         self.model = model
+        self.documents = Documents(database, name, model)
         self._database = database
-        self._backend = database.backend
-        self._read = database.backend.reader(None)
-        self._prefix = id_prefix(name)
 
     def __repr__(self) -> str:
         return f"Collection({self.name!r})"
 
+    def __reduce__(self) -> tuple[Any, ...]:
+        kind = self.model.kind if self.model.shapes else dict
+        return collection_of, (self._database, kind, self.name)
+
     def id_of(self, key: Key) -> str:
         """Return the full id for a key, such as `"products/7"` for `7`."""
-        if isinstance(key, str):
-            return key
-        if isinstance(key, bool) or not (isinstance(key, UUID) or hasattr(key, "__index__")):
-            raise InvalidArgument(f"an id must be a string, an integer or a UUID, got {key!r:.60}")
-        return f"{self._prefix}{key}"
+        return self.documents.id_of(key)
 
-    def holds(self, stored: Stored) -> bool:
-        return folded(stored.collection) == folded(self.name)
+    def key_of(self, id: str) -> str:
+        """Return the short key of an id, such as `"1-A"` for `"products/1-A"`. It fits in a URL path segment."""
+        prefix, rest = id[: len(self.documents.prefix)], id[len(self.documents.prefix) :]
+        return rest if folded(prefix) == folded(self.documents.prefix) and rest and "/" not in rest else id
 
     # ---- reads
 
@@ -80,37 +91,45 @@ class Collection(Generic[T]):
         Raises:
             DocumentDoesNotFit: The stored document is not valid for the class.
         """
-        return self._object_of(self._read(self.id_of(id)))
+        stored = self.documents.find(id, self._database.read)
+        return None if stored is None else self.model.read(stored)
+
+    def get_versioned(self, id: Key) -> tuple[T, str] | None:
+        """Return the object and its change vector, for a later write with `expected_change_vector`, or `None`."""
+        stored = self.documents.find(id, self._database.backend.read_latest)
+        return None if stored is None else (self.model.read(stored), stored.change_vector)
 
     def get_many(self, ids: Iterable[Key]) -> list[T | None]:
         """Return the objects with these ids, in order, from one snapshot. A missing document gives `None`."""
-        wanted = [self.id_of(each) for each in several(ids)]
-        load = Load(tuple({folded(id): id for id in wanted}.values()))
-        stored = map(received, read_answer(self._backend.ask([load])[0]).results) if wanted else ()
-        found = {folded(each.id): each for each in stored if each is not None}
-        return [self._object_of(found.get(folded(id))) for id in wanted]
-
-    def _object_of(self, stored: Stored | None) -> T | None:
-        return self.model.read(stored) if stored is not None and self.holds(stored) else None
+        return [None if each is None else self.model.read(each) for each in self.documents.find_many(several(ids))]
 
     def __getitem__(self, id: Key) -> T:
-        """As `get`. Raises: KeyError."""
         found = self.get(id)
         if found is None:
             raise KeyError(id)
         return found
 
     def __contains__(self, id: Key) -> bool:
-        stored = self._backend.head(self.id_of(id))
-        return stored is not None and self.holds(stored)
+        return self.documents.find(id, self._database.backend.read_latest) is not None
 
     def __len__(self) -> int:
-        return sum(count for name, count in self._backend.collections().items() if folded(name) == folded(self.name))
+        counts = self._database.backend.collections()
+        return sum(count for name, count in counts.items() if folded(name) == folded(self.name))
+
+    def __iter__(self) -> Iterator[T]:
+        return self.scan()
 
     @with_our_errors
-    def __iter__(self) -> Iterator[T]:
-        """All objects of this moment, a few in memory at a time."""
-        return self._backend.scan(None, self.name, "", 0, None, False).of(self.model.read).keeping(self._database)
+    def scan(self, *, on_error: Callable[[DocumentDoesNotFit], object] | None = None) -> Iterator[T]:
+        """Stream all objects, as iterating over the collection does.
+
+        Args:
+            on_error: Skip documents that are not valid for the class, and call this function with each error. The
+                error's `document_id` attribute identifies the document.
+        """
+        scan = self._database.backend.scan(None, self.name, "", 0, None, False)
+        objects = scan.of(self.model.read).keeping(self._database)
+        return objects if on_error is None else _valid(objects, on_error)
 
     def query(self, condition: str = "", /, **parameters: Any) -> Results[T]:
         """Run an RQL query on this collection.
@@ -125,17 +144,43 @@ class Collection(Generic[T]):
             InvalidQuery: The query is malformed, or does not use one of the parameters.
             RequestTimeout: The index did not catch up within the timeout.
         """
-        return self._query(condition, parameters, None)
+        return self.documents.query(queries.over(self.name, condition), parameters)
 
     def count(self, condition: str = "", /, **parameters: Any) -> int:
         """Return the number of documents that match an RQL condition. The arguments are those of `query`."""
-        return self._query(condition, parameters, 0).total
+        return self.documents.query(queries.over(self.name, condition), parameters, 0).total
 
-    def _query(self, condition: str, parameters: dict[str, Any], page_size: int | None) -> Results[T]:
-        options = self._database.options
-        request = queries.request(queries.over(self.name, condition), parameters, options, page_size)
-        (text,) = self._backend.ask([request])
-        return Results(fresh_answer(text, options), self.model.read, self.model.names)
+    @property
+    def fields(self) -> Fields:
+        """The fields, for building conditions: `P = products.fields`, then `products.where(P.price < 10)`."""
+        from pynori.api.querying.fields import Fields
+
+        return Fields(self.model.kind)
+
+    def where(self, *conditions: Condition | str, **parameters: Any) -> Selection[T]:
+        """Select the documents that match all conditions, to read, aggregate, update or delete them.
+
+        Args:
+            conditions: Field expressions, or RQL conditions as strings. Without any, all documents are selected.
+            parameters: The values of the `$name` parameters in those strings.
+        """
+        from pynori.api.querying.selection import Selection
+
+        frameworks.teach(Selection)
+        return Selection(self.documents).where(*conditions, **parameters)
+
+    def nearest(
+        self, to: Any, k: int = 10, *, where: Condition | None = None, field: Field | None = None
+    ) -> list[Match[T]]:
+        """Return the `k` nearest neighbours by cosine similarity, best first, with their scores.
+
+        Args:
+            to: A vector, or a string for semantic search, which needs an embedding model.
+            k: The number of results.
+            where: A condition that the documents must match.
+            field: The field with the vectors or strings. Default: the class's only `Vector` field.
+        """
+        return self.where(*([] if where is None else [where])).nearest(to, k, field=field)
 
     def watch(self, *, since: str | None = None, timeout: float | None = None) -> Watch[T]:
         """Return a change feed for this collection. The arguments are those of `Database.watch`."""
@@ -145,13 +190,13 @@ class Collection(Generic[T]):
         return self.query().__arrow_c_stream__(requested_schema)
 
     def _repr_html_(self) -> str:
-        return self._query("", {}, limits.TABLE_ROWS_SHOWN)._repr_html_()
+        return self.documents.query(queries.over(self.name, ""), {}, limits.TABLE_ROWS_SHOWN)._repr_html_()
 
     # ---- writes
 
     def put(
         self, value: T | Mapping[str, Any], *, id: Key | None = None, expected_change_vector: str | None = None,
-        batch: Batch | None = None,
+        batch: Batch | None = None, ttl: timedelta | float | None = None,
     ) -> str:  # fmt: skip
         """Create or replace a document, and return its id.
 
@@ -160,186 +205,310 @@ class Collection(Generic[T]):
             id: The id. By default the object's own id is used, or a new one is generated.
             expected_change_vector: Write only if the stored document has this change vector.
             batch: Add the write to this batch instead of committing it now.
+            ttl: Delete the document after this duration, or this many seconds. This enables expiration.
 
         Raises:
-            DocumentDoesNotFit: The value is not valid for the class.
+            DocumentDoesNotFit: The value is not valid for the class, or would not be read back equal.
+            DuplicateValue: Another document has the value of a unique field.
             ConcurrencyError: The document does not have the expected change vector.
         """
+        members = self.model.members(value) if ttl is None else self._members(value, ttl)
+        return self._put(value, members, self.documents.given_id(value, id), expected_change_vector, batch)
+
+    def _members(self, value: Any, ttl: timedelta | float | None) -> Members:
         members = self.model.members(value)
-        whole_id = self.id_for(value, id)
-        body = self.body_for(value, members, whole_id)
-        if batch is None:
-            return self._backend.put(whole_id, body, expected_change_vector).id
-        batch.add(Command(whole_id, body, expected_change_vector))
-        return whole_id
+        if ttl is not None:
+            try:
+                due = SystemClock().now() + (ttl if isinstance(ttl, timedelta) else timedelta(seconds=ttl))
+            except (TypeError, ValueError, OverflowError):
+                raise InvalidArgument(
+                    f"ttl must be a timedelta or seconds, before the year 10000, got {ttl!r}"
+                ) from None
+            self._database.enable_expiration()
+            members[METADATA] = {**members.get(METADATA, {}), "@expires": wire_time(due)}
+        return members
 
-    def id_for(self, value: Any, key: Key | None) -> str:
-        """The id under which a value is to be stored."""
-        if key is None:
-            key = self.model.key_of(value, self.name)
-        elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
-            # It would be read with its own id, and its next put would replace that document.
-            raise InvalidArgument(f"the id must match the object's own id {own}, got {key}")
-        if key is None or key == "":
-            return self._backend.new_ids(self._prefix, 1)[0]
-        id = self.id_of(key)
-        return self._backend.new_ids(id, 1)[0] if id.endswith("/") else id
+    def _put(self, value: Any, members: Members, id: str, expected: str | None, batch: Batch | None) -> str:
+        database, is_new = self._database, id.endswith("/")
+        tries_left = limits.UPDATE_TRIES_MAX
+        while True:
+            whole_id = database.backend.new_id(id, batch) if is_new else id
+            body = self.documents.body_for(value, members, whole_id)
+            command = Command(whole_id, body, expected or "" if is_new else expected, False, is_new)
+            if batch is not None:
+                batch.add(command)
+                return whole_id
+            try:
+                return database.put(command).id
+            except ConcurrencyError:
+                if not (is_new and not expected and (tries_left := tries_left - 1)):
+                    raise
 
-    def body_for(self, value: Any, members: Members, id: str) -> bytes:
-        self.model.note_id(value, members, id)
-        return body_of(members, self.name)
+    def insert(
+        self, value: T | Mapping[str, Any], *, id: Key | None = None, ttl: timedelta | float | None = None
+    ) -> str:
+        """Create a document, never replacing one, and return its id. The arguments are those of `put`.
+
+        Raises:
+            AlreadyExists: A document with this id exists, or one with the value of a unique field.
+        """
+        members, whole_id = self._members(value, ttl), self.documents.given_id(value, id)
+        try:
+            return self._put(value, members, whole_id, "", None)
+        except ConcurrencyError:
+            stored = self._database.backend.read_latest(whole_id)
+        try:
+            if stored is None or not Documents(self._database, "", DICTS).holds(stored):  # it has expired
+                return self._put(value, members, whole_id, "" if stored is None else stored.change_vector, None)
+        except ConcurrencyError:
+            pass
+        raise AlreadyExists(f"document '{whole_id}' already exists")
+
+    def upsert(
+        self, value: T | Mapping[str, Any], *, on: str | Sequence[str], ttl: timedelta | float | None = None
+    ) -> str:
+        """Replace the document that has the same value in a unique field, or create one. Return its id.
+
+        Args:
+            value: The object to store.
+            on: A field, or a combination of fields, that was declared in `unique`.
+            ttl: As for `put`.
+        """
+        fields, rules = _stored_names(self.model, on), self._database.unique.get(folded(self.name), ())
+        if fields not in rules:
+            raise InvalidArgument(
+                f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
+            )
+        members, id = self._members(value, ttl), self.documents.given_id(value, None)
+        for _ in range(limits.WRITE_TRIES_MAX):
+            try:
+                return self._put(value, members, id, None, None)
+            except DuplicateValue as error:
+                # The first broken rule may be another one, by the very document that is to be replaced.
+                owner = self._database.backend.read_latest(error.document_id)
+                theirs = {} if owner is None else members_of(owner.json)
+                if tuple(error.fields) != fields and any(theirs.get(name) != members.get(name) for name in fields):
+                    raise
+                id = error.document_id
+        return self._put(value, members, id, None, None)
 
     def put_many(self, values: Iterable[T | Mapping[str, Any]] | Table, *, id: str | None = None) -> list[str]:
         """Store many objects, or the rows of a data frame, and return their ids.
 
         The documents are written in several transactions. If the call fails, a note on the exception says how many
-        rows were stored.
+        rows were stored. When the row of a table replaces a document, unchanged cells and the metadata keep their
+        stored form.
 
         Args:
             values: An iterable of objects, or a pandas, Polars, DuckDB or Arrow table.
-            id: The column that contains the ids. A value without a slash gets the collection's prefix.
+            id: The column that contains the ids. A new document gets the collection's prefix before a short key.
         """
+        from pynori.api.bulk import BulkPut
+
         if isinstance(values, str | bytes | Mapping):
-            raise InvalidArgument(
-                f"put_many() expects an iterable of objects or a table, got a {type(values).__name__}"
-            )
-        rows: Iterator[Any]
-        if hasattr(values, "__arrow_c_stream__") and not isinstance(values, Results | Collection):
-            from pynori.api.arrow import rows_of
+            raise InvalidArgument(f"put_many() expects objects or a table, got a {type(values).__name__}")
+        is_own = type(values).__module__.startswith("pynori.")
+        if is_own or not (hasattr(values, "__arrow_c_stream__") or type(values).__name__ == "LazyFrame"):
+            return BulkPut(self.documents, id, None).run(iter(values))  # type: ignore[arg-type]
+        from pynori.api.arrow import rows_of
+        from pynori.api.round_trip import RoundTrip
 
-            rows = rows_of(values)
-        else:
-            rows = iter(values)
-        ids: list[str] = []
-        while part := list(islice(rows, limits.PUT_MANY_DOCUMENTS)):
-            self._put_part(part, id, ids)
-        return ids
+        return BulkPut(self.documents, id, None if id is None else RoundTrip(self.documents, id)).run(rows_of(values))
 
-    def _put_part(self, values: list[Any], column: str | None, stored: list[str]) -> None:
-        """Store values, and add their ids to `stored`."""
-        row = first_row = len(stored)
-        try:
-            keyed = []
-            for value in values:
-                row += 1
-                members = self.model.members(value)
-                key = self.model.key_of(value, self.name) if column is None else self._key_in(members, column)
-                keyed.append((value, members, key))
-            new_ids = iter(self._backend.new_ids(self._prefix, sum(key is None for _, _, key in keyed)))
-            transaction = Transaction()
-            for row, (value, members, key) in enumerate(keyed, first_row + 1):
-                id = next(new_ids) if key is None else self.id_of(key)
-                transaction.add(Command(id, self.body_for(value, members, id)))
-                if transaction.native.size_bytes > limits.PUT_MANY_SIZE_BYTES or row == first_row + len(values):
-                    stored += [each.id for each in self._backend.write(transaction)]
-                    transaction = Transaction()
-        except (InvalidArgument, InvalidJson, LimitExceeded) as error:
-            error.add_note(f"This is row {row:,}, counted from 1. The first {len(stored):,} rows are stored.")
-            raise
-
-    def _key_in(self, members: Members, column: str) -> str:
-        key = msgspec.json.decode(members.get(column, b"null"))
-        if key is None or key == "":
-            raise InvalidArgument(f"each row must have an id in the column '{column}', got an empty value")
-        if not isinstance(key, str):
-            return self.id_of(key)
-        if key.endswith("/"):
-            raise InvalidArgument(f"the id must not end with a slash, got {key!r:.60}")
-        if "/" not in key:
-            return self._prefix + key
-        if column in ("id", "@id"):
-            del members[column]  # the column that the table of a query has for ids
-        return key
-
-    def update(self, id: Key, change: Callable[[T], object] | None = None, /, **fields: Any) -> T:
+    def update(
+        self, id: Key, change: Callable[[T], object] | Mapping[str, Any] | None = None, /, *,
+        expected_change_vector: str | None = None, **fields: Any,
+    ) -> T:  # fmt: skip
         """Change part of a document atomically, and return the updated object.
 
-        If another write intervenes, the document is read and changed again, so `change` may be called more than once.
+        Only what you change is written; all other fields and the metadata keep their stored form. If another write
+        intervenes, the document is read and changed again, so `change` may be called more than once.
 
         Args:
             id: The document id.
-            change: A function that modifies the object in place or returns a new one.
+            change: A function that modifies the object in place or returns a new one, or a dict of new field values.
+            expected_change_vector: Write only if the stored document has this change vector.
             fields: New field values.
 
         Raises:
             DocumentDoesNotExist: There is no such document in this collection.
             DocumentDoesNotFit: The result is not valid for the class.
+            ConcurrencyError: The document does not have the expected change vector.
         """
-        values: list[T] = []
+        return self.documents.object_of(*self.documents.update(id, change, fields, expected_change_vector))
 
-        def changed(stored: Stored) -> bytes:
-            if not self.holds(stored):
-                raise DocumentDoesNotExist(f"document '{stored.id}' does not exist in {self.name}")
-            value: Any = self.model.with_fields(self.model.read(stored), fields)
-            parts = [] if change is None else _dicts_within(value)
-            returned: Any = None if change is None else change(value)
-            if isinstance(returned, dict) and any(each is returned for each in parts + _dicts_within(value)):
+    def increment(self, id: Key, /, **amounts: int | float | Decimal) -> T:
+        """Add to numeric fields atomically, and return the updated object: `products.increment(key, stock=-1)`.
+
+        A missing field starts at its default, or at 0.
+
+        Raises:
+            DocumentDoesNotExist: There is no such document in this collection.
+        """
+        fields = {name: self.model.field(name) for name in amounts}
+        for name, amount in amounts.items():
+            kind = shapes.sole(fields[name].kind)
+            allowed = {int: (int,), float: (int, float), Decimal: (int, Decimal), Any: (int, float, Decimal)}.get(
+                kind, ()
+            )
+            if not isinstance(amount, allowed) or isinstance(amount, bool) or not math.isfinite(amount):
                 raise InvalidArgument(
-                    "an update function must return None or the new object, got a part of the document. "
-                    "pop() and setdefault() return such parts; call them in a function that returns None."
+                    f"increment() needs a numeric field and an amount of its type, got {name}={amount!r}"
                 )
-            if isinstance(returned, Mapping if self.model is DICTS else type(value)):
-                value = returned
-            elif returned is not None:
-                raise InvalidArgument(f"an update function must return None or the new object, got {returned!r:.60}")
-            values[:] = [value]
-            return self.body_for(value, self.model.over(self.model.members(value), stored), stored.id)
+        steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
+        if (
+            not self.model.is_passive or self.documents.touches_unique([name for name, _, _ in steps])
+            or any(each.is_constrained or shapes.sole(each.kind) is Decimal for each in fields.values())
+            or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
+        ):  # fmt: skip
+            return self._increment_here(id, amounts)
+        numbers = [(name, amount.real, default or 0) for name, amount, default in steps]
+        stored = self._database.backend.increment(self.documents.existing_id(id), self.name, numbers)  # type: ignore[arg-type]
+        if stored is None or not self.documents.holds(stored):
+            raise self.documents.missing(id)
+        return self.model.read(stored)
 
-        written = update(self._backend, self.id_of(id), changed)
-        if isinstance(values[0], Document):
-            values[0].note(written)
-        return values[0]
+    def _increment_here(self, id: Key, amounts: Mapping[str, Any]) -> T:
+        """Through the class, which checks the result, and with exact decimals."""
+
+        def attempt() -> T:
+            stored = self.documents.required(id)
+            value: Any = self.model.read(stored)
+            if not self.model.shapes:
+                value = msgspec.json.Decoder(float_hook=Decimal).decode(stored.json)
+            sums = {}
+            for name, amount in amounts.items():
+                held: Any = (value.get(name) if isinstance(value, dict) else getattr(value, name)) or 0
+                if type(held) not in (int, float, Decimal):
+                    raise InvalidArgument(f"increment() needs a number in '{name}', got {held!r:.60}")
+                sums[name] = held + (Decimal(str(amount)) if isinstance(held, Decimal) else amount)
+            return self.update(stored.id, sums, expected_change_vector=stored.change_vector)
+
+        return self._database.backend.retried(self.id_of(id), attempt)
 
     def delete(self, id: Key, *, expected_change_vector: str | None = None, batch: Batch | None = None) -> bool:
         """Delete a document, and return whether it existed. The keywords are those of `put`."""
-        command = Command(self.id_of(id), None, expected_change_vector)
-        stored = self._backend.head(command.id)
-        if stored is not None and not self.holds(stored):
+        command = Command(self.documents.existing_id(id), None, expected_change_vector)
+        stored = self._database.backend.head(command.id)
+        if stored is not None and folded(stored.collection) != folded(self.name):
             return False
         if batch is None:
             is_needed = stored is not None or expected_change_vector is not None
-            return is_needed and self._backend.write(Transaction([command]))[0].deleted
+            return is_needed and self._database.backend.write(Transaction([command]))[0].deleted
         batch.add(command)
         return stored is not None
 
+    def migrate(self, function: Callable[[Document], object], *, name: str | None = None) -> int:
+        """Apply a function to every document once, and return how many documents this call changed.
 
-def _dicts_within(value: Any) -> list[Any]:
-    """The dicts inside a dict, at any depth."""
-    found: dict[int, Any] = {}
-    waiting = list(value.values()) if isinstance(value, dict) else []
-    while waiting:
-        if isinstance(each := waiting.pop(), dict | list) and id(each) not in found:
-            found[id(each)] = each
-            waiting += each.values() if isinstance(each, dict) else each
-    return [each for each in found.values() if isinstance(each, dict)]
+        Progress is recorded in the collection `@migrations`, so an interrupted migration resumes where it stopped,
+        and a finished one does nothing. It is safe to call at every start, also from several processes.
+
+        Args:
+            function: Receives each document as a dict with its stored field names, and modifies it or returns a new
+                one. The result must be valid for the collection's class.
+            name: Identifies the migration. Default: the function's name.
+        """
+        from pynori.api.bulk import migrate
+
+        if not (name := name or getattr(function, "__name__", "")) or name == "<lambda>" or name.endswith(("/", "|")):
+            raise InvalidArgument(f"a migration needs a name, got {name!r}. Pass name= or a named function.")
+        return migrate(self.documents, function, name)
+
+    # ---- attachments, counters, time series and revisions
+
+    def attachments(self, id: Key) -> Attachments:
+        """Return the files attached to a document."""
+        from pynori.api.extensions import Attachments
+
+        return Attachments(self.documents, id)
+
+    def counters(self, id: Key) -> Counters:
+        """Return the counters of a document."""
+        from pynori.api.extensions import Counters
+
+        return Counters(self.documents, id)
+
+    def series(self, id: Key, name: str) -> TimeSeries:
+        """Return a time series of a document. It exists as soon as it has an entry."""
+        from pynori.api.extensions import TimeSeries
+
+        return TimeSeries(self.documents, id, name)
+
+    def keep_revisions(self, count: int | None = None, *, age: timedelta | None = None) -> None:
+        """Record a revision at every write to this collection from now on. The setting is stored in the database.
+
+        Args:
+            count: Keep at least this many revisions of each document. 0 without `age` stops recording.
+            age: Keep at least the revisions younger than this. Without `count` and `age`, all are kept.
+        """
+        if age is not None and not (isinstance(age, timedelta) and age >= timedelta(0)):
+            raise InvalidArgument(f"age must be a timedelta that is not negative, got {age!r:.60}")
+        rule = {
+            "Disabled": count == 0 and age is None, "MinimumRevisionsToKeep": count or None,
+            "MinimumRevisionAgeToKeep": None if age is None else f"{age.days}.{timedelta(0, age.seconds)!s:0>8}",
+        }  # fmt: skip
+        operations = self._database.backend.operations
+        known = operations.configuration("Revisions") or {}
+        others = {
+            name: each for name, each in (known.get("Collections") or {}).items() if folded(name) != folded(self.name)
+        }
+        operations.configure("Revisions", {"Default": known.get("Default"), "Collections": others | {self.name: rule}})
+
+    def revisions(self, id: Key, *, skip: int = 0, limit: int = 100) -> list[Revision[T]]:
+        """Return the revisions of a document, newest first. They remain available after it is deleted."""
+        from pynori.api.extensions import Revision
+
+        if skip < 0 or limit < 0:
+            raise InvalidArgument(f"skip and limit must not be negative, got {skip} and {limit}")
+        for each in self.documents.ids_for(id):
+            found = map(ReceivedDocument.of, self._database.backend.operations.revisions(each, skip, limit))
+            if own := [one for one in found if folded(one.collection) == folded(self.name)]:
+                values = (None if "DeleteRevision" in one.flags else self.model.read(one) for one in own)
+                return [
+                    Revision(value, one.change_vector, one.last_modified)
+                    for value, one in zip(values, own, strict=True)
+                ]
+        return []
 
 
-def collection_of(database: Connected, kind: str | type[Any], name: str | None = None) -> Collection[Any]:
+def _valid(objects: Iterator[T], on_error: Callable[[DocumentDoesNotFit], object]) -> Iterator[T]:
+    while True:
+        try:
+            value = next(objects)
+        except StopIteration:
+            return
+        except DocumentDoesNotFit as error:
+            on_error(error)
+        else:
+            yield value
+
+
+def collection_of(database: Connected, kind: Any, name: str | None = None, unique: Unique = ()) -> Collection[Any]:
     """See `Database.collection`."""
     if isinstance(kind, str):
         if name is not None:
             raise InvalidArgument(f"the class must come before the name, as in collection(Product, {kind!r})")
-        return Collection(database, kind, DICTS)
-    model = model_of(kind)
-    return Collection(database, name or model.collection or "", model)
+        made = Collection(database, str.__str__(kind), DICTS)
+    else:
+        model = model_of(kind)
+        made = Collection(database, name or model.collection or "", model)
+    if unique:
+        rules = [_stored_names(made.model, each) for each in ([unique] if isinstance(unique, str) else unique)]
+        key = folded(made.name)
+        database.unique[key] = list(dict.fromkeys([*database.unique.get(key, ()), *rules]))
+    frameworks.teach(Collection)
+    return made
+
+
+def _stored_names(model: Model[Any], fields: str | Sequence[str]) -> tuple[str, ...]:
+    names = [fields] if isinstance(fields, str) else list(fields) if isinstance(fields, Sequence) else []
+    if not names or not all(isinstance(each, str) and each and "." not in each for each in names):
+        raise InvalidArgument(f"expected the name of a top-level field, or a tuple of such names, got {fields!r:.60}")
+    return tuple(sorted(model.field(each).name for each in names))
 
 
 def several(ids: Iterable[Key]) -> Iterable[Key]:
     if isinstance(ids, str):
         raise InvalidArgument(f"get_many() expects a list of ids, got the string {ids!r:.60}")
     return ids
-
-
-def update(backend: Backend, id: str, changed: Callable[[Stored], bytes]) -> Written:
-    """Write what `changed` makes of a document, unless another write comes between: then try again."""
-    for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
-        stored = backend.read_latest(id)
-        if stored is None:
-            raise DocumentDoesNotExist(f"document '{id}' does not exist")
-        body = changed(stored)
-        try:
-            return backend.put(id, body, stored.change_vector)
-        except ConcurrencyError:
-            if not tries_left:
-                raise
-    raise AssertionError("the last try returns or raises")

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from datetime import UTC, date
+from decimal import Decimal
 from operator import attrgetter
 from typing import Any
 
@@ -10,7 +12,12 @@ import msgspec
 
 from pynori import limits
 from pynori.api.document import METADATA, decode, members_of
-from pynori.errors import LimitExceeded
+from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.shapes import FieldShape
+from pynori.api.mapping.vector import as_vector
+from pynori.api.models import no_such_field
+from pynori.api.values import moment_of
+from pynori.errors import InvalidArgument, LimitExceeded
 
 ID = "id"
 ID_BESIDE_OWN = "@id"  # when the documents have an `id` that says something else
@@ -21,12 +28,75 @@ class _Identity(msgspec.Struct, gc=False, frozen=True):
     id: str | None = msgspec.field(name="@id", default=None)
 
 
-def columns_of(documents: Sequence[msgspec.Raw], names: Sequence[str] = ()) -> dict[str, list[Any]]:
-    """names: the columns of a table without rows. Raises: LimitExceeded."""
+def fields_of(kind: Any) -> dict[str, FieldShape]:
+    """The stored fields of a class, or of the members of a union, by their names in documents."""
+    declared = filter(None, map(shapes.shape_of, shapes.options_of(kind)))
+    return {each.name: each for shape in declared for each in shape.fields if each.is_stored}
+
+
+def columns_of(documents: Sequence[msgspec.Raw], kind: Any = Any) -> dict[str, list[Any]]:
+    """kind: the class, whose fields come first and have their defaults. Raises: LimitExceeded."""
+    fields = fields_of(kind)
     if not documents:
-        return {name: [] for name in (ID, *names)}
-    ids, columns = _properties_of(documents)
+        return {name: [] for name in (ID, *fields)}
+    ids, found = _properties_of(documents)
+    own = {name: _filled(documents, kind, each, found.get(name)) for name, each in fields.items()}
+    if ID in own and any(ids) and shapes.sole(fields[ID].kind) is str:
+        own[ID] = ids
+    columns = own | {
+        name: each for name, each in found.items() if name not in own and not name[1:].endswith(codec.CLASS)
+    }
     return with_ids(ids, columns) if any(ids) else columns
+
+
+def _filled(documents: Sequence[msgspec.Raw], kind: Any, field: FieldShape, values: list[Any] | None) -> list[Any]:
+    """The values of a field, with exact decimals, and the default where a document lacks it."""
+    values = values or [None] * len(documents)
+    if any(each is Decimal for each in shapes.types_within(field.kind)):
+        values = [_decode_exactly(members_of(each).get(field.name, b"null")) for each in documents]
+    shape = shapes.shape_of(kind)
+    if shape is None or None not in values or (default := codec.default_of(shape, field)) in (None, msgspec.UNSET):
+        return values
+    pairs = zip(values, documents, strict=True)
+    return [default if value is None and field.name not in members_of(text) else value for value, text in pairs]
+
+
+_decode_exactly = msgspec.json.Decoder(float_hook=Decimal).decode
+
+
+def array_of(documents: Sequence[msgspec.Raw], kind: Any, attribute: str) -> Any:
+    """One field as an array of NumPy. Raises: InvalidArgument."""
+    import numpy
+
+    fields = fields_of(kind)
+    field = next((each for each in fields.values() if attribute in (each.attribute, each.name)), None)
+    row = msgspec.defstruct(
+        "Row", [("value", Any, None)], rename={"value": field.name if field else attribute}, gc=False
+    )
+    values = list(map(attrgetter("value"), map(msgspec.json.Decoder(row).decode, documents)))
+    if field is not None:
+        values = _filled(documents, kind, field, values)
+    elif documents and not any(attribute in members_of(each) for each in documents):
+        raise InvalidArgument(no_such_field("the result", attribute, fields or _names_in(documents[:1])))
+    wanted: Any = Any if field is None else shapes.sole(field.kind)
+    first = next((each for each in values if each is not None), None)
+    try:
+        if shapes.is_vector(wanted):
+            size = wanted.dimensions or (0 if first is None else as_vector(first, None).size)
+            gap = numpy.full(size, numpy.nan, "f4")
+            rows = [gap if each is None else as_vector(each, size) for each in values]
+            return numpy.array(rows, "f4").reshape(len(rows), size)
+        if shapes.is_a(wanted, date) or (wanted is Any and moment_of(first)):
+            moments = (each and each.astimezone(UTC).replace(tzinfo=None) for each in map(moment_of, values))
+            return numpy.array(list(moments), "M8[D]" if wanted is date else "M8[us]")
+        if wanted is float or (None in values and type(first) in (int, float)):
+            return numpy.array(values, float)
+        kinds = set(map(type, values))
+        if len(kinds) > 1 and kinds != {int, float}:
+            return numpy.fromiter(values, object)
+        return numpy.array(values, shapes.dtype_of(wanted) if shapes.is_array(wanted) else None)
+    except (TypeError, ValueError) as error:
+        raise InvalidArgument(f"the values of '{attribute}' do not form an array: {error}") from error
 
 
 def with_ids(ids: Any, columns: dict[str, Any]) -> dict[str, Any]:
@@ -74,7 +144,10 @@ def cell_text(value: Any) -> str:
 
 
 def json_text(value: Any) -> str:
-    return msgspec.json.encode(value, enc_hook=str).decode()
+    return _encode(value).decode()
+
+
+_encode = msgspec.json.Encoder(enc_hook=str, decimal_format="number").encode
 
 
 def shortened(text: str) -> str:

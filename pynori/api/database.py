@@ -6,31 +6,36 @@ Errors are those of `pynori.errors`.
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Mapping, Sequence
 from functools import cached_property
-from pathlib import Path
+from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
 
-from pynori.api import queries
+from pynori import limits
 from pynori.api.backend import Backend, Command, Connected, Transaction
-from pynori.api.batch import Batch, with_stored_collections, write
+from pynori.api.batch import Batch, plain_id, put_command, with_stored_collections, write
 from pynori.api.closing import Closing
-from pynori.api.collection import Collection, collection_of, update
-from pynori.api.document import Document, encode, encode_for, in_collection
+from pynori.api.collection import Collection, Unique, collection_of
+from pynori.api.document import Document
+from pynori.api.documents import Documents
 from pynori.api.models import DICTS
 from pynori.api.options import Options
 from pynori.api.records import Item, Stored, Written
-from pynori.api.results import Results, fresh_answer
+from pynori.api.results import Results
 from pynori.api.snapshot import Scan, Snapshot, begin_changes
 from pynori.api.watch import Watch
-from pynori.documents.statistics import DatabaseStatistics
-from pynori.errors import CollectionMismatch, with_our_errors
+from pynori.errors import CollectionMismatch, ConcurrencyError, InvalidArgument, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
+    from pathlib import Path
+
+    from pynori.api.extensions import IndexState
     from pynori.api.hooks import Hooks
     from pynori.api.page import Page
     from pynori.api.session import Session
+    from pynori.documents.statistics import DatabaseStatistics
 
 T = TypeVar("T")
 
@@ -52,11 +57,22 @@ class Database(Closing):
     read: Callable[[str], Stored | None]  # in the holder the engine's own method: a wrapper would double the time
 
     def __init__(self, backend: Backend, options: Options) -> None:
-        self.name = backend.name
-        self.backend = backend
-        self.options = options
-        self.connected = Connected(backend, options)
-        self.read = backend.reader(self.connected)
+        self._use(Connected(backend, options))
+
+    def _use(self, connected: Connected) -> None:
+        self.name = connected.backend.name
+        self.options = connected.options
+        self.connected = connected
+        self.read = connected.backend.reader(connected)
+        connected.users.add(self)
+        self._documents = Documents(self.connected, "", DICTS)
+
+    @property
+    def backend(self) -> Backend:
+        return self.connected.backend
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return _over, (type(self), self.connected, self.directory)
 
     def __repr__(self) -> str:
         return f"{type(self).__name__}({self.backend.location!r})"
@@ -78,33 +94,37 @@ class Database(Closing):
         return self.backend.database_id()
 
     @overload
-    def collection(self, kind: str) -> Collection[Document]: ...
+    def collection(self, kind: str, *, unique: Unique = ()) -> Collection[Document]: ...
     @overload
-    def collection(self, kind: type[T], name: str | None = None) -> Collection[T]: ...
-    def collection(self, kind: str | type[T], name: str | None = None) -> Collection[Any]:
+    def collection(self, kind: type[T], name: str | None = None, *, unique: Unique = ()) -> Collection[T]: ...
+    @overload
+    def collection(self, kind: UnionType, name: str | None = None, *, unique: Unique = ()) -> Collection[Any]: ...
+    def collection(self, kind: Any, name: str | None = None, *, unique: Unique = ()) -> Collection[Any]:
         """Return a collection. This performs no I/O; a collection exists as soon as it has a document.
 
         Args:
             kind: A collection name, for dicts, or a class: a dataclass, a `TypedDict`, or an attrs, msgspec or
-                pydantic model.
+                pydantic model. A union of classes, such as `Cat | Dog`, stores each object with its class.
             name: The collection name for a class. Default: the plural of the class name, such as `Products`.
+            unique: Fields whose values must be unique in the collection. A tuple of fields is unique as a
+                combination. This applies to all later writes through this `Database`.
         """
-        return collection_of(self.connected, kind, name)
+        return collection_of(self.connected, kind, name, unique)
 
     # ---- reads
 
     def get(self, id: str) -> Document | None:
         """Return the document with this id from any collection, or `None`. Ids are case-insensitive."""
-        found = self.read(id)
+        found = self.read(id if type(id) is str else plain_id(id))
         return None if found is None else Document.of(found)
 
     def get_json(self, id: str) -> bytes | None:
         """Return the document as JSON, including its `@metadata`, or `None`."""
-        found = self.read(id)
+        found = self.read(id if type(id) is str else plain_id(id))
         return None if found is None else found.json
 
     def __contains__(self, id: str) -> bool:
-        return self.backend.head(id) is not None
+        return self.backend.head(plain_id(id)) is not None
 
     def __len__(self) -> int:
         return self.backend.count()
@@ -127,8 +147,7 @@ class Database(Closing):
             IndexDoesNotExist: The query names an unknown index.
             RequestTimeout: The index did not catch up within the timeout.
         """
-        (answer,) = self.backend.ask([queries.request(text, parameters, self.options)])
-        return Results(fresh_answer(answer, self.options), Document.of)
+        return self._documents.query(text, parameters)
 
     @with_our_errors
     def scan(
@@ -189,14 +208,13 @@ class Database(Closing):
             InvalidArgument: The value cannot be serialized.
             OutcomeNotKnown: The connection was lost, and the write may or may not be stored.
         """
-        body, keeps_collection = encode_for(id, value, collection)
+        command = put_command(id, value, collection, expected_change_vector, self.connected.backend.is_local)
         try:
-            return self.backend.put(id, body, expected_change_vector)
+            return self.connected.put(command)
         except CollectionMismatch:
-            if not keeps_collection:
+            if not command.keeps_collection:
                 raise
-        command = Command(id, body, expected_change_vector, keeps_collection)
-        return self.backend.write(with_stored_collections(self.backend, [command]))[0]
+        return self.connected.write(with_stored_collections(self.backend, [command]))[0]
 
     def delete(self, id: str, *, expected_change_vector: str | None = None) -> Written:
         """Delete a document. The result's `deleted` attribute is `False` if it did not exist.
@@ -204,27 +222,21 @@ class Database(Closing):
         Raises:
             ConcurrencyError: The document does not have `expected_change_vector`.
         """
-        return self.backend.write(Transaction([Command(id, None, expected_change_vector)]))[0]
+        return self.backend.write(Transaction([Command(plain_id(id), None, expected_change_vector)]))[0]
 
-    def update(self, /, id: str, change: Callable[[Document], Any] | None = None, **fields: Any) -> Written:
+    def update(
+        self, /, id: str, change: Callable[[Document], Any] | Mapping[str, Any] | None = None, *,
+        expected_change_vector: str | None = None, **fields: Any,
+    ) -> Written:  # fmt: skip
         """Change part of a document in any collection, as `Collection.update` does, and return the write result."""
-
-        def changed(stored: Stored) -> bytes:
-            document = Document.of(stored)
-            document.update(fields)
-            returned = None if change is None else change(document)
-            if returned is None or isinstance(returned, Document):
-                return bytes(encode(document if returned is None else returned, None))
-            return in_collection(bytes(encode(returned, None)), stored.collection)
-
-        return update(self.backend, id, changed)
+        return self._documents.update(id, change, fields, expected_change_vector)[0]
 
     def batch(self) -> Batch:
         """Start a batch: puts and deletes that are committed as one transaction at the end of a `with` block."""
         return Batch(self._write)
 
     def _write(self, transaction: Transaction) -> Sequence[Written]:
-        return write(self.backend, transaction)
+        return write(self.connected, transaction)
 
     def session(self, *, requests_max: int | None = SESSION_REQUESTS_MAX) -> Session:
         """Start a session: a unit of work that tracks the objects it loads and saves their changes together.
@@ -236,6 +248,33 @@ class Database(Closing):
         from pynori.api.session import Session
 
         return Session(self.connected, self.session_hooks.copy(), requests_max)
+
+    def transaction(self, function: Callable[[Session], T]) -> T:
+        """Run a function in a session, commit its changes atomically, and return its result.
+
+        The commit succeeds only if every document that the function read is unchanged. Otherwise the function runs
+        again, so it must have no other side effects. Documents that newly match one of its queries are not detected.
+
+        Raises:
+            ConcurrencyError: Every attempt conflicted with another write.
+        """
+        from pynori.api.session import Session, pause_ms
+        from pynori.runtime.scheduling.threads import sleep
+
+        for attempt in range(limits.UPDATE_TRIES_MAX):
+            session = Session(self.connected, self.session_hooks.copy(), None, guards_reads=True)
+            if hasattr(result := function(session), "__await__"):
+                raise InvalidArgument(
+                    "transaction() expects an ordinary function, got a coroutine. Use pynori.aopen()."
+                )
+            try:
+                session.save()
+                return result
+            except ConcurrencyError:
+                if attempt == limits.UPDATE_TRIES_MAX - 1:
+                    raise
+            sleep(pause_ms(attempt))
+        raise AssertionError("the last try returns or raises")
 
     @cached_property
     def session_hooks(self) -> Hooks:
@@ -272,6 +311,34 @@ class Database(Closing):
     def indexes(self) -> dict[str, dict[str, Any]]:
         """Return the definitions of all static and automatic indexes, by name."""
         return {each["Name"]: each for each in self.backend.indexes()}
+
+    def index_state(self, name: str) -> IndexState:
+        """Return the state of an index and its errors. `Results.index` names the index that a query used.
+
+        Raises:
+            IndexDoesNotExist: There is no such index.
+        """
+        from pynori.api.extensions import IndexState
+
+        told = self.backend.operations.index_state(name)
+        errors = [(each["Document"] or "", each["Error"]) for each in told["Errors"]]
+        return IndexState(told["Name"], told["State"], told["IsStale"], told["EntriesCount"], errors)
+
+    def reset_index(self, name: str) -> None:
+        """Rebuild an index from the documents, which also clears its errors."""
+        self.backend.operations.reset_index(name)
+
+    def backup(self, folder: str | os.PathLike[str], *, incremental: bool = False) -> str:
+        """Back up the database while it is in use, and return the path of the new file. See `pynori.restore`.
+
+        Args:
+            folder: The folder for backups. For a database on a server, it is on the server's disk.
+            incremental: Store only the changes since the latest backup in that folder, if there is one.
+        """
+        if "://" in (place := os.fspath(folder)):
+            raise InvalidArgument(f"backup() expects a folder, got '{place}'. For a bucket, run `pynori backup`.")
+        place = os.path.abspath(place)
+        return os.path.join(place, self.backend.operations.back_up_to(place, incremental))
 
     def studio(self) -> str:
         """Return the URL of the Studio for this database. An embedded database serves it until `close`."""
@@ -316,3 +383,11 @@ class Database(Closing):
     def checkpoint(self) -> None:
         """Move committed changes from the journal to the data file now, not later. Embedded databases only."""
         self.backend.checkpoint()
+
+
+def _over(kind: type[Database], connected: Connected, directory: Path | None) -> Database:
+    """A database that was sent to this process."""
+    made = kind.__new__(kind)
+    made.directory = directory
+    made._use(connected)
+    return made

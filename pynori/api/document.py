@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 import msgspec
 
 from pynori.api.names import collection_of_id, plural
-from pynori.api.records import Stored, Written
-from pynori.api.values import plain, to_json, to_json_with_decimal_texts
+from pynori.api.values import moment_of, to_json
 from pynori.errors import InvalidArgument, InvalidJson
+from pynori.runtime.clock import SystemClock
+
+if TYPE_CHECKING:
+    from pynori.api.records import Stored, Written
 
 METADATA = "@metadata"
 # Properties of the metadata that a Document has as attributes. The database sets them itself.
@@ -42,10 +45,16 @@ class Document(dict[str, Any]):
     last_modified: str
     metadata: dict[str, Any]
 
+    def __init__(self, *fields: Any, **more: Any) -> None:
+        super().__init__(*fields, **more)
+        self.id = self.change_vector = self.collection = self.last_modified = ""
+        self.etag, self.metadata = 0, {}
+
     @classmethod
     def of(cls, stored: Stored) -> Document:
         """The document that was read."""
-        made = cls(decode(stored.json))
+        made = cls.__new__(cls)
+        made.update(decode(stored.json))
         made.metadata = made.pop(METADATA, None) or {}
         for name in OWN_METADATA:
             made.metadata.pop(name, None)
@@ -104,13 +113,27 @@ def own_metadata(text: bytes) -> dict[str, Any]:
     return _without(decode(members_of(text).get(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
 
 
+def stored_members(text: bytes) -> tuple[Members, Members]:
+    """The properties of a stored document, and those of its metadata that a put stores again, as JSON texts."""
+    members = members_of(text)
+    return members, _without(members_of(members.pop(METADATA, b"{}")), OWN_METADATA + OF_ONE_READ)
+
+
+def is_due(text: bytes) -> bool:
+    """Whether the time of a stored document's `@expires` has come."""
+    moment = moment_of(own_metadata(text).get("@expires"))
+    return moment is not None and moment <= SystemClock().now()
+
+
 def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, Any]:
     return {name: each for name, each in metadata.items() if name not in names}
 
 
 def body_of(members: Members, collection: str) -> bytes:
     """The JSON text of properties, whose metadata is a dict. Raises: InvalidArgument."""
-    metadata = _without(members.get(METADATA, {}), OF_ONE_READ) | {"@collection": collection}
+    metadata = _without(members.get(METADATA, {}), OF_ONE_READ)
+    if collection != "@empty":
+        metadata["@collection"] = collection
     try:
         return to_json(members | {METADATA: metadata})
     except (TypeError, ValueError, RecursionError) as error:
@@ -148,8 +171,8 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
         return text, text.rfind(b'"@collection"') < 0
     try:
         is_mapping = isinstance(value, _MAPPINGS)
-        body = dict(value) if is_mapping else msgspec.to_builtins(value, enc_hook=plain)
-        if not isinstance(body, dict):
+        body = dict(value) if is_mapping else _members_of_object(value)
+        if body is None:
             raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
         if isinstance(value, Document) and value.metadata:
             body[METADATA] = _without(value.metadata, OF_ONE_READ)
@@ -159,7 +182,7 @@ def encode_for(id: str | None, value: Any, collection: str | None) -> tuple[byte
             collection = collection_of_id(id) if is_mapping else plural(type(value).__name__)
         if collection is not None:
             body[METADATA] = {**metadata, "@collection": collection}
-        return to_json_with_decimal_texts(body), is_unnamed
+        return to_json(body), is_unnamed
     except (TypeError, ValueError, RecursionError) as error:
         raise unwritable(error) from error
 
@@ -168,5 +191,12 @@ _TEXTS = (bytes, bytearray, memoryview, str)
 _MAPPINGS = (dict, Mapping)  # the first is asked much faster
 
 
-def unwritable(error: Exception) -> InvalidArgument:
+def _members_of_object(value: Any) -> Members | None:
+    if not (text := to_json(value)).startswith(b"{"):
+        return None
+    members = members_of(text)
+    return members | {METADATA: decode(bytes(members[METADATA]))} if METADATA in members else members
+
+
+def unwritable(error: Exception | str) -> InvalidArgument:
     return InvalidArgument(f"the value cannot be serialized as JSON: {error}")

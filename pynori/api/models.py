@@ -1,27 +1,31 @@
 """Turns the objects of a collection into documents and back: dicts, dataclasses, attrs, msgspec and pydantic models.
 
-A field `id` of a class is the id of the document. It is stored like any other field, so queries can name it.
+A field `id` of a class is the id of the document. It is stored like any other field, so queries can name it. What is
+stored for an object is read again first, so that a value comes back equal or is refused.
 """
 
 from __future__ import annotations
 
 import contextlib
-import dataclasses
-import re
-import sys
-from collections.abc import Mapping
+from collections.abc import Callable, Iterable, Mapping
+from datetime import date, datetime
 from functools import lru_cache
-from pathlib import PurePath
-from typing import Any, Generic, TypeVar, cast, get_args, is_typeddict
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, get_args
 from uuid import UUID
 
 import msgspec
 
-from pynori.api.document import METADATA, Document, Members, decode, members_of, own_metadata, unwritable
+from pynori.api.document import METADATA, Document, Members, members_of, unwritable
+from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.merging import merged_members
+from pynori.api.mapping.shapes import FieldShape, Shape, shape_of
+from pynori.api.mapping.survival import loss_of
 from pynori.api.names import NAMES_CACHED, folded, plural
-from pynori.api.records import Stored
-from pynori.api.values import is_pydantic, to_json
+from pynori.api.values import CUSTOM_TYPES, CustomType, is_pydantic, to_json
 from pynori.errors import DocumentDoesNotFit, InvalidArgument
+
+if TYPE_CHECKING:
+    from pynori.api.records import Stored
 
 T = TypeVar("T")
 Key = str | int | UUID  # a whole id, or what follows the prefix of its collection
@@ -31,22 +35,22 @@ ID_FIELDS = ("id", "Id")
 class Model(Generic[T]):
     """How documents become dicts. Subclasses make objects."""
 
+    kind: Any = Any
+    shapes: tuple[Shape, ...] = ()  # of the class, or of the members of a union
     collection: str | None = None  # where its objects go unless the caller says otherwise
-    names: tuple[str, ...] = ()  # of its fields in a document
+    is_passive = True  # as of a Shape
 
     def read(self, stored: Stored) -> T:
         """Raises: DocumentDoesNotFit."""
         return cast("T", Document.of(stored))
 
+    def dump(self, value: Any) -> Members:
+        """The JSON text of each property of a value, unchecked. Raises: InvalidArgument."""
+        return members_of(_object_text(value, None))
+
     def members(self, value: Any) -> Members:
-        """The properties of a value. Raises: InvalidArgument."""
-        try:
-            text = to_json(value)
-        except (TypeError, ValueError, RecursionError) as error:
-            raise unwritable(error) from error
-        if not text.startswith(b"{"):
-            raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
-        members = members_of(text)
+        """The properties to store for a value, with its metadata as a dict. Raises: InvalidArgument."""
+        members = self.dump(value)
         if isinstance(value, Document):
             members[METADATA] = dict(value.metadata)
         elif METADATA in members:
@@ -55,14 +59,20 @@ class Model(Generic[T]):
                 raise InvalidArgument(f"{METADATA} must be an object, got {members[METADATA]!r:.60}")
         return members
 
-    def over(self, members: Members, stored: Stored) -> Members:
-        """The properties of a changed value, with what the stored document has and the value cannot hold."""
-        return {METADATA: own_metadata(stored.json), **members} | _unchanged(members, stored)
+    def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
+        """The stored properties, with what has changed in a value since `dump` gave `before`.
 
-    def with_fields(self, value: T, fields: Mapping[str, Any]) -> T:
-        """The value, or a new one, with some fields set. Raises: InvalidArgument."""
-        cast("Document", value).update(fields)
-        return value
+        is_new: the value is another object than the one that was read.
+        """
+        return merged_members(stored, before, self.dump(value))
+
+    def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
+        """The stored properties with some fields set. Raises: InvalidArgument."""
+        return stored | self.dump(fields)
+
+    def field(self, attribute: str) -> FieldShape:
+        """Raises: InvalidArgument."""
+        return FieldShape(attribute, attribute, Any)
 
     def key_of(self, value: Any, collection: str) -> Key | None:
         """The id that a value carries."""
@@ -78,164 +88,293 @@ class Model(Generic[T]):
 
 
 class ClassModel(Model[T]):
-    """How documents become the objects of a class."""
+    """How documents become the objects of a class, or of a union of classes."""
 
-    def __init__(self, model: type[T]) -> None:
-        self._fields = fields = _fields_of(model)
-        self._has_good_aliases = False  # checked at the first write, for any class may read
-        self._class = model
-        self.collection = plural(model.__name__)
-        self.names = tuple(name for name, _ in fields.values())
-        declared = cast("Any", model).model_fields if is_pydantic(model) else {}
-        self._unwritten = {fields[name][0] for name, each in declared.items() if each.exclude}
-        self._id_field = next((each for each in ID_FIELDS if each in fields), None)
-        self._id_name, id_type = fields[self._id_field] if self._id_field else ("", None)
-        self._id_is_text = re.search(r"\b(str|Any)\b", str(getattr(id_type, "__supertype__", id_type))) is not None
+    def __init__(self, kind: Any) -> None:
+        self.kind = kind
         try:
-            self._decode = (
-                cast("Any", model).model_validate_json if is_pydantic(model)
-                else msgspec.json.Decoder(model, dec_hook=_from_plain).decode
-            )  # fmt: skip
+            found = [shape_of(each) for each in shapes.options_of(kind)]
+            self.shapes = tuple(filter(None, found))
+            if len(self.shapes) < len(found):
+                raise InvalidArgument(
+                    "the class must be a dataclass, a TypedDict, or an attrs, msgspec or pydantic model, "
+                    f"got {getattr(kind, '__name__', kind)}"
+                )
+            self._load, self._dump = codec.loader_of(kind), codec.dumper_of(kind)
         except (TypeError, NameError) as error:
-            raise InvalidArgument(f"documents cannot be read as {model.__name__}: {error}") from error
+            raise InvalidArgument(f"documents cannot be read as {getattr(kind, '__name__', kind)}: {error}") from error
+        self._title = " | ".join(each.of.__name__ for each in self.shapes)
+        self._classes = tuple(each.of for each in self.shapes if each.library != "typed dict")
+        self._has_good_aliases = False  # checked at the first write, for any class may read
+        self.collection = "And".join(sorted(plural(each.of.__name__) for each in self.shapes))
+        self.is_passive = all(each.is_passive for each in self.shapes)
+        first = self.shapes[0].by_attribute
+        self._id = next((first[each] for each in ID_FIELDS if each in first), None)
+        id_kinds = shapes.options_of(self._id.kind) if self._id else []
+        self._id_is_text = any(shapes.bare(each) in (str, Any) for each in id_kinds)
+        config = getattr(kind, "model_config", {})
+        # Such a class passes over the metadata by itself.
+        self._reads_whole = kind if self.is_passive and config.get("extra") in (None, "ignore") else None
+        # pydantic's own JSON of such a class needs no repair.
+        self._writes_itself = kind if is_pydantic(kind) and all(map(_is_simple, shapes.types_within(kind))) else None
 
     def read(self, stored: Stored) -> T:
+        if self._reads_whole is not None:
+            try:
+                made: T = self._load(stored.json)
+            except codec.MISFITS:
+                self._reads_whole = None  # it may forbid unknown fields
+            else:
+                has_id = (
+                    self._id is None or not self._id_is_text or getattr(made, self._id.attribute, None) == stored.id
+                )
+                if has_id and type(made) is self._reads_whole:
+                    return made
         members = members_of(stored.json)
         members.pop(METADATA, None)
-        if self._id_is_text and stored.id:
-            members[self._id_name] = stored.id
-        return self._made_of(members, f"document '{stored.id}'" if stored.id else "a result")
+        return self._made_of(members, stored.id, f"document '{stored.id}'" if stored.id else "a result")
 
-    def _made_of(self, members: Members, what: str) -> T:
+    def _made_of(self, members: Members, id: str, what: str = "the value") -> T:
+        if id and self._id is not None and self._id_is_text:
+            members = {**members, self._id.name: id}
         try:
-            made: T = self._decode(to_json(members))
-        except (ValueError, msgspec.ValidationError) as error:
-            raise DocumentDoesNotFit(f"{what} is not a valid {self._class.__name__}: {error}") from error
+            made: T = self._load(to_json(members))
+        except codec.MISFITS as error:
+            refusal = DocumentDoesNotFit(f"{what} is not a valid {self._title}: {error}")
+            vars(refusal)["document_id"] = id
+            raise refusal from error
         return made
 
-    def members(self, value: Any) -> Members:
-        """Also raises DocumentDoesNotFit, so that nothing is stored that could not be read again."""
+    def _lossy(self, loss: object) -> DocumentDoesNotFit:
+        return DocumentDoesNotFit(f"the {self._title} cannot be stored exactly: {loss}")
+
+    def dump(self, value: Any) -> Members:
         if not self._has_good_aliases:
-            _check_aliases(self._class, set())
+            _check_aliases(self.kind)
             self._has_good_aliases = True
+        return members_of(_object_text(value, self._dump, type(value) is self._writes_itself))
+
+    def members(self, value: Any) -> Members:
+        """Also raises DocumentDoesNotFit. Of a mapping, or an object of another class, the class makes its own."""
+        is_own = isinstance(value, self._classes)
         members = super().members(value)
-        fields = {name: each for name, each in members.items() if name != METADATA}
-        if self._id_is_text and not self.key_of(value, ""):
-            fields[self._id_name] = "new"  # stands for the id that it will get
-        self._made_of(fields, "the value")
-        return members
+        metadata = {METADATA: members.pop(METADATA)} if METADATA in members else {}
+        try:
+            made = self._made_of(members, "")
+        except DocumentDoesNotFit:
+            if not self._id_is_text or self.key_of(value, ""):
+                raise
+            made = self._made_of(members, "new")  # stands for the id that it will get
+        if not is_own and self._classes:
+            return self.members(made) | metadata
+        if loss := loss_of(
+            value, made, self.kind, not is_own, self._id.attribute if self._id and self._id_is_text else None
+        ):
+            raise self._lossy(loss)
+        members = members if is_own else members | self.dump(made)
+        return members | metadata if metadata else members
 
-    def over(self, members: Members, stored: Stored) -> Members:
-        before = self.members(self.read(stored))
-        known = {*before, *self.names, METADATA, *members} - self._unwritten
-        # An object or a list may hold more than the class knows, so it stays as it is stored unless it has changed.
-        same = {name for name, each in before.items() if members.get(name) == each and bytes(each)[:1] in b"{["}
-        kept = {name: each for name, each in members_of(stored.json).items() if name in same or name not in known}
-        return {METADATA: own_metadata(stored.json)} | members | kept
+    def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
+        after = self.dump(value)
+        merged = merged_members(stored, before, after)
+        shape = shape_of(type(value)) or self.shapes[0]
+        changed = [each for each in shape.fields if before.get(each.name) != after.get(each.name)]
+        _drop_other_names(merged, changed)
+        made = self._made_of(merged, id)
+        for field in (each for each in changed if each != self._id):
+            if loss := loss_of(shape.value_of(value, field), shape.value_of(made, field), field.kind, True):
+                # A field that the class renews whenever it makes an object was not changed by the program.
+                if is_new and field.name in stored and self._is_renewed(stored, before, field, id):
+                    merged[field.name] = stored[field.name]
+                    continue
+                # A validator may bring a string into its normal form, as it would have in the constructor.
+                merged[field.name] = normal = self.dump(made).get(field.name, after.get(field.name))
+                if not isinstance(loss.given, str) or self._is_renewed(merged, {field.name: normal}, field, id):
+                    raise self._lossy(loss._replace(path=field.attribute + loss.path))
+        return merged
 
-    def with_fields(self, value: T, fields: Mapping[str, Any]) -> T:
-        if not fields:
-            return value
-        if unknown := fields.keys() - self._fields.keys():
-            known = ", ".join(self._fields)
-            raise InvalidArgument(f"{self._class.__name__} has no field '{min(unknown)}'. Its fields are {known}.")
-        if self._id_field and self._id_field in fields and fields[self._id_field] != self.key_of(value, ""):
-            raise InvalidArgument("an update cannot change the id. Put the object under a new id and delete the old.")
-        renamed = {self._fields[attribute][0]: each for attribute, each in fields.items()}
-        if unwritten := self._unwritten & renamed.keys():
-            raise InvalidArgument(f"{self._class.__name__} excludes its field '{min(unwritten)}' from what is stored")
-        return self._made_of(super().members(value) | super().members(renamed), "the value")
+    def _is_renewed(self, stored: Members, before: Members, field: FieldShape, id: str) -> bool:
+        return bool(self.dump(self._made_of(stored, id)).get(field.name) != before.get(field.name))
+
+    def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
+        """The document need not be valid before, so that an update can repair it."""
+        named = [self.field(each) for each in fields]
+        given = {field.name: self.field_text(field, fields[field.attribute]) for field in named}
+        if self._id and self._id.name in given:
+            own = to_json(id) if self._id_is_text else bytes(stored.get(self._id.name, b""))
+            if bytes(given[self._id.name]) != own:
+                raise InvalidArgument(
+                    "an update cannot change the id. Put the object under a new id and delete the old."
+                )
+        merged = stored | given
+        _drop_other_names(merged, named)
+        for field in named:
+            merged.pop(field.name + codec.CLASS, None)
+            merged |= members_of(to_json(codec.dtype_member(field, fields[field.attribute])))
+        made = self._made_of(merged, id)
+        shape = shape_of(type(made)) or self.shapes[0]
+        if unknown := fields.keys() - shape.by_attribute.keys():
+            raise InvalidArgument(f"document '{id}' is a {shape.of.__name__}, which has no field '{min(unknown)}'")
+        after = self.dump(made)
+        merged |= {name: after[name] for name in given if name in after}
+        if shape.is_passive and not any(each.is_constrained for each in named):
+            return merged
+        again = self.dump(self._made_of(merged, id))
+        for field in (each for each in named if again.get(each.name) != after.get(each.name)):
+            raise self._lossy(f"`{field.attribute}` changes each time that it is read")
+        with contextlib.suppress(DocumentDoesNotFit):  # fields that the class derives from those that were set
+            before = self.dump(self._made_of(stored, id))
+            merged |= {name: each for name, each in after.items() if before.get(name) != each == again.get(name)}
+        return merged
+
+    def field(self, attribute: str) -> FieldShape:
+        for shape in (each for declared in self.shapes for each in declared.family()):
+            if attribute in shape.by_attribute:
+                return shape.by_attribute[attribute]
+        raise InvalidArgument(no_such_field(self._title, attribute, self.shapes[0].by_attribute))
+
+    def field_text(self, field: FieldShape, value: Any) -> msgspec.Raw:
+        """The JSON of a new value for a field. Raises: InvalidArgument."""
+        if not field.is_stored:
+            raise InvalidArgument(f"{self._title} excludes its field '{field.attribute}' from what is stored")
+        try:
+            text = codec.field_text(self.shapes[0], field, value)
+        except (TypeError, ValueError, RecursionError) as error:
+            raise unwritable(f"{error} - in `{field.attribute}`") from error
+        if type(value) not in (str, int, bool) and not field.is_custom:
+            with contextlib.suppress(*codec.MISFITS):  # the class itself judges that
+                if loss := loss_of(value, _field_loader(field)(text), field.kind, True):
+                    raise self._lossy(loss._replace(path=field.attribute + loss.path))
+        return msgspec.Raw(text)
 
     def key_of(self, value: Any, collection: str) -> Key | None:
-        if self._id_field is None:
+        if self._id is None:
             return None
-        key = value.get(self._id_name) if isinstance(value, Mapping) else getattr(value, self._id_field, None)
+        is_mapping = not isinstance(value, self._classes) and isinstance(value, Mapping)
+        key = value.get(self._id.name) if is_mapping else getattr(value, self._id.attribute, None)
         if key is None and not self._id_is_text:
             raise InvalidArgument(
-                f"generated ids are strings. Set {self._class.__name__}.{self._id_field} or declare it `str | None`."
+                f"generated ids are strings. Set {self._title}.{self._id.attribute} or declare it `str | None`."
             )
         return None if key == "" else key
 
     def fixed_key_of(self, value: Any) -> Key | None:
-        return None if self._id_field is None or self._id_is_text else getattr(value, self._id_field, None)
+        return None if self._id is None or self._id_is_text else getattr(value, self._id.attribute, None)
 
     def note_id(self, value: Any, members: Members, id: str) -> None:
-        if self._id_field is not None and self._id_is_text:
-            members[self._id_name] = id
+        if self._id is not None and self._id_is_text:
+            members[self._id.name] = id
             with contextlib.suppress(AttributeError, ValueError):  # a frozen object stays as it is
-                setattr(value, self._id_field, id)
+                setattr(value, self._id.attribute, id)
 
 
 DICTS: Model[Any] = Model()
 
 
-def model_of(model: type[T]) -> Model[T]:
+def model_of(kind: Any) -> Model[Any]:
     """Raises: InvalidArgument for a class whose fields are not known."""
-    if not isinstance(model, type):
-        raise InvalidArgument(f"collection must be a name or a class, got {model!r:.60}")
-    return DICTS if model in (dict, Document) else _class_model(cast("Any", model))
+    if not isinstance(kind, type) and len(shapes.options_of(kind)) < 2:
+        raise InvalidArgument(f"collection must be a name or a class, got {kind!r:.60}")
+    return DICTS if kind in (dict, Document) else _class_model(kind)
 
 
 @lru_cache(NAMES_CACHED)
-def _class_model(model: type) -> Model[Any]:
-    return ClassModel(model)
+def _class_model(kind: Any) -> Model[Any]:
+    return ClassModel(kind)
 
 
-def _fields_of(model: Any) -> dict[str, tuple[str, Any]]:
-    """By attribute, the name of a field in documents, and its type."""
-    if issubclass(model, msgspec.Struct):
-        return {each.name: (each.encode_name, each.type) for each in msgspec.structs.fields(model)}
-    if is_pydantic(model):
-        return {name: (each.serialization_alias or name, each.annotation) for name, each in model.model_fields.items()}
-    if is_typeddict(model):
-        return {name: (name, each) for name, each in model.__annotations__.items()}
-    if hasattr(model, "__attrs_attrs__"):
-        return {each.name: (each.name, each.type) for each in model.__attrs_attrs__}
-    if hasattr(model, "__dataclass_fields__"):
-        return {each.name: (each.name, each.type) for each in dataclasses.fields(model)}
-    raise InvalidArgument(
-        f"the class must be a dataclass, a TypedDict, or an attrs, msgspec or pydantic model, got {model.__name__}"
+def register_type(kind: type[T], encode: Callable[[T], Any], decode: Callable[[Any], T]) -> None:
+    """Teach Pynori to store a type of your own. Call it before creating the collections that use the type.
+
+    Example: `pynori.register_type(Fraction, str, Fraction)`.
+
+    Args:
+        kind: The class. The registration also applies to its subclasses.
+        encode: A function that converts an instance to a value that JSON can represent.
+        decode: A function that converts that value back.
+    """
+    if not (isinstance(kind, type) and callable(encode) and callable(decode)):
+        raise InvalidArgument(f"register_type() expects a class and two functions, got {(kind, encode, decode)!r:.120}")
+    CUSTOM_TYPES[kind] = CustomType(encode, decode)
+    _class_model.cache_clear()
+    _field_loaders.clear()
+    codec.forget_codecs()
+
+
+def no_such_field(owner: str, name: str, known: Iterable[str]) -> str:
+    import difflib
+
+    close = difflib.get_close_matches(name, known := list(known), 1)
+    advice = f"Did you mean '{close[0]}'?" if close else f"Its fields are {', '.join(known)}."
+    return f"{owner} has no field '{name}'. {advice}"
+
+
+_field_loaders: dict[int, tuple[FieldShape, codec.Loader]] = {}  # by the id of the field, whose type may have no hash
+
+
+def _field_loader(field: FieldShape) -> codec.Loader:
+    if (found := _field_loaders.get(id(field))) is None:
+        if len(_field_loaders) >= shapes.CLASSES_CACHED:
+            _field_loaders.clear()
+        found = _field_loaders[id(field)] = field, codec.loader_of(field.kind)
+    return found[1]
+
+
+def _is_simple(kind: Any) -> bool:
+    is_container = shapes.is_sequence(kind) or shapes.is_mapping(kind) or shapes.options_of(kind) != [kind]
+    return (
+        kind in (str, int, float, bool, type(None), date, datetime, UUID)
+        or (is_container and bool(get_args(kind)))
+        or (
+            is_pydantic(kind)
+            and kind.model_config.get("extra") != "allow"
+            and "ser_json_inf_nan" not in kind.model_config
+            and not any(each.is_custom for each in getattr(shape_of(kind), "fields", ()))
+        )
     )
 
 
-def _check_aliases(kind: Any, seen: set[type]) -> None:
+def _object_text(value: Any, dump: codec.Dumper | None, writes_itself: bool = False) -> bytes:
+    try:
+        made = value if dump is None else dump(value)
+        is_own = writes_itself and made is value
+        text: bytes = value.model_dump_json(by_alias=True, round_trip=True).encode() if is_own else to_json(made)
+    except (TypeError, ValueError, RecursionError) as error:
+        raise unwritable(f"{error}{_culprit(value, error)}") from error
+    if not text.startswith(b"{"):
+        raise InvalidArgument(f"a document must be a JSON object, got a {type(value).__name__}")
+    return text
+
+
+def _culprit(value: Any, error: Exception) -> str:
+    """Names the first field that cannot be written."""
+    if " - in `" in str(error) or isinstance(error, RecursionError):
+        return ""
+    shape = shape_of(type(value))
+    fields = {each.attribute: shape.value_of(value, each) for each in shape.fields} if shape else value
+    for name, each in fields.items() if isinstance(fields, Mapping) else ():
+        try:
+            to_json({"": each} if each is not msgspec.UNSET else None)
+        except (TypeError, ValueError, RecursionError):
+            return f" - in `{name}`"
+    return ""
+
+
+def _drop_other_names(members: Members, fields: Iterable[FieldShape]) -> None:
+    """The old value of a field under another alias might win over the new one."""
+    for name in (name for each in fields for name in each.other_names):
+        members.pop(name, None)
+
+
+def _check_aliases(kind: Any) -> None:
     """Raises: InvalidArgument for a pydantic field, at any depth, that would not be read where it is written."""
-    inner = list(get_args(kind))
-    if isinstance(kind, type) and kind not in seen:
-        seen.add(kind)
-        with contextlib.suppress(InvalidArgument, TypeError, NameError):  # it has no fields that are known
-            inner += [each for _, each in _fields_of(kind).values()]
-        if is_pydantic(kind):
-            _check_own_aliases(kind)
-    for each in inner:
-        _check_aliases(each, seen)
-
-
-def _check_own_aliases(model: Any) -> None:
-    by_name = model.model_config.get("populate_by_name") or model.model_config.get("validate_by_name")
-    for name, field in model.model_fields.items():
-        written, alias = field.serialization_alias or name, field.validation_alias or name
-        if not (field.exclude or written in getattr(alias, "choices", [alias]) or (by_name and written == name)):
-            raise InvalidArgument(
-                f"{model.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would be lost. "
-                f"Add '{written}' to its validation_alias with AliasChoices."
-            )
-
-
-def _unchanged(members: Members, stored: Stored) -> Members:
-    """The stored text of the properties that a dict still has as they were: a float has fewer digits than JSON."""
-    before = members_of(stored.json)
-    differing = [name for name, each in members.items() if name != METADATA and before.get(name, each) != each]
-    return {name: before[name] for name in differing if to_json(decode(before[name])) == bytes(members[name])}
-
-
-def _from_plain(wanted: Any, value: Any) -> Any:
-    """The reverse of `values.plain`, for the fields that msgspec does not know."""
-    wanted = getattr(wanted, "__origin__", wanted)
-    if is_pydantic(wanted):
-        return wanted.model_validate_json(to_json(value))
-    if issubclass(wanted, PurePath):
-        return wanted(value)
-    if wanted.__name__ == "ndarray":
-        return sys.modules[wanted.__module__].array(value)
-    return value
+    for shape in filter(None, map(shape_of, shapes.types_within(kind))):
+        config = getattr(shape.of, "model_config", {})
+        by_name = config.get("populate_by_name") or config.get("validate_by_name")
+        for name, field in shape.of.model_fields.items() if shape.library == "pydantic" else ():
+            written, alias = field.serialization_alias or name, field.validation_alias or name
+            if not (field.exclude or written in getattr(alias, "choices", [alias]) or (by_name and written == name)):
+                raise InvalidArgument(
+                    f"{shape.of.__name__}.{name} is written as '{written}' but read as {alias!r}, so its value would "
+                    f"be lost. Add '{written}' to its validation_alias with AliasChoices."
+                )

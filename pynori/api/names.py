@@ -33,7 +33,7 @@ def collection_of_id(id: str) -> str | None:
     """Users for `users/1`; None for an id that does not begin with a word and a slash."""
     if not isinstance(id, str):
         raise InvalidArgument(f"an id must be a string such as 'users/1', got {id!r:.60}")
-    prefix, slash, _ = id.partition("/")
+    prefix, slash, _ = str.__str__(id).partition("/")
     return _collection_of_prefix(prefix) if slash else None
 
 

@@ -9,9 +9,9 @@ import msgspec
 
 from pynori import limits
 from pynori.errors import InvalidArgument
-from pynori.security.keys import Key
 
 if TYPE_CHECKING:
+    from pynori.security.keys import Key
     from pynori.vectors.embedder import Embed
 
 ReadBalance = Literal["none", "round_robin", "fastest"]
@@ -66,7 +66,11 @@ class Options(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def database_key(self) -> Key | None:
-        return self.key if self.key is None or isinstance(self.key, Key) else Key(self.key, "key")
+        if self.key is None:
+            return None
+        from pynori.security.keys import Key
+
+        return self.key if isinstance(self.key, Key) else Key(self.key, "key")
 
     @property
     def timeout_ms(self) -> int:

@@ -2,28 +2,36 @@
 
 from __future__ import annotations
 
+import contextlib
+import math
 import re
+import sys
 from collections.abc import Mapping
 from datetime import timedelta
+from decimal import Decimal
 from typing import Any
+
+import msgspec
 
 from pynori.api.backend import Query
 from pynori.api.names import quoted
 from pynori.api.options import Options
-from pynori.api.values import to_json
+from pynori.api.values import plain, to_json
 from pynori.errors import InvalidArgument, InvalidQuery
 
 # Behind a keyword that begins a clause. A field may have the same name, but then a comparison follows.
 _NO_FIELD = r"(?=\s|[{*(])(?!\s*(?:[=<>!.\[]|(?:in|between|all\s+in)\b))"
 _CLAUSE = rf"(?i)\s*(?:$|(?:order|group)\s+by\b|(?:where|select|limit|offset|include|filter|load|as){_NO_FIELD})"
 _WHOLE = rf"(?i)\s*(?:from|declare){_NO_FIELD}"
+_DOUBTFUL = re.compile(rb"null|NaN|Infinity|[:,\[]-?\d{19}")  # JSON in which a number may not be what it was
 
 
 def over(collection: str, condition: str) -> str:
     """The whole query for a condition, with the clauses behind it, or for clauses alone."""
     if not isinstance(condition, str):
         raise InvalidQuery(
-            f"a condition must be an RQL string such as 'price > $least', got a {type(condition).__name__}"
+            f"a condition must be an RQL string such as 'price > $least', got a {type(condition).__name__}. "
+            "Pass field expressions to where()."
         )
     if re.match(_WHOLE, condition):
         raise InvalidQuery("expected a condition such as 'price > $least', got a full query. Use db.query() for it.")
@@ -33,17 +41,51 @@ def over(collection: str, condition: str) -> str:
 def request(text: str, parameters: Mapping[str, Any], options: Options, page_size: int | None = None) -> Query:
     """Raises: InvalidQuery and InvalidArgument, for a parameter that would not do what it seems to."""
     for name, value in parameters.items():
-        if not re.search(rf"\${re.escape(name.removeprefix('$'))}(?!\w)", text):
+        if not re.search(_use_of(name), text):
             raise InvalidQuery(f"the query does not use the parameter '{name}'. Refer to it as ${name}.")
         if isinstance(value, timedelta):
             raise InvalidArgument(f"${name} is a timedelta, which queries cannot compare. Store seconds instead.")
-    body: dict[str, Any] = {"Query": text, "QueryParameters": parameters}
-    if not options.allow_stale:
-        minutes, ms = divmod(options.timeout_ms, 60_000)
-        body |= {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": f"00:{minutes:02}:{ms / 1_000:06.3f}"}
-    if page_size is not None:
-        body["PageSize"] = page_size
     try:
+        values = b"null"
+        with contextlib.suppress(ValueError):  # an infinite Decimal
+            values = to_json(parameters)
+        if _DOUBTFUL.search(values):
+            values = to_json({name: _comparable(each, name, text) for name, each in parameters.items()})
+        body: dict[str, Any] = {"Query": text, "QueryParameters": msgspec.Raw(values)}
+        if not options.allow_stale:
+            body |= waiting(options.timeout_ms)
+        if page_size is not None:
+            body["PageSize"] = page_size
         return Query(to_json(body))
     except (TypeError, ValueError, RecursionError) as error:
         raise InvalidArgument(f"the query or a parameter cannot be serialized as JSON: {error}") from error
+
+
+def waiting(timeout_ms: int) -> dict[str, Any]:
+    """The members of a request that waits for its index."""
+    minutes, ms = divmod(timeout_ms, 60_000)
+    return {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": f"00:{minutes:02}:{ms / 1_000:06.3f}"}
+
+
+def _use_of(name: str) -> str:
+    return rf"\${re.escape(name.removeprefix('$'))}(?!\w)"
+
+
+def _comparable(value: Any, name: str, text: str) -> Any:
+    """A parameter as an index compares it rightly. JSON has no infinity, and no document holds a greater number."""
+    if hasattr(value, "tolist"):
+        value = plain(value)
+    if isinstance(value, float | Decimal) and not math.isfinite(value):
+        if math.isnan(value):
+            raise InvalidArgument(f"${name} must not be NaN. To find missing values, compare with None.")
+        return math.copysign(sys.float_info.max, value)
+    if isinstance(value, int) and not -(2**63) <= value < 2**63:
+        is_bound = not re.search(rf"(?i)(?:(?<![<>])=|<>|\bin\s*(?:\([^)]*)?)\s*{_use_of(name)}", text)
+        if not (is_bound and abs(value) > 2**64):
+            raise InvalidArgument(
+                f"queries compare integers exactly only within 64 signed bits, got ${name} = {value}. "
+                "Store such numbers as strings."
+            )
+    if isinstance(value, list | tuple | set | frozenset):
+        return [_comparable(each, name, text) for each in value]
+    return value

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import TYPE_CHECKING, Any, Protocol, TypeAlias, runtime_checkable
 
 import msgspec
-from pynori_core.documents import CommandResult, StoredDocument, StreamItem
-from pynori_core.encoding import Document as BinaryDocument
+
+if TYPE_CHECKING:
+    from pynori_core.documents import CommandResult, StoredDocument, StreamItem
+    from pynori_core.encoding import Document as BinaryDocument
 
 
 class Metadata(msgspec.Struct, gc=False):
@@ -18,6 +20,7 @@ class Metadata(msgspec.Struct, gc=False):
     last_modified: str | None = msgspec.field(name="@last-modified", default=None)
     flags: str | None = msgspec.field(name="@flags", default=None)
     is_projection: Any = msgspec.field(name="@projection", default=False)
+    score: Any = msgspec.field(name="@index-score", default=None)
 
 
 class _WithMetadata(msgspec.Struct, gc=False):
@@ -51,8 +54,15 @@ class ReceivedDocument(msgspec.Struct, frozen=True, array_like=True):
             known.flags or "", bytes(text),
         )  # fmt: skip
 
+    @classmethod
+    def written(cls, known: Stored | Written, text: bytes) -> ReceivedDocument:
+        """A version with another text, such as the one that was just written."""
+        return cls(known.id, known.change_vector, known.collection, known.last_modified, known.flags, text, known.etag)
+
     @property
     def body(self) -> BinaryDocument:
+        from pynori_core.encoding import Document as BinaryDocument
+
         return BinaryDocument.from_json(self.json, document=True)
 
 
@@ -78,6 +88,32 @@ class ReceivedResult(msgspec.Struct, frozen=True, array_like=True):
     purged: int = 0
 
 
-Stored = StoredDocument | ReceivedDocument
-Item = StreamItem | ReceivedItem
-Written = CommandResult | ReceivedResult
+@runtime_checkable
+class WriteResult(Protocol):
+    """The result of a write by `Database.put`, `update`, `delete` or a batch, for every kind of address."""
+
+    @property
+    def id(self) -> str:
+        """The document id."""
+
+    @property
+    def change_vector(self) -> str:
+        """The version that the write created."""
+
+    @property
+    def collection(self) -> str:
+        """The document's collection, after a put."""
+
+    @property
+    def last_modified(self) -> str:
+        """The time of a put, in ISO 8601 format."""
+
+    @property
+    def deleted(self) -> bool:
+        """Whether a delete found a document."""
+
+
+# As strings, since a client of servers does not load the engine.
+Stored: TypeAlias = "StoredDocument | ReceivedDocument"
+Item: TypeAlias = "StreamItem | ReceivedItem"
+Written: TypeAlias = "CommandResult | ReceivedResult"

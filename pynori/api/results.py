@@ -4,16 +4,21 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from functools import cached_property
-from typing import Any, Generic, TypeVar, overload
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args, overload
 
 import msgspec
 
 from pynori import limits
+from pynori.api import frameworks
 from pynori.api.document import Document, decode
 from pynori.api.models import model_of
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, metadata_of
 from pynori.errors import DocumentDoesNotFit, RequestTimeout
+
+if TYPE_CHECKING:
+    import pandas
+    from numpy.typing import NDArray
 
 T = TypeVar("T")
 Other = TypeVar("Other")
@@ -51,6 +56,37 @@ def received(text: msgspec.Raw) -> ReceivedDocument | None:
     return None if len(text) == len(b"null") else ReceivedDocument.of(text)
 
 
+class _Rows(Generic[T]):
+    """The objects of results, made at their first use."""
+
+    def __init__(self, texts: list[msgspec.Raw], read: Callable[[Stored], T]) -> None:
+        self._texts = texts
+        self.read = read
+        self.read_part: Callable[[Stored], Any] = Document.of
+
+    @cached_property
+    def objects(self) -> list[T]:
+        return [self.object_of(each) for each in self._texts]
+
+    def object_of(self, text: msgspec.Raw) -> T:
+        known = metadata_of(text)
+        read = self.read if known.id and not known.is_projection else self.read_part
+        made: T = read(ReceivedDocument.of(text, known))
+        return made
+
+
+class _IndexName(str):
+    """`Results.index` is both the name of an index and the method of a sequence."""
+
+    rows: _Rows[Any]
+
+    def __call__(self, value: object, *bounds: int) -> int:
+        return self.rows.objects.index(value, *bounds)
+
+    def __reduce__(self) -> tuple[Any, ...]:
+        return str, (str.__str__(self),)
+
+
 class Results(Generic[T]):
     """The results of a query: a read-only sequence held in memory, and an Arrow table for data frame libraries.
 
@@ -58,51 +94,57 @@ class Results(Generic[T]):
 
     Attributes:
         total: The number of matches, ignoring `limit` and `offset`.
-        index: The name of the index that was used.
+        index: The name of the index that was used. `index(value)` also finds a position, as in a list.
         is_stale: Whether the index was missing some writes. This requires `allow_stale=True`.
         highlightings: The output of `include highlight(...)`.
         explanations: The output of `include explanations()`.
         timings: The output of `include timings()`.
     """
 
-    def __init__(self, answer: Answer, read: Callable[[Stored], T], names: tuple[str, ...] = ()) -> None:
-        """read: makes the object of a whole document. names: the columns of a table without rows."""
+    def __init__(self, answer: Answer, read: Callable[[Stored], T], kind: Any = Any) -> None:
+        """read: makes the object of a whole document. kind: its class, which types a table."""
+        frameworks.teach(Results)
         self._answer = answer
-        self._read = read
-        self._read_part: Callable[[Stored], Any] = Document.of
-        self._names = names
+        self._rows = _Rows(answer.results, read)
+        self._kind = kind
         self.total = answer.total_results  # of all pages
-        self.index = answer.index_name or ""
+        self.index = _IndexName(answer.index_name or "")
+        self.index.rows = self._rows
         self.is_stale = answer.is_stale
         self.highlightings: dict[str, Any] = answer.highlightings or {}
         self.explanations: dict[str, Any] = answer.explanations or {}
         self.timings: dict[str, Any] = answer.timings or {}
 
-    @cached_property
-    def _objects(self) -> list[T]:
-        return [self._object_of(each) for each in self._answer.results]
-
-    def _object_of(self, text: msgspec.Raw) -> T:
-        known = metadata_of(text)
-        read = self._read if known.id and not known.is_projection else self._read_part
-        made: T = read(ReceivedDocument.of(text, known))
-        return made
-
     def __len__(self) -> int:
         return len(self._answer.results)
 
     def __iter__(self) -> Iterator[T]:
-        return iter(self._objects)
+        return iter(self._rows.objects)
 
     @overload
     def __getitem__(self, index: int) -> T: ...
     @overload
     def __getitem__(self, index: slice) -> list[T]: ...
     def __getitem__(self, index: int | slice) -> T | list[T]:
-        return self._objects[index]
+        return self._rows.objects[index]
 
     def __eq__(self, other: object) -> bool:
-        return self._objects == list(other) if isinstance(other, list | Results) else NotImplemented
+        return self._rows.objects == list(other) if isinstance(other, list | Results) else NotImplemented
+
+    def __add__(self, other: Results[Other] | list[Other]) -> list[T | Other]:
+        return [*self, *other] if isinstance(other, list | Results) else NotImplemented
+
+    def __radd__(self, other: list[Other]) -> list[T | Other]:
+        return [*other, *self] if isinstance(other, list) else NotImplemented
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
+        """As a list, so that it can be the return type of a FastAPI route."""
+        return handler.generate_schema(list[(*get_args(source), Any)[0]])  # type: ignore[misc]
+
+    def count(self, value: Any) -> int:
+        """Return how many results are equal to a value, as `list.count` does. `total` counts the matches."""
+        return self._rows.objects.count(value)
 
     def first(self) -> T | None:
         """Return the first result, or `None` if there is none."""
@@ -122,8 +164,8 @@ class Results(Generic[T]):
     def of(self, model: type[Other]) -> Results[Other]:
         """Return the same results as instances of a class."""
         known = model_of(model)
-        results = Results(self._answer, known.read, known.names)
-        results._read_part = known.read
+        results = Results(self._answer, known.read, known.kind)
+        results._rows.read_part = known.read
         return results
 
     def texts(self) -> Iterator[bytes]:
@@ -136,17 +178,37 @@ class Results(Generic[T]):
         """Return the ids and the values of each field as lists, for at most `rows_max` rows."""
         from pynori.api.columns import columns_of
 
-        return columns_of(self._answer.results[:rows_max], self._names)
+        return columns_of(self._answer.results[:rows_max], self._row_kind)
 
     def to_arrow(self) -> Any:
         """Return the results as a `pyarrow.Table`. Requires `pynori[tables]`."""
         from pynori.api.arrow import table_of
 
-        return table_of(self._answer.results, self._names)
+        return table_of(self._answer.results, self._row_kind)
 
-    def to_pandas(self) -> Any:
+    def to_pandas(self) -> pandas.DataFrame:
         """Return the results as a `pandas.DataFrame`. Requires pandas and `pynori[tables]`."""
-        return self.to_arrow().to_pandas()
+        from pynori.api.arrow import frame_of
+
+        return frame_of(self.to_arrow())
+
+    def to_numpy(self, field: str) -> NDArray[Any]:
+        """Return one field of all results as a NumPy array.
+
+        A `Vector` field gives a float32 matrix with one row for each result. Missing numbers become NaN, and
+        timestamps become `datetime64` in UTC.
+        """
+        from pynori.api.columns import array_of
+
+        array: NDArray[Any] = array_of(self._answer.results, self._kind, field)
+        return array
+
+    @property
+    def _row_kind(self) -> Any:
+        """The class describes whole documents, and the rows that `of` has declared."""
+        first = metadata_of(self._answer.results[0]) if self else None
+        is_whole = first is None or (first.id and not first.is_projection) or self._rows.read_part == self._rows.read
+        return self._kind if is_whole else Any
 
     def __arrow_c_stream__(self, requested_schema: object | None = None) -> object:
         return self._table.__arrow_c_stream__(requested_schema)
@@ -163,7 +225,7 @@ class Results(Generic[T]):
 
     def _shown(self, text: msgspec.Raw) -> str:
         try:
-            return repr(self._object_of(text))
+            return repr(self._rows.object_of(text))
         except DocumentDoesNotFit:
             return repr(decode(bytes(text)))
 

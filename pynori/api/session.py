@@ -11,10 +11,12 @@ from functools import cached_property, partial
 from types import TracebackType
 from typing import Any, Generic, Self, TypeVar, overload
 
+from pynori import limits
 from pynori.api import queries
 from pynori.api.backend import Command, Connected, Load, Question, Transaction
 from pynori.api.collection import Collection, collection_of, several
 from pynori.api.document import Document
+from pynori.api.documents import Documents
 from pynori.api.hooks import DocumentEvent, Hooks, QueryEvent
 from pynori.api.models import Key
 from pynori.api.names import collection_of_id, folded
@@ -22,6 +24,7 @@ from pynori.api.records import Stored
 from pynori.api.results import Answer, Results, fresh_answer, read_answer, received
 from pynori.api.tracking import Differences, Tracked
 from pynori.errors import InvalidArgument, LimitExceeded, PynoriError
+from pynori.runtime.rand import SystemRand
 
 T = TypeVar("T")
 Kind = str | type[Any] | Collection[Any]  # what `Database.collection` takes, or gives
@@ -33,6 +36,9 @@ class Lazy(Generic[T]):
 
     def __init__(self, compute: Callable[[], T]) -> None:
         self._compute = compute
+
+    def __repr__(self) -> str:
+        return f"Lazy({self.value!r})" if "value" in vars(self) else "Lazy(pending)"
 
     @cached_property
     def value(self) -> T:
@@ -52,7 +58,7 @@ class Session:
         requests: The number of requests made so far.
     """
 
-    def __init__(self, database: Connected, hooks: Hooks, requests_max: int | None) -> None:
+    def __init__(self, database: Connected, hooks: Hooks, requests_max: int | None, guards_reads: bool = False) -> None:
         self.hooks = hooks
         self.requests = 0
         self._database = database
@@ -63,6 +69,11 @@ class Session:
         self._deleted: dict[str, tuple[Command, DocumentEvent]] = {}
         self._by_object: dict[int, Tracked] = {}
         self._waiting: list[tuple[Question, list[bytes]]] = []  # each with the list that gets its answer
+        self._guards_reads = guards_reads
+        self._first_read: dict[str, str] = {}  # change vectors; "": there was no such document
+
+    def __repr__(self) -> str:
+        return f"Session({len(self._tracked)} objects, {self.requests} requests)"
 
     def __enter__(self) -> Self:
         return self
@@ -129,13 +140,13 @@ class Session:
         query = self._query(kind, condition, parameters, 0)
         return Lazy(lambda: query().total)
 
-    def _collection(self, kind: Kind) -> Collection[Any]:
-        return kind if isinstance(kind, Collection) else collection_of(self._database, kind)
+    def _collection(self, kind: Kind) -> Documents[Any]:
+        return (kind if isinstance(kind, Collection) else collection_of(self._database, kind)).documents
 
     def _load(self, kind: Kind, keys: Iterable[Key], include: Paths) -> Callable[[], list[Any]]:
         collection = self._collection(kind)
-        ids = [collection.id_of(each) for each in keys]
-        asked = {folded(id): id for id in ids if include or not self._has(folded(id))}
+        ids = [collection.ids_for(each) for each in keys]
+        asked = {folded(id): id for each in ids for id in each if include or not self._has(folded(id))}
         paths = (include,) if isinstance(include, str) else tuple(include)
         answered = self._later(Load(tuple(asked.values()), paths)) if asked else None
 
@@ -143,9 +154,9 @@ class Session:
             if answered is not None:
                 answer = read_answer(answered())
                 found = {folded(each.id): each for each in map(received, answer.results) if each is not None}
-                self._known |= {key: found.get(key) for key in asked}
+                self._note({key: found.get(key) for key in asked})
                 self._note_included(answer)
-            return [self._object_at(collection, folded(id)) for id in ids]
+            return [self._object_among(collection, each) for each in ids]
 
         return objects
 
@@ -153,9 +164,17 @@ class Session:
         return key in self._tracked or key in self._known or key in self._deleted
 
     def _note_included(self, answer: Answer) -> None:
-        self._known |= {folded(id): received(text) for id, text in answer.includes.items()}
+        self._note({folded(id): received(text) for id, text in answer.includes.items()})
 
-    def _object_at(self, collection: Collection[Any], key: str) -> Any:
+    def _note(self, read: Mapping[str, Stored | None]) -> None:
+        self._known.update(read)
+        for key, stored in read.items() if self._guards_reads else ():
+            self._first_read.setdefault(key, "" if stored is None else stored.change_vector)
+
+    def _object_among(self, collection: Documents[Any], ids: Iterable[str]) -> Any:
+        return next((each for id in ids if (each := self._object_at(collection, folded(id))) is not None), None)
+
+    def _object_at(self, collection: Documents[Any], key: str) -> Any:
         if (tracked := self._tracked.get(key)) is not None:
             if folded(tracked.collection.name) != folded(collection.name):
                 return None
@@ -178,19 +197,20 @@ class Session:
         event = QueryEvent(queries.over(collection.name, condition), parameters)
         for hook in self.hooks.before_query:
             hook(event)
-        answered = self._later(queries.request(event.text, event.parameters, options, page_size))
+        text = collection.translated(event.text, event.parameters)
+        answered = self._later(queries.request(text, event.parameters, options, page_size))
 
         def results() -> Results[Any]:
             answer = fresh_answer(answered(), options)
             self._note_included(answer)
-            found = Results(answer, partial(self._found, collection), collection.model.names)
+            found = Results(answer, partial(self._found, collection), collection.model.kind)
             iter(found)  # the session knows the objects from now on
             return found
 
         return results
 
-    def _found(self, collection: Collection[Any], stored: Stored) -> Any:
-        self._known[folded(stored.id)] = stored
+    def _found(self, collection: Documents[Any], stored: Stored) -> Any:
+        self._note({folded(stored.id): stored})
         tracked = self._object_at(collection, folded(stored.id))
         return collection.model.read(stored) if tracked is None else tracked
 
@@ -236,11 +256,13 @@ class Session:
         """
         known = self._tracked_of(value)
         if known is not None:
-            if id is not None and folded(known.collection.id_of(id)) != folded(known.id):
+            if id is not None and folded(known.id) not in map(folded, known.collection.ids_for(id)):
                 raise InvalidArgument(f"this object is already in the session as '{known.id}'")
             return known.id
         into = self._collection_for(value, id, collection)
-        whole_id = into.id_for(value, id)
+        whole_id = into.given_id(value, id)
+        if is_generated := whole_id.endswith("/"):
+            whole_id = self._database.backend.new_id(whole_id, self)
         into.model.note_id(value, {}, whole_id)
         key = folded(whole_id)
         if (earlier := self._tracked.get(key)) is not None:
@@ -248,14 +270,16 @@ class Session:
             earlier.value, earlier.collection = value, into
             return self._track(earlier).id
         tracked = self._track(Tracked(whole_id, value, into, None))
-        if key in self._known and key not in self._deleted:
+        if is_generated:
+            tracked.expected, tracked.is_generated = "", True
+        elif key in self._known and key not in self._deleted:
             stored = self._known[key]
             tracked.expected = "" if stored is None else stored.change_vector
         return whole_id
 
-    def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Collection[Any]:
+    def _collection_for(self, value: Any, id: Key | None, kind: Kind | None) -> Documents[Any]:
         if not isinstance(value, Mapping) and (kind is None or isinstance(kind, str)):
-            return collection_of(self._database, type(value), kind)
+            return collection_of(self._database, type(value), kind).documents
         if kind is None:
             kind = value.collection if isinstance(value, Document) else collection_of_id(str(id))
         if kind is None:
@@ -309,19 +333,26 @@ class Session:
             _call(self.hooks.before_store, each.event())
         changed = self._changed()  # with what the hooks have put
         deletes = [command for command, _ in self._deleted.values()]
-        if not changed and not deletes:
+        if not changed and not deletes and not self._first_read:
             return
         self._count_request()
-        results = self._database.backend.write(Transaction([*deletes, *(each.command() for each in changed)]))
+        puts = [each.command() for each in changed]
+        results = self._database.write(Transaction([*deletes, *puts], self._first_read))
+        self._first_read = {}
         self._known |= dict.fromkeys(self._deleted)
         self._deleted.clear()
-        for each, written in zip(changed, results[len(deletes) :], strict=True):
-            each.note_saved(written)
+        for each, command, written in zip(changed, puts, results[len(deletes) :], strict=True):
+            each.note_saved(written, command.body)
         for each in changed:
             _call(self.hooks.after_save, each.event())
 
     def _changed(self) -> list[Tracked]:
         return [each for each in self._tracked.values() if each.has_changed]
+
+
+def pause_ms(attempt: int) -> float:
+    """How long a transaction waits after a conflict, so that its rivals do not meet it again."""
+    return SystemRand().below(1_000) / 1_000 * min(2.0 ** min(attempt, 16), limits.TRANSACTION_PAUSE_MS_MAX)
 
 
 def _call(hooks: Iterable[Callable[[DocumentEvent], object]], event: DocumentEvent) -> None:

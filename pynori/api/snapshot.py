@@ -5,12 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterable, Iterator
 from typing import Any, Generic, Protocol, Self, TypeVar
 
-from pynori_core.base import EngineError
-
 from pynori.api.closing import Closing
 from pynori.api.document import Document
 from pynori.api.records import Item, Stored
-from pynori.errors import InvalidArgument, from_engine, with_our_errors
+from pynori.errors import InvalidArgument, engine_errors, from_engine, with_our_errors
 
 Found = TypeVar("Found")
 Other = TypeVar("Other")
@@ -48,7 +46,7 @@ class Scan(Closing, Iterator[Found], Generic[Found]):
     def __next__(self) -> Found:
         try:
             return self._made_of(next(self._scan))
-        except EngineError as error:
+        except engine_errors() as error:
             raise from_engine(error) from error
 
     def keeping(self, database: object) -> Self:
@@ -131,7 +129,7 @@ class Snapshot(Closing):
         """Return the document with this id, or `None`."""
         try:
             found = self._snapshot.get(id, conflict_raises=True)
-        except EngineError as error:
+        except engine_errors() as error:
             raise from_engine(error) from error
         return None if found is None else Document.of(found)
 

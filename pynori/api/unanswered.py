@@ -5,11 +5,11 @@ from __future__ import annotations
 from typing import Any
 
 import msgspec
-from pynori_core.documents import guid
 
 from pynori.api.backend import Command
 from pynori.api.document import METADATA, WRITE_ID, decode
 from pynori.api.records import ReceivedResult, Stored
+from pynori.runtime.rand import SystemRand, guid
 
 
 def shows(command: Command, stored: Stored | None) -> bool:
@@ -41,4 +41,4 @@ def result_of(command: Command, stored: Stored | None, deleted: bool) -> Receive
 
 def with_whole_id(command: Command) -> Command:
     """The command with the GUID that the database would choose for an empty id, so that it can be found again."""
-    return command if command.id or command.body is None else msgspec.structs.replace(command, id=guid())
+    return command if command.id or command.body is None else msgspec.structs.replace(command, id=guid(SystemRand()))

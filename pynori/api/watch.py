@@ -14,7 +14,7 @@ from pynori.api.backend import Connected
 from pynori.api.closing import Closing
 from pynori.api.models import Model
 from pynori.api.results import received
-from pynori.documents.watching import ChangedDocument
+from pynori.documents.wire import ChangedDocument
 from pynori.errors import DatabaseClosed, NodesNotReachable
 from pynori.runtime.clock import SystemClock
 
@@ -72,6 +72,9 @@ class Watch(Closing, Iterator[Change[T]]):
         self._waiting = deque(page.changes)
         self._asked_position = page.position  # behind all that waits
         self.position = page.position if since is None else since  # behind all that was given out
+
+    def __repr__(self) -> str:
+        return f"Watch({self._collection or 'all collections'}, position={self.position!r})"
 
     def close(self) -> None:
         """End the iteration. Any thread may call this."""

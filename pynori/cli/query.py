@@ -57,7 +57,7 @@ def command(
         results = opened.query(words[-1], **parameters)
         with using(parquet or Path("standard output")):
             if as_json:
-                print_json(results=[*map(msgspec.Raw, results.texts())], total=results.total, index=results.index)
+                print_json(results=[*map(msgspec.Raw, results.texts())], total=results.total, index=str(results.index))
             elif as_csv:
                 _print_csv(results.columns())
             elif parquet is not None:

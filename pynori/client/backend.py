@@ -5,7 +5,7 @@ The documents in which servers count ids, the collection `@hilo`, are left out: 
 
 from __future__ import annotations
 
-from collections.abc import Generator, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
 from typing import Any, NoReturn, Unpack
@@ -14,12 +14,12 @@ from urllib.parse import urlencode
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Backend, Load, Question, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Load, Question, Transaction
 from pynori.api.database import Database
 from pynori.api.document import Document, members_of
 from pynori.api.names import folded, quoted
 from pynori.api.options import Keywords, Options
-from pynori.api.records import ReceivedDocument, ReceivedResult
+from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
 from pynori.api.results import read_answer, received
 from pynori.api.snapshot import Scan, check_scan
 from pynori.client import writes
@@ -28,12 +28,14 @@ from pynori.client.discovery import read_addresses
 from pynori.client.http import database_path, with_query
 from pynori.client.ids import ServerIds
 from pynori.client.node import Call, Reply
+from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
-from pynori.documents.watching import ChangePage
-from pynori.errors import InvalidArgument, OperationFailed
+from pynori.documents.wire import ChangePage
+from pynori.errors import ConcurrencyError, InvalidArgument, OperationFailed, PynoriError
 from pynori.runtime.net.address import is_secure
 
 HILO = "@hilo"
+NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
 URL_ID_LENGTH_MAX = 512  # a longer id goes into the body
 
@@ -53,13 +55,17 @@ class _Inner(msgspec.Struct, rename="pascal"):
 
 
 class ServerBackend(Backend):
+    operations: ServerOperations
+
     def __init__(self, addresses: Sequence[str], options: Options) -> None:
+        super().__init__()
         given, self.name = read_addresses(addresses)
         self.location = f"{','.join(map(str, given))}/{self.name}"
         self.router = Router(given, self.name, options)
         self._options = options
         self._cache = Cache(self.router, options.cache, self.changes_after)
         self._ids = ServerIds(self.router, self.name)
+        self.operations = ServerOperations(self.router, self.name, self._cache.note_change)
 
     def close(self) -> None:
         self.release()
@@ -103,13 +109,20 @@ class ServerBackend(Backend):
         return _document_in(self.router.send(self._call_for(Load((id,))))[0])
 
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        calls = [self._call_for(each) for each in questions]
+        try:
+            return self._ask([self._call_for(each) for each in questions])
+        except PynoriError as error:
+            if self._options.embed is not None and "--embedding-url" in str(error):
+                error.args = (NOT_OWN_EMBED,)
+            raise
+
+    def _ask(self, calls: list[Call]) -> list[bytes]:
         if len(calls) == 1:
             return [_body_of(self._cache.read(calls[0]))]
         requests = []
         for call in calls:
             path, _, query = call.path.partition("?")
-            content = None if call.body is None else msgspec.Raw(call.body)
+            content = msgspec.Raw(call.body) if isinstance(call.body, bytes) else None
             requests.append({"Method": call.method, "Url": path, "Query": f"?{query}", "Content": content})
         body, more_ms = msgspec.json.encode({"Requests": requests}), max(each.more_ms for each in calls)
         whole = Call("POST", database_path(self.name, "/multi_get"), body, more_ms)
@@ -148,7 +161,7 @@ class ServerBackend(Backend):
         def documents() -> Generator[ReceivedDocument, None, None]:
             with closing(pieces):
                 lines = _lines(pieces)
-                texts = filter(None, (members_of(each).get("Item") for each in lines)) if is_query else lines
+                texts = filter(None, map(_item_in, lines)) if is_query else lines
                 found = filter(is_wanted, map(ReceivedDocument.of, texts))
                 yield from islice(found, skip, None if limit is None else skip + limit)
 
@@ -173,10 +186,51 @@ class ServerBackend(Backend):
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         self.router.check_open()
+        if transaction.unique:
+            from pynori.client.reservations import write_unique
+
+            return write_unique(self.router, self.name, transaction, lambda: self._write(transaction))
+        return self._write(transaction)
+
+    def _write(self, transaction: Transaction) -> list[ReceivedResult]:
+        checks = [{"Type": "BatchTrackChanges", "TrackedEntities": transaction.checks}] if transaction.checks else []
+        commands: list[Any] = [*checks, *transaction.commands]
         try:
-            return writes.write(self.router, self.name, transaction.commands) if transaction.commands else []
+            results = writes.write(self.router, self.name, commands) if commands else []
+        except ConcurrencyError as error:
+            if any(each.is_generated and each.id == error.document_id for each in transaction.commands):
+                self._ids.forget(error.document_id)
+            raise
         finally:
             self._cache.note_change()
+        return results[len(results) - len(transaction.commands) :]
+
+    def increment(
+        self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
+    ) -> Stored | None:
+        """By a patch, which the server orders among others. What a script cannot add exactly goes the usual way."""
+        values: dict[str, Any] = {"collection": folded(collection)}
+        script = ["if (this['@metadata']['@collection'].toLowerCase() !== $collection) return;"]
+        for at, amount in enumerate(amounts):
+            values |= zip((f"name{at}", f"by{at}", f"first{at}"), amount, strict=True)
+            script.append(f"var held{at} = this[$name{at}] ?? $first{at};")
+            script.append(
+                f"if (typeof held{at} !== 'number' || !(Math.abs(held{at}) + Math.abs($by{at}) < 9e15)) return;"
+            )
+        script += [f"this[$name{at}] = held{at} + $by{at};" for at in range(len(amounts))]
+        patch = {
+            "Type": "PATCH",
+            "Id": id,
+            "Patch": {"Script": "\n".join(script), "Values": values},
+            "ReturnDocument": True,
+        }
+        told = self.operations.write(patch)
+        if told["PatchStatus"] == "Patched":
+            return ReceivedDocument.of(msgspec.json.encode(told["ModifiedDocument"]))
+        return None if told["PatchStatus"] == "DocumentDoesNotExist" else super().increment(id, collection, amounts)
+
+    def new_id(self, prefix: str, waiting_in: object = None) -> str:
+        return self._ids.take(prefix, 1)[0] if waiting_in is None else self._ids.take_free(prefix, waiting_in)
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._ids.take(prefix, count)
@@ -218,6 +272,14 @@ def _body_of(reply: Reply) -> bytes:
 
 def _document_in(reply: Reply) -> ReceivedDocument | None:
     return next(map(received, read_answer(_body_of(reply)).results), None)
+
+
+def _item_in(line: bytes) -> Any:
+    """A stream that fails midway ends with its error."""
+    members = members_of(line)
+    if "Error" in members:
+        raise OperationFailed(f"the scan was interrupted: {msgspec.json.decode(members['Error'])}")
+    return members.get("Item")
 
 
 def _lines(pieces: Iterator[bytes]) -> Iterator[bytes]:

@@ -15,7 +15,7 @@ from pynori import limits
 from pynori.api.options import CacheMode
 from pynori.client.node import Call, Reply
 from pynori.client.router import Router
-from pynori.documents.watching import ChangePage
+from pynori.documents.wire import ChangePage
 from pynori.errors import PynoriError
 from pynori.runtime.scheduling import threads
 
@@ -51,7 +51,8 @@ class Cache:
         self._router.check_open()
         is_watched = self._mode == "aggressive" and self._watch()
         era, entry = self._era, self._entries.get(call)
-        if is_watched and entry is not None and entry.era is era:
+        # The server marks a response that depends on the time or on compare-exchange values, which no watch reports.
+        if is_watched and entry and entry.era is era and "no-cache" not in entry.reply.fields.get("cache-control", ""):
             reply = entry.reply
         else:
             etag = None if entry is None else entry.reply.fields.get("etag")
@@ -65,7 +66,12 @@ class Cache:
         return reply
 
     def _keep(self, call: Call, reply: Reply, era: object) -> None:
-        size_bytes = len(call.path) + len(call.body or b"") + len(reply.body) + ENTRY_SIZE_BYTES
+        size_bytes = (
+            len(call.path)
+            + len(call.body if isinstance(call.body, bytes) else b"")
+            + len(reply.body)
+            + ENTRY_SIZE_BYTES
+        )
         with self._lock:
             if call in self._entries:
                 self._size_bytes -= self._entries.pop(call).size_bytes

@@ -15,9 +15,9 @@ from pynori import limits
 from pynori.api.options import Options
 from pynori.client.http import with_query
 from pynori.client.node import Call, NoAnswer, Node
-from pynori.client.tls import client_tls
 from pynori.errors import Conflict, DatabaseDoesNotExist, Forbidden, InvalidArgument, NodesNotReachable, WrongKey
 from pynori.runtime.net.address import SERVER, Address, parse_database_address
+from pynori.runtime.net.sockets import ClientTls
 
 
 class Instance(msgspec.Struct, rename="pascal"):
@@ -59,7 +59,7 @@ class Discovery:
         self._name = name
         self._options = options
         self._cache = _cache_file(given, name, options)
-        self.tls = client_tls(options) if given[0].is_secure else None
+        self.tls = tls_for(given[0], options)
         if options.key is not None and self.tls is None:
             raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
 
@@ -159,6 +159,14 @@ class Discovery:
             with tempfile.NamedTemporaryFile("w", dir=self._cache.parent, delete=False) as file:
                 file.write("".join(f"{each}\n" for each in addresses))
             os.replace(file.name, self._cache)
+
+
+def tls_for(address: Address, options: Options) -> ClientTls | None:
+    if not address.is_secure:
+        return None
+    from pynori.client.tls import client_tls
+
+    return client_tls(options)
 
 
 def not_reachable(name: str, reasons: list[str]) -> NodesNotReachable:

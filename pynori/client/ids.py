@@ -5,7 +5,10 @@ from __future__ import annotations
 import contextlib
 import os
 import threading
+import weakref
 from typing import Any
+
+import msgspec
 
 from pynori import limits
 from pynori.client.bulk_insert import IdRanges
@@ -20,6 +23,7 @@ class _Asker:
     def __init__(self, router: Router) -> None:
         self._router = router
         self.node: Node | None = None
+        self.free: tuple[weakref.ref[Any] | None, set[str]] = None, set()  # ids that were seen to be free, and for whom
 
     def get_json(self, path: str) -> Any:
         reply, self.node = self._router.send(Call("GET", path))
@@ -48,6 +52,30 @@ class ServerIds:
             ranges, _ = prefixes[prefix]
             ranges.taken.clear()
             return ranges.take(count)
+
+    def take_free(self, prefix: str, taker: object) -> str:
+        """An id without a document, as far as a look on behalf of this batch or session tells."""
+        while True:
+            (id,) = self.take(prefix, 1)
+            ranges, asker = self._own()[1].get(prefix) or (None, _Asker(self._router))
+            whose, free = asker.free
+            if whose is None or whose() is not taker or id not in free:
+                first, last, tag = next(iter(ranges.ranges if ranges else ()), (1, 0, ""))
+                ids = [id, *(f"{prefix}{each}-{tag}" for each in range(first, last + 1)[: limits.NEW_IDS_CHECKED])]
+                path = database_path(self._database, "/docs", {"metadataOnly": "true"})
+                reply, _ = self._router.send(Call("POST", path, msgspec.json.encode({"Ids": ids})))
+                found = reply.json()["Results"] if reply.status == 200 else []
+                taken = {each["@metadata"]["@id"].lower() for each in found if each}
+                free = {each for each in ids if each.lower() not in taken}
+                asker.free = weakref.ref(taker), free
+            if id in free:
+                return id
+
+    def forget(self, id: str) -> None:
+        """Drop the range of an id that is taken. The server passes over documents when it gives the next one."""
+        lock, prefixes = self._own()
+        with lock:
+            prefixes.pop(id[: id.rfind("/") + 1], None)
 
     def give_back(self) -> None:
         """Return unused numbers, so that the next program goes on with them. A range is never returned twice."""

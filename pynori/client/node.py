@@ -6,14 +6,17 @@ import contextlib
 import os
 import re
 import select
-from collections.abc import Generator, Mapping
+import socket
+from collections.abc import Generator, Iterable, Mapping
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import msgspec
 
 from pynori import limits
-from pynori.documents.watching import Counts
+from pynori.api.cancellation import on_cancel
+from pynori.documents.wire import Counts
 from pynori.errors import CODE_FIELD, NodesNotReachable, PynoriError, code_of_wire_name, error_of_code
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.http_connection import Connection
@@ -32,7 +35,7 @@ class Call:
 
     method: str
     path: str
-    body: bytes | None = None
+    body: bytes | Iterable[bytes] | None = None
     more_ms: int = 0  # what it may take beyond the timeout
     streams: bool = False
     tells_ticket: bool = False  # its answer has the ticket, if the node takes request ids
@@ -56,7 +59,9 @@ class Reply:
             told = msgspec.json.decode(self.body, type=dict[str, Any])
         except (msgspec.DecodeError, UnicodeDecodeError):
             told = {}
-        message = str(told.get("Message") or f"the answer is {self.status} {self.body[:200].decode(errors='replace')}")
+        message = str(
+            told.get("Message") or f"the response is {self.status} {self.body[:200].decode(errors='replace')}"
+        )
         attributes = {name: told[key] for key, name in ATTRIBUTES.items() if told.get(key) is not None}
         if place := re.match(r"line (\d+), column (\d+)", message):
             attributes |= {"line": int(place[1]), "column": int(place[2])}
@@ -67,7 +72,7 @@ class Reply:
 
 
 class NoAnswer(Exception):
-    """A node has not answered. was_sent: it may have carried out the request. is_pending: it still may."""
+    """A node did not respond. was_sent: it may have carried out the request. is_pending: it still may."""
 
     def __init__(self, message: str, was_sent: bool, is_pending: bool = False) -> None:
         super().__init__(message)
@@ -102,16 +107,17 @@ class Node:
         connection = self._connection(timeout_ms)
         try:
             connection.socket.settimeout((timeout_ms + call.more_ms) / 1_000)
-            reply = Reply(*connection.ask(call.method, call.path, call.body, fields or {}), b"")
-            if call.streams and reply.status == 200:
-                reply.pieces = self._pieces(connection)
-                next(reply.pieces)  # from here on, its end closes the connection
-                return reply
-            reply.body = b"".join(connection.pieces())
+            with on_cancel(partial(socket.socket.shutdown, connection.socket, socket.SHUT_RDWR)):
+                reply = Reply(*connection.ask(call.method, call.path, call.body, fields or {}), b"")
+                if call.streams and reply.status == 200:
+                    reply.pieces = self._pieces(connection)
+                    next(reply.pieces)  # from here on, its end closes the connection
+                    return reply
+                reply.body = b"".join(connection.pieces())
         except BaseException as error:
             connection.close()
             if isinstance(error, OSError):
-                message = f"{self.url} has not answered: {str(error) or type(error).__name__}"
+                message = f"{self.url} did not respond: {str(error) or type(error).__name__}"
                 raise NoAnswer(message, True, isinstance(error, TimeoutError)) from error
             raise
         if connection.is_reusable:
@@ -139,4 +145,4 @@ class Node:
             try:
                 yield from connection.pieces()
             except OSError as error:
-                raise NodesNotReachable(f"the stream of {self.url} has broken off: {error!r}") from error
+                raise NodesNotReachable(f"the stream from {self.url} was interrupted: {error!r}") from error

@@ -19,8 +19,7 @@ from pynori.api.options import Options, ReadBalance
 from pynori.client.discovery import Discovery, Topology, not_reachable
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
-from pynori.documents.receipts import TICKET_FIELD
-from pynori.documents.watching import Counts, counts_of, covers, merged
+from pynori.documents.wire import TICKET_FIELD, Counts, counts_of, covers, merged
 from pynori.errors import DatabaseClosed, DatabaseDisabled, DatabaseDoesNotExist, Forbidden, Overloaded, PynoriError
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.net.address import Address
@@ -103,7 +102,7 @@ class Router:
         known = {"Topology-Etag": str(self._topology_etag), "Client-Configuration-Etag": str(self._configuration_etag)}
         reply = node.send(call, self.options.timeout_ms, {**known, **fields})
         if reply.status in LOST or (reply.status in REFUSED and "raven-server-version" not in reply.fields):
-            raise NoAnswer(f"{node.url} has not answered: a proxy says {reply.status}", True, reply.status == 504)
+            raise NoAnswer(f"{node.url} did not respond: a proxy returned {reply.status}", True, reply.status == 504)
         if reply.status < 300 and call.tells_ticket:
             node.ticket = reply.fields.get(TICKET_FIELD.lower(), "")
         with contextlib.suppress(NoAnswer, DatabaseDoesNotExist, Forbidden):  # the next answer says it again

@@ -12,6 +12,7 @@ two clients may count to the same number. So such a write carries a random `@wri
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from contextlib import suppress
 from dataclasses import dataclass
 from typing import Any
@@ -28,8 +29,7 @@ from pynori.api.unanswered import result_of, shows, with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.documents.receipts import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, UNKNOWN
-from pynori.documents.watching import Counts, counts_of, covers
+from pynori.documents.wire import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, UNKNOWN, Counts, counts_of, covers
 from pynori.errors import (
     ConcurrencyError,
     NodesNotReachable,
@@ -43,6 +43,7 @@ from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand
 
 _now_ms = SystemClock().monotonic_ms
+_decode = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a returned document keeps its digits
 _random_bytes = SystemRand().random_bytes
 
 
@@ -58,9 +59,16 @@ class _Lost(Exception):
     is_stored: bool = False
 
 
-def write(router: Router, database: str, given: list[Command]) -> list[ReceivedResult]:
+class OtherResult(ReceivedResult, frozen=True):
+    """Of a command that is neither a put nor a delete."""
+
+    told: Any = None
+
+
+def write(router: Router, database: str, given: Sequence[Command | dict[str, Any]]) -> list[ReceivedResult]:
     """Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired."""
-    commands = [_marked(with_whole_id(each)) for each in given]
+    # A dict is any other command of a batch, as it is sent. Only its request id can tell what became of it.
+    commands: list[Any] = [_marked(with_whole_id(each)) if isinstance(each, Command) else each for each in given]
     known = router.known_versions()
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
@@ -77,7 +85,7 @@ def _recovered(
 ) -> list[ReceivedResult] | None:
     """The results of a lost write. None: it is not stored, and never will be."""
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
-    can_be_read = not any(each.id.endswith("/") for each in commands)
+    can_be_read = all(isinstance(each, Command) and not each.id.endswith("/") for each in commands)
     while True:
         for node in sorted(router.nodes, key=lambda node: ((node is lost.node) == lost.is_pending, node.has_failed)):
             outcome = _outcome(router, database, node, lost.request_id) if lost.request_id else UNKNOWN
@@ -166,7 +174,7 @@ def _guarded(router: Router, database: str, commands: list[Command], known: Coun
 
 
 def _marked(command: Command) -> Command:
-    if command.body is None or command.expected is None:
+    if command.body is None or command.expected is None or command.is_generated:
         return command
     body = with_metadata(command.body, WRITE_ID, _random_bytes(8).hex())
     return Command(command.id, body, command.expected)
@@ -174,7 +182,7 @@ def _marked(command: Command) -> Command:
 
 def _send(router: Router, database: str, commands: list[Command]) -> list[ReceivedResult]:
     """Raises: _Lost. Under a load that lets each request id expire on its way, the last try has none."""
-    body = msgspec.json.encode({"Commands": [_shape(each) for each in commands]})
+    body = msgspec.json.encode({"Commands": [_shape(each) if isinstance(each, Command) else each for each in commands]})
     path = database_path(database, "/bulk_docs")
     sent: list[tuple[Node, Call, str]] = []
     expired = 0
@@ -199,7 +207,7 @@ def _send(router: Router, database: str, commands: list[Command]) -> list[Receiv
 
 
 def _results(router: Router, node: Node, reply: Reply) -> list[ReceivedResult]:
-    results = [_result(each) for each in reply.json()["Results"]]
+    results = [_result(each) for each in _decode(reply.body)["Results"]]
     router.note_written(node, (each.change_vector for each in results))
     return results
 
@@ -210,6 +218,8 @@ def _shape(command: Command) -> dict[str, Any]:
 
 
 def _result(told: dict[str, Any]) -> ReceivedResult:
+    if told["Type"] not in ("PUT", "DELETE"):
+        return OtherResult(told["Type"], told.get("Id", ""), told.get("ChangeVector") or "", told=told)
     if told["Type"] == "DELETE":
         return ReceivedResult("DELETE", told["Id"], told.get("ChangeVector") or "", deleted=told["Deleted"])
     return ReceivedResult(

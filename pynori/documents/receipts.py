@@ -19,13 +19,10 @@ from pynori_core.tools import backup_records
 from pynori_core.writer import add_receipts
 
 from pynori.documents.patch import PatchResult
+from pynori.documents.wire import TICKET_FIELD
 from pynori.errors import Corrupt, InvalidArgument, with_our_errors
 from pynori.limits import GIL_STEP_ITEMS, RECEIPT_SIZE_BYTES_MAX
 
-QUERY_KEY = "requestid"  # of a batch
-TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
-# What a node says of a request id. ELSEWHERE: it is stored, and has not been replicated to this node yet.
-STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 PREFIX = b"receipt"  # of all their keys in the tree `database`
 VOID = b"\0"  # the receipt of a request that is never applied
 _BY_NAME, _BY_ETAG, _TOTALS = b"receipt/", b"receipts/", b"receipts"

@@ -9,20 +9,19 @@ vector is not.
 from __future__ import annotations
 
 from contextlib import closing
-from typing import Literal, Protocol
+from typing import Protocol
 
 import msgspec
 from pynori_core.base import EngineError
-from pynori_core.documents import DocumentSnapshot, StreamItem, format_database_id, parse_vector
+from pynori_core.documents import DocumentSnapshot, StreamItem, canonical_vector
 
 from pynori import limits
 from pynori.documents.stream.readers import Departure, heads, with_departures
+from pynori.documents.wire import ChangedDocument, ChangePage, Counts, Kind, counts_of, covers, merged
 from pynori.errors import InvalidArgument, with_our_errors
 
-Kind = Literal["put", "delete", "conflict"]
 KINDS: dict[str, Kind] = {"DOCUMENT": "put", "TOMBSTONE": "delete", "CONFLICT": "conflict"}
 SKIPS = "skips"
-Counts = dict[str, int]  # a change vector, by the id of each instance
 
 
 class Watched(Protocol):
@@ -31,22 +30,6 @@ class Watched(Protocol):
     @property
     def change_vector(self) -> str: ...
     def snapshot(self) -> DocumentSnapshot: ...
-
-
-class ChangedDocument(msgspec.Struct, rename="pascal"):
-    kind: Kind
-    id: str
-    collection: str
-    change_vector: str
-    position: str
-    document: msgspec.Raw
-
-
-class ChangePage(msgspec.Struct, rename="pascal"):
-    changes: list[ChangedDocument]
-    position: str
-    has_more: bool
-    first_etag: int  # behind which the page begins, on this instance
 
 
 @with_our_errors
@@ -95,7 +78,7 @@ def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
         return 0, {}, False
     try:
         id, etag, vector, *rest = position.strip().split("|")
-        seen = merged(counts_of(vector), counts_of(f"A:{etag}-{id}"))
+        seen = merged(counts_of(canonical_vector(vector)), counts_of(canonical_vector(f"A:{etag}-{id}")))
     except (AttributeError, ValueError, EngineError):
         raise InvalidArgument(f"expected the position of a change or a watch, got {position!r:.80}") from None
     return seen.get(own_id, 0), seen, id != own_id or rest == [SKIPS]
@@ -104,15 +87,3 @@ def _read(position: str, own_id: str) -> tuple[int, Counts, bool]:
 def _ending(seen: Counts, own_id: str, skips: bool) -> str:
     vector = ", ".join(f"A:{number}-{id}" for id, number in seen.items() if id != own_id)
     return f"{vector}|{SKIPS}" if skips else vector
-
-
-def counts_of(vector: str) -> Counts:
-    return {format_database_id(id): number for _, number, id in parse_vector(vector)}
-
-
-def merged(first: Counts, second: Counts) -> Counts:
-    return first | {id: max(number, first.get(id, 0)) for id, number in second.items()}
-
-
-def covers(counts: Counts, others: Counts) -> bool:
-    return all(counts.get(id, 0) >= number for id, number in others.items())

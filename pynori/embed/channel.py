@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+from collections.abc import Iterable
 from typing import Any
 
 import msgspec
@@ -73,10 +74,12 @@ class Channel:
             rest = rest[count:]
         return data
 
-    def call(self, name: str, *arguments: object) -> Any:
+    def call(self, name: str, *arguments: object, pieces: Iterable[bytes] = ()) -> Any:
         """Raises: the holder's error. A call that is interrupted closes the channel, for its answer may still come."""
         try:
             self.send(name, arguments)
+            for piece in pieces:
+                self.send(piece)
             result, failure = self.receive()
         except BaseException:
             self.close()

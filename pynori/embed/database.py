@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Unpack
 
@@ -25,14 +27,17 @@ __all__ = ["MEMORY", "NODE_TAG", "EmbeddedBatch", "EmbeddedDatabase", "make_stor
 def open_database(path: str | os.PathLike[str], **keywords: Unpack[Keywords]) -> EmbeddedDatabase:
     """See `pynori.open`."""
     text, options = os.fspath(path), Options(**keywords)
-    if text == MEMORY:
+    if text == MEMORY or (text == ":memory:" and not os.path.lexists(text)):
         return EmbeddedDatabase(make_store(None), None, options)
-    if "://" in text:
+    if "://" in text or (re.match(r"[\w.-]+:\d+(/|$)", text) and not os.path.lexists(text)):
         raise InvalidArgument(f"the address must be a folder, {MEMORY} or an http(s) URL, got '{text}'")
-    from pynori.embed.joined import open_folder
+    from pynori.embed.joined import Joined, open_folder
 
     directory = Path(os.path.expanduser(text) if not os.path.lexists(text) else text)
-    return EmbeddedDatabase(open_folder(directory, options), directory, options)
+    database = EmbeddedDatabase(open_folder(directory, options), directory, options)
+    if options.join:
+        database.connected.reopen = partial(Joined, directory.resolve(), options, None, database.id)
+    return database
 
 
 class EmbeddedBatch(Batch):
@@ -43,9 +48,9 @@ class EmbeddedBatch(Batch):
     def __init__(self, writer: DocumentWriter | Callable[[Transaction], Sequence[Written]]) -> None:
         if isinstance(writer, DocumentWriter):
             execute = with_our_errors(writer.execute)
-            super().__init__(lambda transaction: execute(transaction.native))
+            super().__init__(lambda transaction: execute(transaction.native), is_native=True)
         else:
-            super().__init__(writer)
+            super().__init__(writer, is_native=True)
 
 
 class EmbeddedDatabase(Database):

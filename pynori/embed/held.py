@@ -27,12 +27,14 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.backend import Backend, Load, Question, Transaction
+from pynori.api.backend import Backend, Command, Load, Question, Transaction
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
-from pynori.documents.watching import ChangePage, changes_after
+from pynori.documents.watching import changes_after
+from pynori.documents.wire import ChangePage
 from pynori.embed.ids import NewIds
+from pynori.embed.operations import HeldOperations
 from pynori.embed.store import CONFIGURATION, MEMORY
 from pynori.errors import DatabaseClosed, PynoriError, from_engine, with_our_errors
 from pynori.runtime.scheduling import threads
@@ -52,8 +54,11 @@ class Held(Backend):
     """directory: None for a database in memory."""
 
     is_local = True
+    operations: HeldOperations
 
     def __init__(self, store: DocumentStore, directory: Path | None, options: Options) -> None:
+        super().__init__()
+        self.operations = HeldOperations(self, directory and directory.resolve(), options)
         self.id = format_database_id(store.database_id)
         self.store = store
         self.key = options.database_key
@@ -70,6 +75,7 @@ class Held(Backend):
         self._closing = False
         self._loading = threading.RLock()  # guards _parts and _queries
         self._parts: EmbeddedParts | None = None
+        self._claiming = threading.Lock()  # from the check of unique values to their write
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # each is called once, after the next commit
         if self._directory is not None and (self._directory / CONFIGURATION).exists():
@@ -147,9 +153,14 @@ class Held(Backend):
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
         return [
             self._reader.load(list(each.ids), list(each.includes)).body if isinstance(each, Load)
-            else self._loaded_queries().answer(each.body)
+            else self._answer(each.body)
             for each in questions
         ]  # fmt: skip
+
+    def _answer(self, body: bytes) -> bytes:
+        if self._options.embed is not None and b"vector.search" in body.lower():
+            self.operations.check_model()
+        return self.loaded_queries().answer(body)
 
     @with_our_errors
     def collections(self) -> dict[str, int]:
@@ -210,10 +221,13 @@ class Held(Backend):
 
     # ---- writes
 
-    def put(self, id: str, body: bytes, expected: str | None) -> CommandResult:
+    def transaction(self) -> Transaction:
+        return Transaction(is_native=True)
+
+    def put(self, command: Command) -> CommandResult:
         batch = Batch()
         try:
-            batch.put(id, body, expected)
+            batch.put(command.id, command.body or b"", command.expected)
             result = self._writer.execute(batch)[0]
         except EngineError as error:
             raise from_engine(error) from error
@@ -223,7 +237,19 @@ class Held(Backend):
 
     @with_our_errors
     def write(self, transaction: Transaction) -> list[CommandResult]:
-        results = self._writer.execute(transaction.native)
+        if transaction.unique:
+            from pynori.api import unique
+
+            if claims := unique.claims_of(transaction):
+                self._check_open()
+                with self._claiming:
+                    unique.check(lambda query: self.ask([query])[0], transaction, claims, self._options.timeout_ms)
+                    return self.execute(transaction.native)[len(transaction.checks) :]
+        return self.execute(transaction.native)[len(transaction.checks) :]
+
+    @with_our_errors
+    def execute(self, batch: Batch) -> list[CommandResult]:
+        results = self._writer.execute(batch)
         self._wake()
         return results
 
@@ -251,15 +277,15 @@ class Held(Backend):
     # ---- indexes
 
     def indexes(self) -> list[dict[str, Any]]:
-        return self._loaded_queries().definitions()
+        return self.loaded_queries().definitions()
 
     def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
-        self._loaded_queries().put(definitions)
+        self.loaded_queries().put(definitions)
 
     def delete_index(self, name: str) -> None:
-        self._loaded_queries().delete(name)
+        self.loaded_queries().delete(name)
 
-    def _loaded_queries(self) -> EmbeddedQueries:
+    def loaded_queries(self) -> EmbeddedQueries:
         self._check_open()  # the child of a fork must not wait for the lock
         with self._loading:
             self._check_open()
@@ -268,6 +294,10 @@ class Held(Backend):
 
                 self._queries = EmbeddedQueries(self.parts())
             return self._queries
+
+    @property
+    def has_parts(self) -> bool:
+        return self._parts is not None
 
     def parts(self) -> EmbeddedParts:
         """Expiration, revisions and the other parts that a server's database has too. The first call starts them."""

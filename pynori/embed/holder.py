@@ -3,19 +3,22 @@
 from __future__ import annotations
 
 import contextlib
+import select
 import socket
 import sys
 import threading
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import partial
 from itertools import count, islice
 from pathlib import Path
 from typing import Any
 
 import msgspec
-from pynori_core.documents import DocumentSnapshot, DocumentStore, SnapshotScan
+from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, SnapshotScan
 
 from pynori import limits
-from pynori.api.backend import Command, Question, Transaction
+from pynori.api.backend import Amounts, Command, Question, Rules, Transaction
+from pynori.api.cancellation import Cancellation
 from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import Stored, Written
@@ -32,7 +35,14 @@ OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
     "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
 ))  # fmt: skip
-OF_GUEST = frozenset(("ask", "begin_scan", "begin_snapshot", "changes_after", "of_snapshot", "scan_on", "write"))
+OF_OPERATIONS = frozenset((
+    "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
+    "delete_counter", "delete_series", "index_state", "read_attachment", "read_series", "reset_index", "revisions",
+))  # fmt: skip
+OF_GUEST = frozenset((
+    "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
+))  # fmt: skip
+_asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
 
 
 class Holder(Held):
@@ -115,9 +125,14 @@ class Guest:
 
     def _answer(self, name: str, arguments: list[Any]) -> None:
         try:
-            if name not in OF_GUEST and name not in OF_BACKEND:
+            if name in COUNTED:
+                method = partial(COUNTED[name], self._held)
+            elif name in OF_GUEST | OF_BACKEND | OF_OPERATIONS:
+                method = getattr(
+                    self if name in OF_GUEST else self._held if name in OF_BACKEND else self._held.operations, name
+                )
+            else:
                 raise InvalidArgument(f"the process that holds the folder does not support '{name}'. Upgrade it.")
-            method = getattr(self if name in OF_GUEST else self._held, name)
             self._channel.send(with_our_errors(method)(*arguments), None)
         except (DatabaseClosed, ConnectionError):
             raise
@@ -130,13 +145,32 @@ class Guest:
             )
 
     def ask(self, questions: list[Any]) -> list[bytes]:
-        return self._held.ask(msgspec.convert(questions, list[Question]))
+        cancellation = _asking[self._channel] = Cancellation()
+        try:
+            return cancellation.run(partial(self._held.ask, msgspec.convert(questions, list[Question])))
+        finally:
+            del _asking[self._channel]
+
+    def end_abandoned(self) -> None:
+        """Cancel the queries whose processes have closed their connections."""
+        for channel, cancellation in _asking.copy().items():
+            closed = select.poll()
+            with contextlib.suppress(ValueError):  # it has just ended
+                closed.register(channel.connection, select.POLLHUP)
+            if closed.poll(0):
+                cancellation.cancel()
+
+    def put_attachment(self, id: str, name: str, content_type: str) -> None:
+        """The pieces follow the call, up to an empty one."""
+        pieces = iter(lambda: self._channel.receive()[0], b"")
+        try:
+            self._held.operations.put_attachment(id, name, content_type, lambda: pieces)
+        finally:
+            for _ in pieces:
+                pass
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> bytes:
         return msgspec.json.encode(self._held.changes_after(position, collection, wait_ms))
-
-    def write(self, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
-        return write_once(self._held, msgspec.convert(commands, list[Command]), slot, number)
 
     def begin_snapshot(self) -> None:
         self._snapshot = self._held.snapshot()
@@ -162,16 +196,48 @@ class Guest:
         return found
 
 
-@with_our_errors
-def write_once(held: Held, commands: list[Command], slot: int, number: int) -> Sequence[Written]:
-    """Write commands, unless an earlier holder has written them under this number."""
-    name = f"joined/{slot}"
-    if held.store.position(name) == number:
-        return _results_again(held, commands, held.store.position(f"{name}/etag"))
-    transaction = Transaction(commands)
-    transaction.native.set_position(name, number)
-    transaction.native.set_position(f"{name}/etag", held.store.last_etag)
+def _is_done(held: Held, slot: int, number: int) -> bool:
+    """Whether an earlier holder has made the write with this number."""
+    return held.store.position(f"joined/{slot}") == number
+
+
+def _numbered(held: Held, batch: Batch, slot: int, number: int) -> Batch:
+    batch.set_position(f"joined/{slot}", number)
+    batch.set_position(f"joined/{slot}/etag", held.store.last_etag)
+    return batch
+
+
+def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
+    return _write_guarded(held, commands, {}, {}, slot, number)
+
+
+def _write_guarded(
+    held: Held, given: list[Any], checks: dict[str, str], unique: Rules, slot: int, number: int
+) -> Sequence[Written]:
+    commands = msgspec.convert(given, list[Command])
+    if _is_done(held, slot, number):
+        return _results_again(held, commands, held.store.position(f"joined/{slot}/etag"))
+    transaction = Transaction(commands, checks)
+    transaction.unique = unique
+    _numbered(held, transaction.native, slot, number)
     return held.write(transaction)[: len(commands)]
+
+
+def _increment(held: Held, id: str, collection: str, amounts: Amounts, slot: int, number: int) -> Stored | None:
+    if _is_done(held, slot, number):
+        return held.read(id)
+    return held.increment(id, collection, amounts, lambda command: write_once(held, [command], slot, number)[0])
+
+
+def _add_to_counter(held: Held, id: str, name: str, delta: int, slot: int, number: int) -> int:
+    delta = 0 if _is_done(held, slot, number) else delta
+    return held.operations.add_to_counter(id, name, delta, _numbered(held, Batch(), slot, number))
+
+
+# The calls that must count once. Their last arguments are a slot and a number.
+COUNTED: dict[str, Callable[..., Any]] = {
+    "write": write_once, "write_guarded": _write_guarded, "increment": _increment, "add_to_counter": _add_to_counter,
+}  # fmt: skip
 
 
 def _results_again(held: Held, commands: list[Command], etag: int) -> list[Written]:

@@ -4,36 +4,42 @@ from __future__ import annotations
 
 import contextlib
 import os
+import socket
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from itertools import count
+from collections.abc import Callable, Generator, Iterator, Sequence
+from functools import partial
+from itertools import chain, count
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 from weakref import WeakSet
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Backend, Question, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Operations, Question, Transaction
+from pynori.api.cancellation import on_cancel
+from pynori.api.document import Document
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, ReceivedResult, Stored, Written
-from pynori.api.snapshot import SnapshotSource
+from pynori.api.snapshot import Scan, SnapshotSource
 from pynori.api.unanswered import with_whole_id
 from pynori.documents.statistics import DatabaseStatistics
-from pynori.documents.watching import ChangePage
+from pynori.documents.wire import ChangePage
 from pynori.embed.channel import SOCKET, VERSION, Channel
 from pynori.embed.held import CLOSED, Held
-from pynori.embed.holder import Holder, write_once
+from pynori.embed.holder import COUNTED, OF_OPERATIONS, Holder
 from pynori.embed.joined_snapshot import JoinedSnapshot
 from pynori.embed.store import open_store
 from pynori.errors import (
     DatabaseClosed,
     DatabaseInUse,
+    OperationCanceled,
     OutcomeNotKnown,
     PynoriError,
     RequestTimeout,
     StorageFailed,
     WrongKey,
+    with_our_errors,
 )
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.folders import sync_directory
@@ -44,12 +50,18 @@ from pynori.security.keys import check_value
 
 T = TypeVar("T")
 SLOTS = "joined"
+NOT_OWN_EMBED = "embed= is used only by the process that opened the folder first, which has none. Pass it there too."
 _now_ms = SystemClock().monotonic_ms
 
 
 def open_folder(directory: Path, options: Options) -> Backend:
     """Hold a folder, or join its holder. Raises: as `pynori.open`."""
     with _disk_errors(directory):
+        if options.create and not directory.parent.exists():
+            missing = [each for each in directory.resolve().parents if not each.exists()]
+            directory.parent.mkdir(parents=True, exist_ok=True)
+            for each in missing:
+                sync_directory(each.parent)
         if options.join and options.create and not directory.exists():
             directory.mkdir(0o700, exist_ok=True)  # for its lock decides who makes the database
             sync_directory(directory.resolve().parent)
@@ -116,7 +128,9 @@ def _silent(directory: Path, options: Options) -> str:
 class Joined(Backend):
     """Each thread that calls has a channel of its own. A call whose holder ends goes to the next holder."""
 
-    def __init__(self, directory: Path, options: Options, channel: Channel, id: str) -> None:
+    def __init__(self, directory: Path, options: Options, channel: Channel | None, id: str) -> None:
+        super().__init__()
+        self.operations = cast("Operations", _JoinedOperations(self))
         self.name, self.location = directory.name, str(directory)
         self._directory = directory
         self._options = options
@@ -125,7 +139,7 @@ class Joined(Backend):
         self._connecting = threading.Lock()  # guards the change of _held and _is_closed
         self._held: Held | None = None
         self._is_closed = False
-        self._idle = [channel]
+        self._idle = [] if channel is None else [channel]
         self._slots: list[tuple[int, local_sockets.FileLock]] = []  # that no write uses now
         self._snapshots: WeakSet[JoinedSnapshot] = WeakSet()
 
@@ -205,21 +219,38 @@ class Joined(Backend):
     def write(self, transaction: Transaction) -> Sequence[Written]:
         if self._held is not None:
             return self._held.write(transaction)
-        self._check_open()
         commands = [with_whole_id(each) for each in transaction.commands]
+        if transaction.checks or transaction.unique:
+            results = self._once("write_guarded", commands, transaction.checks, transaction.unique)
+        else:
+            results = self._once("write", commands)
+        return [ReceivedResult(*each) if isinstance(each, list) else each for each in results]
+
+    def transaction(self) -> Transaction:
+        return Transaction(is_native=True)
+
+    def increment(
+        self, id: str, collection: str, amounts: Amounts, put: Callable[[Command], Written] | None = None
+    ) -> Stored | None:
+        found = self._once("increment", id, collection, amounts)
+        return ReceivedDocument(*found) if isinstance(found, list) else cast("Stored | None", found)
+
+    def _once(self, name: str, *arguments: Any) -> Any:
+        """Make a call of COUNTED."""
+        self._check_open()
         number = int.from_bytes(SystemRand().random_bytes(7)) + 1
         slot, lock = self._slot()
         is_in_doubt = False
 
-        def here(held: Held) -> Sequence[Written]:
+        def here(held: Held) -> Any:
             nonlocal is_in_doubt
             is_in_doubt = False
-            return write_once(held, commands, slot, number)
+            return with_our_errors(COUNTED[name])(held, *arguments, slot, number)
 
-        def there(channel: Channel) -> Sequence[Written]:
+        def there(channel: Channel) -> Any:
             nonlocal is_in_doubt
             try:
-                return [ReceivedResult(*each) for each in channel.call("write", commands, slot, number)]
+                return channel.call(name, *arguments, slot, number)
             finally:
                 is_in_doubt = channel.is_closed
 
@@ -240,6 +271,31 @@ class Joined(Backend):
         with _disk_errors(folder):
             folder.mkdir(0o700, exist_ok=True)
             return next((slot, lock) for slot in count() if (lock := local_sockets.FileLock.take(folder / str(slot))))
+
+    def scan(
+        self, prefix: str | None, collection: str | None, start_after: str, skip: int, limit: int | None,
+        newest_first: bool,
+    ) -> Scan[Document]:  # fmt: skip
+        begin = partial(super().scan, prefix, collection, start_after, skip, limit, newest_first)
+        return Scan(self._resumed(begin(), begin, limit), Document.of)
+
+    def _resumed(
+        self, scan: Scan[Any], begin: Callable[[], Scan[Any]], limit: int | None
+    ) -> Generator[Stored, None, None]:
+        """A scan whose holder ends begins again with the next one, and passes over what it has given out."""
+        given: set[str] = set()
+        for tries_left in reversed(range(limits.JOIN_TRIES_MAX)):
+            try:
+                with scan:
+                    for stored in scan.of(lambda each: each):
+                        if stored.id not in given and len(given) != limit:
+                            given.add(stored.id)
+                            yield stored
+                return
+            except DatabaseClosed:
+                if not tries_left:
+                    raise
+                scan = begin()
 
     def snapshot(self) -> SnapshotSource:
         def there(channel: Channel) -> SnapshotSource:
@@ -269,7 +325,21 @@ class Joined(Backend):
         return self._document("head", id)
 
     def ask(self, questions: Sequence[Question]) -> list[bytes]:
-        return self._call(list[bytes], "ask", questions, more_ms=limits.QUERY_TIME_MS_DEFAULT)
+        def there(channel: Channel) -> list[bytes]:
+            try:
+                with on_cancel(partial(channel.shut, socket.SHUT_RDWR)):
+                    return list(channel.call("ask", questions))
+            except OperationCanceled:
+                channel.close()
+                with contextlib.suppress(PynoriError):
+                    self._call(type(None), "end_abandoned")
+                raise
+            except PynoriError as error:
+                if self._options.embed is not None and "--embedding-url" in str(error):
+                    error.args = (NOT_OWN_EMBED,)
+                raise
+
+        return self._run(lambda held: held.ask(questions), there, limits.QUERY_TIME_MS_DEFAULT)
 
     def new_ids(self, prefix: str, count: int) -> list[str]:
         return self._call(list[str], "new_ids", prefix, count)
@@ -309,3 +379,28 @@ class Joined(Backend):
 
     def checkpoint(self) -> None:
         self._call(type(None), "checkpoint")
+
+
+class _JoinedOperations:
+    """Those of the holder. Repeating one with the next holder is harmless, unless it is counted."""
+
+    def __init__(self, joined: Joined) -> None:
+        self._joined = joined
+
+    def __getattr__(self, name: str) -> Callable[..., Any]:
+        if name not in OF_OPERATIONS:
+            raise AttributeError(name)
+        more_ms = limits.BACKUP_BY_HOLDER_MS_MAX if name in ("back_up_to", "change_matching") else 0
+        return lambda *arguments: self._joined._run(
+            lambda held: getattr(held.operations, name)(*arguments), lambda way: way.call(name, *arguments), more_ms
+        )
+
+    def add_to_counter(self, id: str, name: str, delta: int) -> int:
+        return int(self._joined._once("add_to_counter", id, name, delta))
+
+    def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None:
+        self._joined._run(
+            lambda held: held.operations.put_attachment(id, name, content_type, source),
+            lambda channel: channel.call("put_attachment", id, name, content_type, pieces=chain(source(), [b""])),
+            limits.BACKUP_BY_HOLDER_MS_MAX,
+        )

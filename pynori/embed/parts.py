@@ -19,6 +19,7 @@ from pynori_core.documents import DocumentStore
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
+from pynori.api.cancellation import on_cancel
 from pynori.api.options import Options
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.embed.definitions import data_directory_of, read_configuration, save_configuration
@@ -95,8 +96,12 @@ class EmbeddedParts:
 
     def on_loop(self, work: Callable[[], Awaitable[T]]) -> T:
         """Wait for work on the loop. Raises: DatabaseClosed, and what the work raises."""
+        future, ended = self._submit(work), threading.Event()
+        future.add_done_callback(lambda _: ended.set())
+        with on_cancel(ended.set):  # the work goes on, for it may be making an index
+            ended.wait()
         try:
-            return self._submit(work).result()
+            return future.result()
         except CancelledError:
             raise DatabaseClosed(CLOSED) from None
 

@@ -16,6 +16,7 @@ from typing import Any
 import msgspec
 
 from pynori import limits
+from pynori.api.cancellation import CANCELLED, on_cancel
 from pynori.embed.definitions import FolderDefinitions
 from pynori.embed.parts import CLOSED, EmbeddedParts
 from pynori.errors import DatabaseClosed, OperationCanceled
@@ -23,7 +24,7 @@ from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.part import Part
 from pynori.queries.ready import ReadyQueries
-from pynori.queries.request import from_body
+from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.running import RunningQueries
 from pynori.queries.service import Prepared, prepare
 
@@ -36,29 +37,29 @@ class EmbeddedQueries(Part):
         self._database, self._clock, self._thread = embedded.database, embedded.clock, embedded.thread
         self._on_loop = embedded.on_loop
         self._running = RunningQueries()
-        embedded.open_on_loop(self._open, lambda: self._indexes.close())
+        embedded.open_on_loop(self._open, lambda: self.indexes.close())
         embedded.parts.add(self)
 
     async def _open(self) -> None:
         database = self._database
         definitions = FolderDefinitions(database.directory, database.id, database.options.key)
         threads = IndexThreads(self._thread.pool)
-        self._indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
+        self.indexes = Indexes(database, definitions, definitions.index_directory, threads, self._clock)
         try:
-            await self._indexes.open()
+            await self.indexes.open()
         except BaseException:
-            await self._indexes.close()
+            await self.indexes.close()
             raise
-        self._ready = ReadyQueries(database, self._indexes, self._clock)
+        self._ready = ReadyQueries(database, self.indexes, self._clock)
         database.note_commit()
 
     async def close(self) -> None:
         for each in self._running.all():
             each.job.cancel(DatabaseClosed(CLOSED))
-        async with self._indexes.steady():  # a call that makes an index must not be cut off
+        async with self.indexes.steady():  # a call that makes an index must not be cut off
             calls = self._embedded.cancel_calls()
         await calls
-        await self._indexes.close()
+        await self.indexes.close()
 
     def answer(self, body: bytes) -> bytes:
         """The answer to the body of `POST /queries`."""
@@ -75,7 +76,8 @@ class EmbeddedQueries(Part):
             return prepared
         step = partial(prepared.job.step, partial(_whole, prepared), limits.QUERY_TIME_MS_DEFAULT, _late)
         if asyncio._get_running_loop() is None:
-            return step()
+            with on_cancel(partial(prepared.job.cancel, OperationCanceled(CANCELLED))):
+                return step()
         # Scripts refuse to hold up an event loop, and the cells of a notebook run in one.
         try:
             return self._thread.pool.submit(step).result()
@@ -86,25 +88,28 @@ class EmbeddedQueries(Part):
         """A small query that has come before gets its answer at once."""
         if (ready := self._ready.answer(body)) is not None:
             return ready[0]
-        request, database = from_body(msgspec.json.decode(body)), self._database
+        return await self.prepare(from_body(msgspec.json.decode(body)))
+
+    async def prepare(self, request: QueryRequest) -> Prepared:
+        database = self._database
         return await prepare(
-            database, self._indexes, request, database.scripts, self._clock, lambda key: None, 0, self._running
+            database, self.indexes, request, database.scripts, self._clock, lambda key: None, 0, self._running
         )
 
     def definitions(self) -> list[dict[str, Any]]:
         async def read() -> list[dict[str, Any]]:
-            return [each.to_json() for each in self._indexes.all()]
+            return [each.to_json() for each in self.indexes.all()]
 
         return self._on_loop(read)
 
     def put(self, definitions: list[dict[str, Any]]) -> None:
-        self._on_loop(lambda: self._indexes.put(*definitions))
+        self._on_loop(lambda: self.indexes.put(*definitions))
 
     def while_still(self, index: Path, call: Callable[[], object]) -> bool:
-        return self._on_loop(lambda: self._indexes.while_still(index, call))
+        return self._on_loop(lambda: self.indexes.while_still(index, call))
 
     def delete(self, name: str) -> None:
-        self._on_loop(lambda: self._indexes.delete(name))
+        self._on_loop(lambda: self.indexes.delete(name))
 
 
 def _whole(prepared: Prepared) -> bytes:

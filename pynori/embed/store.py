@@ -20,6 +20,7 @@ MEMORY = "mem://"
 DEFINITIONS = "indexes.json"
 CONFIGURATION = "configuration.json"
 INDEXES = "Indexes"
+PROBE = "embedding.json"
 
 
 def make_store(directory: Path | None, key: Key | None = None) -> DocumentStore:

@@ -20,7 +20,7 @@ Every name on this page is an attribute of `pynori`, and the exceptions are in `
 """
 # Members that the modules of the API call on each other.
 INTERNAL = {
-    "Batch": {"add"}, "Collection": {"body_for", "holds", "id_for"}, "Document": {"note", "of"},
+    "Batch": {"add"}, "Database": {"backend"}, "Document": {"note", "of"},
     "Scan": {"keeping", "of"}, "Watch": {"ask", "deadline_ms", "take"},
 }  # fmt: skip
 
@@ -64,7 +64,7 @@ def _signature(name: str, function: Any) -> str:
     signature = inspect.signature(function)
     plain = [each.replace(annotation=each.empty) for each in signature.parameters.values() if each.name != "self"]
     call = f"{'await ' if inspect.iscoroutinefunction(function) else ''}{name}{inspect.Signature(plain)}"
-    return f"```text\n{call} -> {signature.return_annotation}\n```\n"
+    return f"`{call} -> {signature.return_annotation}`\n"
 
 
 def _described(name: str, member: object) -> str:

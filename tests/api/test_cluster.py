@@ -88,7 +88,7 @@ def test_discovery(relays: list[Relay], dead_url: str, tmp_path: Path) -> None:
         with pytest.raises(errors.NodesNotReachable) as raised:
             db.get("users/1")
         assert all(each.url in str(raised.value) for each in relays)
-    with pytest.raises(errors.NodesNotReachable, match=f"{dead_url} cannot be reached.*{c.url} has not"):
+    with pytest.raises(errors.NodesNotReachable, match=f"{dead_url} cannot be reached.*{c.url} did not"):
         pynori.open([dead_url, url], topology_cache=False)
 
 
@@ -98,7 +98,7 @@ def test_what_an_address_may_be(relays: list[Relay]) -> None:
         pynori.open(f"{url}/New", create=False)
     with pynori.open(f" {url}/databases/New/") as db:
         assert len(db.backend.router.nodes) == 3 and db.studio().endswith("database=New")
-        with pytest.raises(errors.OperationFailed, match="no `snapshot`"):
+        with pytest.raises(errors.OperationFailed, match="need an embedded database"):
             db.snapshot()
     wrong = {url: "no database", f"{url}/a,{url}/b": "different", f"{url}/a/b": "more"}
     wrong[f"https{url[4:]}/a,{url}"] = "some do not"

@@ -16,6 +16,7 @@ from tests.api.test_verbs import run as run_verb
 from tests.embed.compile import ROOT, run
 
 
+@pytest.mark.filterwarnings("ignore:the restore left out")
 @pytest.mark.parametrize("place", ["folder", "server"])
 def test_the_page(place: str, url: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """As it stands, and with the address of a server in the place of the folder."""

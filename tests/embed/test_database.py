@@ -245,8 +245,9 @@ def test_what_cannot_be_opened_is_refused_by_name(tmp_path: Path) -> None:
         for url in (f"ftp://127.0.0.1:{server.getsockname()[1]}/shop", "mem://shop"):
             with pytest.raises(errors.InvalidArgument, match="must be a folder, mem://"):
                 pynori.open(url)
+    (tmp_path / "plain").touch()
     with pytest.raises(errors.StorageFailed):
-        pynori.open(tmp_path / "no" / "such" / "parent")
+        pynori.open(tmp_path / "plain" / "no" / "parent")
 
 
 def test_memory_is_gone_after_close() -> None:

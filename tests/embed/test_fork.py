@@ -1,4 +1,4 @@
-"""After a fork everything that was open refuses in the child, goes on in the parent, and is locked by nobody else."""
+"""After a fork the child joins a shared folder. All else refuses there, goes on in the parent, and locks nothing."""
 
 import os
 import signal
@@ -41,7 +41,7 @@ def in_child(body: Callable[[], None]) -> int:
 
 def test_a_child_is_refused_and_does_no_harm(tmp_path: Path) -> None:
     """Each use in the child raises DatabaseClosed, closing and dropping do nothing, and the child may open its own."""
-    database = pynori.open(tmp_path / "db")
+    database = pynori.open(tmp_path / "db", join=False)
     for number in range(20):
         database.put(f"n/{number}", {"n": number})
     snapshot, scan, batch = database.snapshot(), database.scan(), database.batch()
@@ -94,18 +94,17 @@ def test_a_living_child_keeps_no_lock(tmp_path: Path) -> None:
 
 
 def test_forks_amid_writes(tmp_path: Path) -> None:
-    """Children made while threads are inside calls refuse as well, and hang on no lock that a thread held."""
+    """Children made while threads are inside calls join, and hang on no lock that a thread held."""
     database = pynori.open(tmp_path / "db")
-    stop = threading.Event()
+    counters, stop = database.collection("Counters"), threading.Event()
+    counters.put({}, id=1)
 
     def write(thread: int) -> None:
         while not stop.is_set():
             database.put(f"t/{thread}", {"n": 1})
 
     def child() -> None:
-        for use in (lambda: database.get("t/1"), lambda: database.put("y", {}), lambda: database.batch().commit()):
-            with pytest.raises(errors.DatabaseClosed):
-                use()
+        assert counters.increment(1, n=1)["n"] > 0 and database.read("counters/1").id == "counters/1"
         database.close()
         with pynori.open("mem://") as own:
             own.put("a", {})
@@ -119,6 +118,7 @@ def test_forks_amid_writes(tmp_path: Path) -> None:
         stop.set()
         for thread in threads:
             thread.join()
+    assert counters[1] == {"n": 10}
     database.close()
     assert check(tmp_path / "db") == []
 

@@ -17,9 +17,10 @@ from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Batch, Database
 from pynori.documents.patch import DeleteCommand, PatchResult
-from pynori.documents.receipts import QUERY_KEY, Receipt
+from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
+from pynori.documents.wire import QUERY_KEY
 from pynori.errors import (
     BadRequest,
     InvalidArgument,

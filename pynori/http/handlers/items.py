@@ -7,7 +7,8 @@ import contextlib
 
 from pynori import limits
 from pynori.documents.transfer import batch_of, parcel_after, parcel_of_chunks
-from pynori.documents.watching import ChangePage, changes_after
+from pynori.documents.watching import changes_after
+from pynori.documents.wire import ChangePage
 from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response

@@ -14,7 +14,8 @@ from pynori_core.base import xxh3_64_of
 
 from pynori.documents import receipts
 from pynori.documents.database import Database
-from pynori.documents.receipts import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, UNKNOWN, VOID, Receipt, RequestId
+from pynori.documents.receipts import VOID, Receipt, RequestId
+from pynori.documents.wire import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, TICKET_FIELD, UNKNOWN
 from pynori.errors import (
     InvalidArgument,
     OperationFailed,
@@ -29,7 +30,7 @@ from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX, OUTCOME_RELAY_MS
 from pynori.replication.relay import relay
 from pynori.runtime.scheduling import gil
 
-_TICKET = f"{receipts.TICKET_FIELD}: %b\r\n".encode("ascii")
+_TICKET = f"{TICKET_FIELD}: %b\r\n".encode("ascii")
 
 
 def ticket_field(database: Database) -> bytes:

@@ -12,7 +12,7 @@ from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.watching import counts_of
+from pynori.documents.wire import counts_of
 from pynori.parts.part import Part
 from pynori.replication.outgoing import OutgoingLink
 from pynori.replication.replication import Replication

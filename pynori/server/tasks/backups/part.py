@@ -8,7 +8,7 @@ from pynori.cluster.commands.backups import backup_tasks
 from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
-from pynori.documents.watching import counts_of
+from pynori.documents.wire import counts_of
 from pynori.parts.part import Part
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.tasks.backups.definition import destination_kinds

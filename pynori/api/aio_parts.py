@@ -1,0 +1,102 @@
+"""Selections, attachments, counters and time series for asyncio. Each method is that of the blocking class."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator
+from typing import Any, Generic, NoReturn, TypeVar
+
+from pynori import limits
+from pynori.api.aio_calls import Calls, awaited, like
+from pynori.api.extensions import Attachments, Counters, TimeSeries
+from pynori.api.querying.fields import Condition, Field
+from pynori.api.querying.selection import Match, Selection
+from pynori.api.results import Results
+
+T = TypeVar("T")
+
+
+class _Async(Generic[T]):
+    def __init__(self, blocking: T, calls: Calls) -> None:
+        self.sync = blocking
+        self._calls = calls
+
+    def __repr__(self) -> str:
+        return f"Async{self.sync!r}"
+
+
+class AsyncSelection(_Async[Selection[T]]):
+    """The asyncio form of `Selection`. Iterate over it with `async for`."""
+
+    count = awaited(Selection.count, only_reads=True)
+    select = awaited(Selection.select, only_reads=True)
+    sum = awaited(Selection.sum, only_reads=True)
+    avg = awaited(Selection.avg, only_reads=True)
+    min = awaited(Selection.min, only_reads=True)
+    max = awaited(Selection.max, only_reads=True)
+    update = awaited(Selection.update)
+    delete = awaited(Selection.delete)
+
+    def __bool__(self) -> NoReturn:
+        raise TypeError("an async selection has no truth value. Use `await selection.count()`.")
+
+    async def __aiter__(self) -> AsyncIterator[T]:
+        for each in await self.all():
+            yield each
+
+    @like(Selection.where)
+    def where(self, *conditions: Condition | str, **parameters: Any) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.where(*conditions, **parameters), self._calls)
+
+    @like(Selection.order_by)
+    def order_by(self, *fields: Field) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.order_by(*fields), self._calls)
+
+    @like(Selection.limit)
+    def limit(self, count: int) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.limit(count), self._calls)
+
+    @like(Selection.offset)
+    def offset(self, count: int) -> AsyncSelection[T]:
+        return AsyncSelection(self.sync.offset(count), self._calls)
+
+    @like(Selection.all)
+    async def all(self) -> Results[T]:
+        return await self._calls.read(self.sync.all)
+
+    @like(Selection.first)
+    async def first(self) -> T | None:
+        return await self._calls.read(self.sync.first)
+
+    @like(Selection.nearest)
+    async def nearest(self, to: Any, k: int = 10, *, field: Field | None = None) -> list[Match[T]]:
+        return await self._calls.read(self.sync.nearest, to, k, field=field)
+
+
+class AsyncAttachments(_Async[Attachments]):
+    """The asyncio form of `Attachments`."""
+
+    all = awaited(Attachments.all)
+    put = awaited(Attachments.put)
+    delete = awaited(Attachments.delete)
+
+    async def stream(self, name: str) -> AsyncIterator[bytes]:
+        """Iterate over the content of an attachment in pieces, with `async for`."""
+        with await self._calls(self.sync.open, name) as file:
+            while piece := await self._calls(file.read, limits.ATTACHMENT_READ_SIZE_BYTES):
+                yield piece
+
+
+class AsyncCounters(_Async[Counters]):
+    """The asyncio form of `Counters`."""
+
+    all = awaited(Counters.all)
+    increment = awaited(Counters.increment)
+    delete = awaited(Counters.delete)
+
+
+class AsyncTimeSeries(_Async[TimeSeries]):
+    """The asyncio form of `TimeSeries`."""
+
+    append = awaited(TimeSeries.append)
+    get = awaited(TimeSeries.get)
+    delete = awaited(TimeSeries.delete)

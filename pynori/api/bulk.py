@@ -1,0 +1,152 @@
+"""Writes of many documents: `put_many`, the rows of a table over their documents, and migrations."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from itertools import islice
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori import limits
+from pynori.api.backend import Command, Transaction
+from pynori.api.document import Document, Members, body_of, decode
+from pynori.api.documents import Documents
+from pynori.api.models import DICTS, Key
+from pynori.api.names import folded, quoted
+from pynori.api.records import ReceivedDocument
+from pynori.errors import ConcurrencyError, InvalidArgument, PynoriError
+from pynori.runtime.clock import SystemClock, wire_time
+
+if TYPE_CHECKING:
+    from pynori.api.round_trip import RoundTrip
+
+MIGRATIONS = "@migrations"
+
+
+class BulkPut:
+    """One call of `put_many`. column: that has the ids. table: for rows that may have come from their documents."""
+
+    def __init__(self, documents: Documents[Any], column: str | None, table: RoundTrip | None) -> None:
+        self.ids: list[str] = []  # of the rows that are stored
+        self._documents = documents
+        self._column = column
+        self._table = table
+        self._spellings: dict[str, str] = {}
+        self._row = 0
+
+    def run(self, rows: Iterator[Any]) -> list[str]:
+        try:
+            while part := self._next_part(rows):
+                self._store(part)
+        except Exception as error:
+            error.add_note(f"This is row {self._row:,}, counted from 1. The first {len(self.ids):,} rows are stored.")
+            raise
+        return self.ids
+
+    def _next_part(self, rows: Iterator[Any]) -> list[Any]:
+        part: list[Any] = []
+        try:
+            part.extend(islice(rows, limits.PUT_MANY_DOCUMENTS))
+        finally:
+            self._row = len(self.ids) + len(part) + 1
+        return part
+
+    def _store(self, values: list[Any]) -> None:
+        documents, first = self._documents, len(self.ids)
+        keys, members = [], []
+        for self._row, value in enumerate(values, first + 1):
+            members.append(None if self._table else documents.model.members(value))
+            keys.append(self._key_of(value, members[-1]))
+        for tries_left in reversed(range(limits.UPDATE_TRIES_MAX)):
+            done = len(self.ids) - first
+            try:
+                self._write(values[done:], members[done:], keys[done:])
+                return
+            except ConcurrencyError:  # a new id is taken, or a document has changed under its row
+                if not tries_left:
+                    raise
+
+    def _key_of(self, value: Any, members: Members | None) -> Key | None:
+        if self._column is None:
+            key = self._documents.own_key(value)
+        else:
+            given = value.get(self._column) if members is None else members.get(self._column)
+            if given is None and isinstance(value, Mapping):
+                given = value.get(self._column)  # a column that the class lacks
+            key = msgspec.json.decode(given) if isinstance(given, msgspec.Raw) else given
+            if key is None or key == "":
+                raise InvalidArgument(f"each row must have an id in the column '{self._column}', got an empty value")
+            if isinstance(key, str) and key.endswith(("/", "|")):
+                raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
+        if isinstance(key, str) and (earlier := self._spellings.setdefault(folded(key), key)) != key:
+            raise InvalidArgument(f"ids are case-insensitive, so {key!r:.60} would replace {earlier!r:.60}")
+        return key
+
+    def _write(self, values: list[Any], prepared: list[Members | None], keys: list[Key | None]) -> None:
+        documents, first = self._documents, len(self.ids)
+        asked = [key for key in keys if key is not None and (self._table or len(documents.ids_for(key)) > 1)]
+        found = dict(zip(asked, documents.find_many(asked), strict=True))
+        new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
+        transaction, written = documents.database.backend.transaction(), set()
+        for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), first + 1):
+            stored = None if key is None else found.get(key)
+            id = next(new_ids) if key is None else documents.ids_for(key)[0 if self._column is None else -1]
+            id = id if stored is None or folded(stored.id) == folded(id) else stored.id
+            if self._table is not None and stored is not None:
+                body = self._table.body_over(stored, value)
+                command = Command(id, body, None if folded(id) in written else stored.change_vector)
+                written.add(folded(id))
+            else:
+                members = dict(documents.model.members(value) if members is None else members)
+                if self._column in ("id", "@id") and isinstance(key, str) and "/" in key:
+                    members.pop(self._column, None)  # the column that the table of a query has for ids
+                is_new = key is None
+                command = Command(id, documents.body_for(value, members, id), "" if is_new else None, False, is_new)
+            transaction.add(command)
+            if transaction.size_bytes > limits.PUT_MANY_SIZE_BYTES or self._row == first + len(values):
+                self.ids += [each.id for each in documents.database.write(transaction)]
+                transaction = documents.database.backend.transaction()
+
+
+def migrate(documents: Documents[Any], function: Callable[[Document], object], name: str) -> int:
+    """In the order of the ids. Each step notes its last id in its own transaction, so it happens once."""
+    database, record_id = documents.database, f"{MIGRATIONS}/{documents.name}/{name}"
+    ids: list[str] | None = None
+    changed = conflicts = 0
+    while True:
+        record = database.backend.read_latest(record_id)
+        state: dict[str, Any] = {"Last": "", "Changed": 0} if record is None else decode(record.json)
+        if state.get("Finished"):
+            return changed
+        if ids is None:
+            text = f"from {quoted(documents.name)} select id()"
+            ids = sorted(map(folded, documents.query(text, {}).ids), reverse=True)
+        while ids and ids[-1] <= state["Last"]:
+            ids.pop()
+        step = ids[-limits.MIGRATION_STEP_DOCUMENTS :]
+        commands = list(_migrated(documents, function, reversed(step)))
+        finished = wire_time(SystemClock().now()) if len(step) == len(ids) else None
+        note = {"Last": step[0] if step else "", "Changed": state["Changed"] + len(commands), "Finished": finished}
+        progress = Command(record_id, body_of(note, MIGRATIONS), "" if record is None else record.change_vector)
+        try:
+            database.write(Transaction([*commands, progress]))
+            changed, conflicts = changed + len(commands), 0
+        except ConcurrencyError:
+            if (conflicts := conflicts + 1) == limits.UPDATE_TRIES_MAX:
+                raise
+
+
+def _migrated(
+    documents: Documents[Any], function: Callable[[Document], object], ids: Iterable[str]
+) -> Iterator[Command]:
+    for stored in filter(None, documents.find_many(ids)):
+        try:
+            body = documents.changed(stored, function, {}, DICTS)
+            documents.model.read(ReceivedDocument.written(stored, body))
+        except Exception as error:
+            kind = "is not valid afterwards" if isinstance(error, PynoriError) else "failed"
+            error.add_note(f"The migration of document '{stored.id}' {kind}. Call migrate() again to resume.")
+            raise
+        if body != documents.changed(stored, None, {}):
+            yield Command(stored.id, body, stored.change_vector)

@@ -1,0 +1,57 @@
+"""Lets a coroutine that is cancelled end the read that a thread runs for it."""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext, suppress
+from contextvars import ContextVar
+from typing import TypeVar
+
+from pynori.errors import OperationCanceled
+
+T = TypeVar("T")
+CANCELLED = "the query was cancelled"
+_current: ContextVar[Cancellation | None] = ContextVar("cancellation", default=None)
+_NOTHING = nullcontext()
+
+
+class Cancellation:
+    """Of one call. Any thread may cancel it."""
+
+    def __init__(self) -> None:
+        self._lock = threading.Lock()
+        self._is_cancelled = False
+        self._stop: Callable[[], object] | None = None
+
+    def run(self, call: Callable[[], T]) -> T:
+        token = _current.set(self)
+        try:
+            return call()
+        finally:
+            _current.reset(token)
+
+    def cancel(self) -> None:
+        with self._lock, suppress(OSError):
+            self._is_cancelled = True
+            if self._stop is not None:
+                self._stop()
+
+    @contextmanager
+    def stopping(self, stop: Callable[[], object]) -> Iterator[None]:
+        self._stop = stop
+        try:
+            if self._is_cancelled:
+                raise OperationCanceled(CANCELLED)
+            yield
+        finally:
+            with self._lock:
+                self._stop = None
+            if self._is_cancelled:
+                raise OperationCanceled(CANCELLED)
+
+
+def on_cancel(stop: Callable[[], object]) -> AbstractContextManager[None]:
+    """Around a wait, which `stop` ends from another thread. Raises: OperationCanceled."""
+    current = _current.get()
+    return _NOTHING if current is None else current.stopping(stop)

@@ -1,0 +1,237 @@
+"""The documents of one collection, as all parts of the API reach them: by key, by query, and the one `update`.
+
+A key without a slash is short. It names the document of the collection that has it as its id, with or without the
+collection's prefix.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import TYPE_CHECKING, Any, Generic, TypeVar
+from uuid import UUID
+
+from pynori import limits
+from pynori.api import queries
+from pynori.api.backend import Command, Connected, Load, Transaction
+from pynori.api.document import METADATA, Document, Members, body_of, is_due, members_of, stored_members
+from pynori.api.mapping.merging import merged_members
+from pynori.api.mapping.shapes import shape_of
+from pynori.api.models import DICTS, Key, Model
+from pynori.api.names import folded
+from pynori.api.records import ReceivedDocument
+from pynori.api.results import Results, fresh_answer, read_answer, received
+from pynori.api.values import to_json
+from pynori.documents.numbers import id_prefix
+from pynori.errors import DocumentDoesNotExist, InvalidArgument, InvalidJson
+
+if TYPE_CHECKING:
+    from pynori.api.records import Stored, Written
+
+T = TypeVar("T")
+Change = Callable[[Any], object]
+
+
+class Documents(Generic[T]):
+    """name: "" stands for all collections, and knows no short keys."""
+
+    def __init__(self, database: Connected, name: str, model: Model[T]) -> None:
+        self.database = database
+        self.name = name
+        self.model = model
+        self.prefix = id_prefix(name)
+
+    # ---- ids
+
+    def id_of(self, key: Key) -> str:
+        if isinstance(key, str):
+            return key if type(key) is str else str.__str__(key)
+        if not self.name or isinstance(key, bool) or not (isinstance(key, UUID) or hasattr(key, "__index__")):
+            kinds = "a string, an integer or a UUID" if self.name else "a string"
+            raise InvalidArgument(f"an id must be {kinds}, got {key!r:.60}")
+        return f"{self.prefix}{key if isinstance(key, UUID) else int(key)}"
+
+    def ids_for(self, key: Key) -> tuple[str, ...]:
+        """The ids that a key may stand for, the first one first."""
+        id = self.id_of(key)
+        is_short = "/" not in id and self.name and 0 < len(id.encode(errors="replace")) <= self._short_size_max
+        return (id, self.prefix + id) if is_short else (id,)
+
+    @property
+    def _short_size_max(self) -> int:
+        return limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode())
+
+    def existing_id(self, key: Key) -> str:
+        """The id of the document that a key names, or else the id that a new one gets."""
+        ids = self.ids_for(key)
+        found = self.find_many([key])[0] if len(ids) > 1 else None
+        return ids[0] if found is None or folded(found.id) == folded(ids[0]) else ids[1]
+
+    def given_id(self, value: Any, key: Key | None) -> str:
+        """The id under which a value is to be stored; one that ends with a slash still needs a number."""
+        if key is None:
+            key = self.own_key(value)
+        elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
+            # It would be read with its own id, and its next put would replace that document.
+            raise InvalidArgument(f"the id must match the object's own id {own}, got {key}")
+        return self.prefix if key is None or key == "" else self.existing_id(key)
+
+    def own_key(self, value: Any) -> Key | None:
+        key = self.model.key_of(value, self.name)
+        if isinstance(key, str) and key.endswith(("/", "|")):
+            if folded(key) != folded(self.prefix):
+                raise InvalidArgument(f"the id must not end with '{key[-1]}', got {key!r:.60}")
+            return None
+        return key
+
+    # ---- reads
+
+    def holds(self, stored: Stored) -> bool:
+        """A document that has expired is gone, although the next sweep has yet to delete it."""
+        if self.name and stored.collection != self.name and folded(stored.collection) != folded(self.name):
+            return False
+        return not (b'"@expires"' in (text := stored.json) and is_due(text) and self.database.expires())
+
+    def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
+        if type(key) is str and "/" in key:
+            stored = read(key)
+            is_usual = stored is None or (stored.collection == self.name and b'"@expires"' not in stored.json)
+            return stored if is_usual or (stored is not None and self.holds(stored)) else None
+        for id in self.ids_for(key):
+            if (stored := read(id)) is not None and self.holds(stored):
+                return stored
+        return None
+
+    def required(self, key: Key) -> Stored:
+        stored = self.find(key, self.database.backend.read_latest)
+        if stored is None:
+            raise self.missing(key)
+        return stored
+
+    def missing(self, key: Key) -> DocumentDoesNotExist:
+        return DocumentDoesNotExist(f"document '{self.id_of(key)}' does not exist{self.name and ' in '}{self.name}")
+
+    def find_many(self, keys: Iterable[Key]) -> list[Stored | None]:
+        """In one request."""
+        wanted = [self.ids_for(each) for each in keys]
+        load = Load(tuple({folded(id): id for ids in wanted for id in ids}.values()))
+        stored = map(received, read_answer(self.database.backend.ask([load])[0]).results) if wanted else ()
+        found = {folded(each.id): each for each in stored if each is not None and self.holds(each)}
+        return [found.get(folded(ids[0])) or found.get(folded(ids[-1])) for ids in wanted]
+
+    def translated(self, text: str, parameters: Mapping[str, Any]) -> str:
+        if not self.model.shapes:
+            return text
+        from pynori.api.querying.translation import translated
+
+        return translated(self.model, text, parameters)
+
+    def query(self, text: str, parameters: Mapping[str, Any], page_size: int | None = None) -> Results[T]:
+        options = self.database.options
+        request = queries.request(self.translated(text, parameters), parameters, options, page_size)
+        return Results(fresh_answer(self.database.backend.ask([request])[0], options), self.model.read, self.model.kind)
+
+    # ---- writes
+
+    def body_for(self, value: Any, members: Members, id: str) -> bytes:
+        self.model.note_id(value, members, id)
+        return body_of(members, self.name)
+
+    def touches_unique(self, names: Sequence[str]) -> bool:
+        return any(name in fields for fields in self.database.unique.get(folded(self.name), ()) for name in names)
+
+    def update(
+        self,
+        key: Key,
+        change: Change | Mapping[str, Any] | None,
+        fields: Mapping[str, Any],
+        expected: str | None = None,
+    ) -> tuple[Written, bytes]:
+        """Write what `changed` makes of a document; returns that too. After a conflict, threads try in turn."""
+        if isinstance(change, Mapping):
+            fields, change = {**change, **fields}, None
+        elif change is not None and not callable(change):
+            raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
+
+        def attempt() -> tuple[Written, bytes]:
+            stored = self.required(key)
+            body = self.changed(stored, change, fields)
+            command = Command(stored.id, body, stored.change_vector if expected is None else expected)
+            if not self._claims(stored, body):
+                return self.database.backend.put(command), body
+            return self.database.write(Transaction([command]))[0], body
+
+        return attempt() if expected is not None else self.database.backend.retried(self.id_of(key), attempt)
+
+    def _claims(self, stored: Stored, body: bytes) -> bool:
+        """Whether a new version has another value in a unique field."""
+        if not (rules := self.database.unique.get(folded(stored.collection))):
+            return False
+        before, after = members_of(stored.json), members_of(body)
+        return any(before.get(name) != after.get(name) for fields in rules for name in fields)
+
+    def changed(
+        self, stored: Stored, change: Change | None, fields: Mapping[str, Any], model: Model[Any] | None = None
+    ) -> bytes:
+        """The text of a document with fields set and a function applied. All else stays as it is stored."""
+        model = model or self.model
+        members, metadata = stored_members(stored.json)
+        if fields:
+            members = model.with_fields(members, fields, stored.id)
+        if change is not None:
+            if fields:
+                stored = ReceivedDocument.written(stored, body_of(members | {METADATA: metadata}, stored.collection))
+            value = model.read(stored)
+            before, known = model.dump(value), _metadata_of(value)
+            result = _result_of(change, value, model)
+            members = model.with_changes(members, before, result, stored.id, result is not value)
+            if isinstance(result, Document):
+                metadata = merged_members(metadata, known, _metadata_of(result))
+        if METADATA in members:
+            metadata |= members_of(members.pop(METADATA))
+        return body_of(members | {METADATA: metadata}, stored.collection)
+
+    def object_of(self, written: Written, body: bytes) -> T:
+        """The object of the version that was just written."""
+        return self.model.read(ReceivedDocument.written(written, body))
+
+
+def _metadata_of(value: Any) -> Members:
+    return members_of(to_json(value.metadata)) if isinstance(value, Document) else {}
+
+
+def _result_of(change: Change, value: Any, model: Model[Any]) -> Any:
+    """The value after the function of an update. What it returns by accident must not replace the document."""
+    parts = _parts_of(value)
+    returned = change(value)
+    if returned is None or returned is value:
+        return value
+    if id(returned) in parts | _parts_of(value) or (isinstance(returned, Mapping) and not returned):
+        raise InvalidArgument(
+            "an update function must return None or the new object, got a part of the document or an empty dict. "
+            "pop(), get() and setdefault() return such values; call them in a function that returns None."
+        )
+    if model is DICTS and isinstance(returned, str | bytes):
+        try:
+            return members_of(returned.encode() if isinstance(returned, str) else returned)
+        except InvalidJson:
+            pass
+    classes = tuple(dict if each.library == "typed dict" else each.of for each in model.shapes)
+    if isinstance(returned, classes) if classes else isinstance(returned, Mapping) or shape_of(type(returned)):
+        return returned
+    raise InvalidArgument(f"an update function must return None or the new object, got {returned!r:.60}")
+
+
+def _parts_of(value: Any) -> dict[int, Any]:
+    """By their ids, the objects and JSON strings inside a value, at any depth."""
+    found: dict[int, Any] = {}
+    waiting = [value]
+    while waiting:
+        each = waiting.pop()
+        if id(each) in found or type(each) in (int, float, bool) or (type(each) is str and "{" not in each):
+            continue
+        found[id(each)] = each
+        if isinstance(each, dict | list | tuple):
+            waiting += each.values() if isinstance(each, dict) else each
+        elif each is not None and (shape := shape_of(type(each))) is not None:
+            waiting += [shape.value_of(each, field) for field in shape.fields]
+    return found

@@ -1,0 +1,298 @@
+"""The attachments, counters, time series and revisions of one document, and the state of an index."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+from typing import TYPE_CHECKING, Any, BinaryIO, Generic, NamedTuple, TypeVar
+
+from pynori import limits
+from pynori.api.backend import Operations
+from pynori.api.document import METADATA, decode, members_of
+from pynori.api.documents import Documents
+from pynori.api.models import Key
+from pynori.api.names import folded
+from pynori.errors import AttachmentDoesNotExist, ConcurrencyError, InvalidArgument, OperationFailed
+
+if TYPE_CHECKING:
+    import numpy
+    from numpy.typing import NDArray
+
+T = TypeVar("T")
+TIME_MIN_MS, TIME_MAX_MS = -62_135_596_800_000, 253_402_300_799_999  # the years 1 and 9999, from 1970
+
+
+class Attachment(NamedTuple):
+    """A description of an attachment.
+
+    Attributes:
+        name: The attachment's name.
+        content_type: Its MIME type, or `""`.
+        size: Its size in bytes.
+        hash: The hash of its content.
+    """
+
+    name: str
+    content_type: str
+    size: int
+    hash: str
+
+
+class Revision(NamedTuple, Generic[T]):
+    """An earlier or the current version of a document.
+
+    Attributes:
+        value: The object, or `None` if this revision records a deletion.
+        change_vector: The version.
+        last_modified: The time of the write, in ISO 8601 format.
+    """
+
+    value: T | None
+    change_vector: str
+    last_modified: str
+
+
+class Entries(NamedTuple):
+    """A range of a time series, in time order.
+
+    Attributes:
+        times: The timestamps in UTC, as a `datetime64[ms]` array.
+        values: A float64 array with one row for each entry. An entry with fewer values than others is padded with NaN.
+        tags: The tag of each entry, or `None`.
+    """
+
+    times: NDArray[numpy.datetime64]
+    values: NDArray[numpy.float64]
+    tags: list[str | None]
+
+
+class IndexState(NamedTuple):
+    """The state of an index, as returned by `Database.index_state`.
+
+    Attributes:
+        name: The index name.
+        state: `"Normal"`, `"Idle"`, `"Disabled"` or `"Error"`.
+        is_stale: Whether the index has yet to process some writes.
+        entries: The number of index entries.
+        errors: Pairs of a document id and the reason why it could not be indexed, oldest first.
+    """
+
+    name: str
+    state: str
+    is_stale: bool
+    entries: int
+    errors: list[tuple[str, str]]
+
+
+class _OfDocument:
+    def __init__(self, documents: Documents[Any], key: Key) -> None:
+        self._documents = documents
+        self._key = documents.id_of(key)
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({self._key!r})"
+
+    @property
+    def _operations(self) -> Operations:
+        return self._documents.database.backend.operations
+
+    @property
+    def _id(self) -> str:
+        return self._documents.required(self._key).id
+
+
+class Attachments(_OfDocument):
+    """The files attached to a document, as returned by `Collection.attachments`. Names are case-insensitive."""
+
+    def all(self) -> list[Attachment]:
+        """Return a description of each attachment."""
+        metadata = decode(bytes(members_of(self._documents.required(self._key).json)[METADATA]))
+        listed = metadata.get("@attachments") or ()
+        return [Attachment(each["Name"], each["ContentType"] or "", each["Size"], each["Hash"]) for each in listed]
+
+    def put(self, name: str, content: bytes | BinaryIO, content_type: str = "") -> None:
+        """Create or replace an attachment. A binary file object is streamed from its current position."""
+        if isinstance(content, bytes | bytearray | memoryview):
+            content = io.BytesIO(content)
+        if not hasattr(content, "read") or isinstance(content, io.TextIOBase):
+            raise InvalidArgument(f"content must be bytes or a binary file, got a {type(content).__name__}")
+        self._operations.put_attachment(self._id, name, content_type, _source_of(content))
+
+    def open(self, name: str) -> BinaryIO:
+        """Return a seekable binary file that streams an attachment.
+
+        Raises:
+            AttachmentDoesNotExist: The document has no attachment with this name.
+        """
+        found = next((each for each in self.all() if folded(each.name) == folded(name)), None)
+        if found is None:
+            raise AttachmentDoesNotExist(f"document '{self._key}' has no attachment '{name}'")
+        return io.BufferedReader(_Download(self._documents, self._id, found), limits.ATTACHMENT_READ_SIZE_BYTES)
+
+    def delete(self, name: str) -> None:
+        """Delete an attachment if it exists."""
+        self._operations.delete_attachment(self._id, name)
+
+
+def _source_of(file: BinaryIO) -> Callable[[], Iterator[bytes]]:
+    """What gives the pieces of a file, again after a failover if it can be read twice."""
+    start = file.tell() if getattr(file, "seekable", bool)() else None
+    is_begun = False
+
+    def pieces() -> Iterator[bytes]:
+        nonlocal is_begun
+        try:
+            if start is not None:
+                file.seek(start)
+            elif is_begun:
+                raise OperationFailed("the upload was interrupted, and its file is not seekable. Upload it again.")
+            is_begun = True
+            while piece := file.read(limits.CHUNK_SIZE_BYTES):
+                yield piece
+        except OSError as error:  # it must not be taken for a lost connection
+            raise OperationFailed(f"the attachment's file cannot be read: {error}") from error
+
+    return pieces
+
+
+class _Download(io.RawIOBase):
+    def __init__(self, documents: Documents[Any], id: str, attachment: Attachment) -> None:
+        self._database = documents.database
+        self._id = id
+        self._attachment = attachment
+        self._offset = 0
+
+    def readable(self) -> bool:
+        return True
+
+    seekable = readable
+
+    def seek(self, offset: int, whence: int = io.SEEK_SET) -> int:
+        self._offset = max(0, offset + (0, self._offset, self._attachment.size)[whence])
+        return self._offset
+
+    def readall(self) -> bytes:
+        return b"".join(iter(lambda: self.read(limits.ATTACHMENT_READ_SIZE_BYTES), b""))
+
+    def readinto(self, buffer: Any) -> int:
+        name, size = self._attachment.name, min(len(buffer), limits.ATTACHMENT_READ_SIZE_BYTES)
+        if (end := min(self._offset + size, self._attachment.size)) <= self._offset:
+            return 0
+        hash, data = self._database.backend.operations.read_attachment(self._id, name, self._offset, end)
+        if hash != self._attachment.hash:
+            raise ConcurrencyError(f"attachment '{name}' of document '{self._id}' has changed while it was being read")
+        buffer[: len(data)] = data
+        self._offset += len(data)
+        return len(data)
+
+
+class Counters(_OfDocument):
+    """The counters of a document, as returned by `Collection.counters`.
+
+    A counter is a 64-bit integer stored next to the document. Increments on different nodes never conflict.
+    """
+
+    def all(self) -> dict[str, int]:
+        """Return the value of each counter, by name."""
+        return self._operations.counters(self._id)
+
+    def increment(self, name: str, by: int = 1) -> int:
+        """Add to a counter, creating it if necessary, and return its new value."""
+        if not hasattr(by, "__index__") or not -(2**63) <= by < 2**63:
+            raise InvalidArgument(f"by must be a 64-bit integer, got {by!r:.60}")
+        return self._operations.add_to_counter(self._id, name, int(by))
+
+    def delete(self, name: str) -> None:
+        """Delete a counter if it exists."""
+        self._operations.delete_counter(self._id, name)
+
+
+class TimeSeries(_OfDocument):
+    """One time series of a document, as returned by `Collection.series`.
+
+    Timestamps have millisecond precision, and those without a time zone are UTC. Ranges include both ends.
+    """
+
+    def __init__(self, documents: Documents[Any], key: Key, name: str) -> None:
+        super().__init__(documents, key)
+        self._name = name
+
+    def append(self, times: Any, values: Any, tag: str | None = None) -> None:
+        """Add entries, replacing those with the same timestamp. Each 65,536 entries are one transaction.
+
+        Args:
+            times: A `datetime`, or a list or array of them.
+            values: For each timestamp, a number or a row of up to 32 numbers.
+            tag: A string stored with each entry, such as the id of a device.
+        """
+        import numpy
+
+        given = _times_ms(times)
+        try:
+            rows = numpy.asarray(values, "<f8")
+        except (TypeError, ValueError) as error:
+            raise InvalidArgument(f"values must be numbers: {error}") from error
+        rows = rows.reshape(1, -1) if given.ndim == 0 else rows[:, None] if rows.ndim == 1 else rows
+        given = given.reshape(-1)
+        if rows.ndim != 2 or len(rows) != len(given) or not 0 < rows.shape[1] <= limits.SERIES_VALUES_MAX:
+            raise InvalidArgument(
+                f"values must have {len(given)} rows of 1 to {limits.SERIES_VALUES_MAX} numbers, got {rows.shape}"
+            )
+        if numpy.isnan(rows).any():
+            raise InvalidArgument("values must not contain NaN. Leave out those entries.")
+        if len((tag or "").encode()) > limits.SERIES_TAG_SIZE_BYTES_MAX:
+            raise InvalidArgument(f"tag must have at most {limits.SERIES_TAG_SIZE_BYTES_MAX} bytes, got {tag!r:.60}")
+        if self._name[:4].lower() == "inc:":
+            raise InvalidArgument(f"an incremental time series takes no appends, got '{self._name}'")
+        id, order = self._id, numpy.argsort(given, kind="stable")
+        for start in range(0, len(order), limits.SERIES_ARRAY_ENTRIES):
+            part = order[start : start + limits.SERIES_ARRAY_ENTRIES]
+            self._operations.append_series(id, self._name, given[part].tobytes(), rows[part].tobytes(), tag)
+
+    def get(self, start: Any = None, end: Any = None) -> Entries:
+        """Return the entries from `start` to `end` as NumPy arrays. `None` is an open end."""
+        import numpy
+
+        id, (low, high) = self._id, _range_ms(start, end)
+        times, pages, tags = [numpy.empty(0, "<i8")], [], []
+        while low <= high and (page := self._operations.read_series(id, self._name, low, high))[0]:
+            times.append(numpy.frombuffer(page[0], "<i8"))
+            pages.append(numpy.frombuffer(page[1], "<f8").reshape(len(times[-1]), -1))
+            tags += page[2]
+            low = int(times[-1][-1]) + 1
+        values, row = numpy.full((len(tags), max((each.shape[1] for each in pages), default=1)), numpy.nan), 0
+        for each in pages:
+            values[row : row + len(each), : each.shape[1]] = each
+            row += len(each)
+        return Entries(numpy.concatenate(times).view("M8[ms]"), values, tags)
+
+    def delete(self, start: Any = None, end: Any = None) -> None:
+        """Delete the entries from `start` to `end`. `None` is an open end."""
+        self._operations.delete_series(self._id, self._name, *_range_ms(start, end))
+
+
+def _range_ms(start: Any, end: Any) -> tuple[int, int]:
+    return TIME_MIN_MS if start is None else int(_times_ms(start)), TIME_MAX_MS if end is None else int(_times_ms(end))
+
+
+def _times_ms(times: Any) -> Any:
+    """Milliseconds since 1970, as an array."""
+    import numpy
+
+    def in_utc(each: Any) -> Any:
+        return each.astimezone(UTC).replace(tzinfo=None) if isinstance(each, datetime) and each.tzinfo else each
+
+    is_zoned = getattr(getattr(times, "dtype", None), "tz", None) is not None  # of pandas
+    array = numpy.asarray(times, "M8[ms]" if is_zoned else None)
+    try:
+        if array.dtype.kind not in "MOU" and array.size:
+            raise ValueError(f"got {array.dtype}")
+        if array.dtype.kind == "O":
+            array = numpy.array([in_utc(each) for each in array.flat], "M8[ms]").reshape(array.shape)
+        made = array.astype("M8[ms]").astype("<i8")
+    except (TypeError, ValueError) as error:
+        raise InvalidArgument(f"times must be datetimes: {error}") from error
+    if made.ndim > 1 or (made.size and not TIME_MIN_MS <= made.min() <= made.max() <= TIME_MAX_MS):
+        raise InvalidArgument("times must be a flat list of datetimes in the years 1 to 9999, without NaT")
+    return made

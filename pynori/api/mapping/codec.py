@@ -1,0 +1,376 @@
+"""Writes and reads values by their annotations.
+
+msgspec and pydantic do the work wherever they keep a value as it is. This module takes a value apart only around what
+they would lose: the class of a subclass or of a union's member (the property `@class`), the dtype of an array whose
+annotation names none (`NAME@class`), private fields, the places of a Decimal in pydantic, and registered types.
+
+A dumper returns its argument itself when `to_json` may write it; a type without a dumper never needs more.
+"""
+
+from __future__ import annotations
+
+import base64
+import dataclasses
+import sys
+from collections.abc import Callable, Mapping
+from decimal import Decimal
+from functools import cache, lru_cache
+from pathlib import PurePath
+from types import NoneType
+from typing import Any, Literal, get_args, get_origin
+
+import msgspec
+
+from pynori.api.document import decode
+from pynori.api.mapping import shapes
+from pynori.api.mapping.shapes import FieldShape, Shape, is_a, item_of, options_of, origin_of, shape_of, types_within
+from pynori.api.mapping.vector import as_vector, vector_text
+from pynori.api.values import is_pydantic, plain, pydantic_members, registered, to_json
+
+CLASS = "@class"
+MISFITS = (ValueError, TypeError, msgspec.DecodeError)  # what a value or a document raises that is not of its type
+Dumper = Callable[[Any], Any]
+Loader = Callable[[bytes], Any]
+_MARK = b'@class"'
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+# ---------------------------------------------------------------- writing
+
+
+def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
+    """parent: the pydantic model that would otherwise write the value."""
+    options = options_of(kind)
+    records = [shape for each in options if not registered(origin_of(each)) and (shape := shape_of(each))]
+    others = [
+        (each, dumper)
+        for each in options
+        if shape_of(each) not in records and (dumper := _dumper(each, parent)) is not None
+    ]
+    if not records and not others:
+        return None
+    classes = tuple(each.of for each in records if each.library != "typed dict")
+    typed_dicts = [each for each in records if each.library == "typed dict"]
+    untagged = {each.of for each in records if len(records) == 1 or _names_itself(each, parent)}
+
+    known: dict[type, RecordCodec] = {}  # of the untagged classes, made late since a class may contain itself
+
+    def dump(value: Any) -> Any:
+        if (record := known.get(type(value))) is not None:
+            return record.dump(value)
+        if isinstance(value, classes):
+            shape = shape_of(type(value))
+            assert shape is not None
+            if type(value) in untagged:
+                return known.setdefault(type(value), _record_codec(shape)).dump(value)
+            return {CLASS: type(value).__name__, **_record_codec(shape).members(value)}
+        if len(typed_dicts) == 1 and isinstance(value, dict):
+            return _record_codec(typed_dicts[0]).dump(value)
+        for option, dumper in others if value is not None else ():
+            if len(options) == 1 or shapes.is_vector(option) or isinstance(value, origin_of(option)):
+                return dumper(value)
+        return value
+
+    return dump
+
+
+def _names_itself(shape: Shape, parent: Shape | None) -> bool:
+    """Whether a member of a union has a tag of its own, by which its library finds it again."""
+    if shape.library == "msgspec":
+        return shape.of.__struct_config__.tag is not None
+    return parent is not None and any(get_origin(each.kind) is Literal for each in shape.fields)
+
+
+def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
+    origin = origin_of(kind)
+    if custom := registered(origin):
+        return lambda value: custom.encode(value) if isinstance(value, origin) else value
+    if shapes.is_vector(kind):
+        return lambda value: vector_text(value, origin.dimensions)
+    if shapes.is_array(kind):
+        return lambda value: plain(value) if isinstance(value, origin) else value
+    if origin is bytes and parent is not None and parent.of.model_config.get("ser_json_bytes", "utf8") == "utf8":
+        return _dump_bytes
+    if not (shapes.is_sequence(kind) or shapes.is_mapping(kind)):
+        return None
+    is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
+    parts = [dumper_of(each, parent) for each in (get_args(shapes.bare(kind)) if is_fixed else [item_of(kind)])]
+    if not any(parts):
+        return None
+
+    def dump(value: Any) -> Any:
+        if not isinstance(value, (Mapping, *shapes.SEQUENCES[:5])) or (is_fixed and len(value) != len(parts)):
+            return value
+        items = list(value.values() if isinstance(value, Mapping) else value)
+        dumpers = parts if is_fixed else parts * len(items)
+        made = [dumper(each) if dumper else each for dumper, each in zip(dumpers, items, strict=True)]
+        if all(each is item for each, item in zip(made, items, strict=True)):
+            return value
+        return dict(zip(value, made, strict=True)) if isinstance(value, Mapping) else made
+
+    return dump
+
+
+def _dump_bytes(value: Any) -> Any:
+    """pydantic writes bytes as UTF-8."""
+    try:
+        if isinstance(value, bytes):
+            value.decode()
+    except UnicodeDecodeError:
+        return {CLASS: "bytes", "base64": value}
+    return value
+
+
+# ---------------------------------------------------------------- reading
+
+
+def loader_of(kind: Any) -> Loader:
+    """What makes a value of JSON text. It raises MISFITS. Raises: NameError."""
+    native = _native_loader(kind)
+    by_parts = cache(lambda: _loader_by_parts(kind))  # a class may contain itself
+
+    def load(text: bytes) -> Any:
+        return native(text) if native is not None and _MARK not in text else by_parts()(text)
+
+    return load
+
+
+def _native_loader(kind: Any) -> Loader | None:
+    if isinstance(kind, type) and is_pydantic(kind) and not registered(kind):
+        return None if _escapes_pydantic(kind) else getattr(kind, "model_validate_json", None)
+    if any(map(_escapes_msgspec, types_within(kind))):
+        return None
+    try:
+        return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
+    except TypeError:  # a union that msgspec cannot tell apart, or an InitVar
+        return None
+
+
+def _is_ours(kind: Any) -> bool:
+    return bool(registered(origin_of(kind))) or shapes.is_vector(kind) or shapes.is_array(kind)
+
+
+def _escapes_msgspec(kind: Any) -> bool:
+    shape = shape_of(kind)
+    return _is_ours(kind) or (shape is not None and (shape.library == "pydantic" or _has_private_fields(shape)))
+
+
+def _escapes_pydantic(kind: Any) -> bool:
+    """Its JSON parser reads a Decimal as a float, and a table of SQLModel validates no JSON."""
+    return any(
+        _is_ours(each) or each is Decimal or getattr(each, "model_config", {}).get("table")
+        for each in types_within(kind)
+    )
+
+
+def _has_private_fields(shape: Shape) -> bool:
+    return shape.library == "attrs" and any(each.name.startswith("_") for each in shape.fields)
+
+
+def _from_plain(wanted: Any, value: Any) -> Any:
+    """The reverse of `values.plain`, for the types that msgspec does not know."""
+    bases = (str, PurePath) if isinstance(value, str) else (int, float) if type(value) in (int, float) else ()
+    return origin_of(wanted)(value) if is_a(wanted, bases) else value
+
+
+def _loader_by_parts(kind: Any) -> Loader:
+    origin, options = origin_of(kind), options_of(kind)
+    if options != [kind]:
+        return _union_loader(options, NoneType in get_args(shapes.bare(kind)))
+    if custom := registered(origin):
+        return lambda text: custom.decode(decode(text))
+    if shapes.is_vector(kind):
+        return lambda text: as_vector(decode(text), origin.dimensions)
+    if shapes.is_array(kind):
+        return lambda text: _array_of(decode(text), shapes.dtype_of(kind))
+    if (shape := shape_of(kind)) is not None:
+        return lambda text: _load_record([shape], _members(text))
+    if origin is bytes:
+        return lambda text: base64.b64decode(decode(text).get("base64", ""))
+    if shapes.is_mapping(kind):
+        key_kind, load = (*get_args(shapes.bare(kind)), str)[0], loader_of(item_of(kind))
+        members = msgspec.json.Decoder(dict[key_kind, msgspec.Raw], dec_hook=_from_plain).decode  # type: ignore[valid-type]
+        return lambda text: {key: load(bytes(each)) for key, each in members(text).items()}
+    if shapes.is_sequence(kind):
+        make = origin if origin in shapes.SEQUENCES[:5] else list
+        loader_at = cache(lambda position: loader_of(item_of(kind, position)))
+        step = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
+        return lambda text: make(loader_at(at * step)(bytes(each)) for at, each in enumerate(_items(text)))
+    return msgspec.json.Decoder(kind, dec_hook=_from_plain).decode
+
+
+def _array_of(values: Any, dtype: Any) -> Any:
+    """null stands for NaN."""
+    numpy = sys.modules["numpy"]
+    array = numpy.array(values, dtype)
+    if dtype is None and array.dtype == object and all(each is None or type(each) is float for each in array.flat):
+        return array.astype(float)
+    return array
+
+
+def _union_loader(options: list[Any], takes_none: bool) -> Loader:
+    records = [shape for each in options if not registered(origin_of(each)) and (shape := shape_of(each))]
+    # A string may be the form of another member.
+    loaders = [loader_of(each) for each in sorted(options, key=lambda each: origin_of(each) is str)]
+
+    def load(text: bytes) -> Any:
+        if takes_none and text == b"null":
+            return None
+        if records and text.startswith(b"{") and CLASS in (members := _members(text)):
+            return _load_record(records, members)
+        reasons = []
+        for loader in loaders:
+            try:
+                return loader(text)
+            except MISFITS as error:
+                reasons.append(str(error))
+        raise ValueError("; or ".join(reasons))
+
+    return load
+
+
+def _load_record(declared: list[Shape], members: dict[str, msgspec.Raw]) -> Any:
+    """`@class` chooses among the classes that the program has defined. Nothing is imported for it."""
+    shape = declared[0]
+    if CLASS in members and CLASS not in shape.by_name:
+        name = decode(bytes(members.pop(CLASS)))
+        family = [*declared, *(each for base in declared for each in base.family())]
+        named = next((each for each in family if each.of.__name__ == name), None)
+        if named is None and len(declared) > 1:
+            raise ValueError(f"`{CLASS}` must be one of {', '.join(each.of.__name__ for each in family)}, got {name!r}")
+        shape = named or shape
+    return _record_codec(shape).load(members)
+
+
+# ---------------------------------------------------------------- classes
+
+
+class RecordCodec:
+    """Writes and reads the objects of exactly one class, field by field."""
+
+    def __init__(self, shape: Shape) -> None:
+        self._shape = shape
+        parent = shape if shape.library == "pydantic" else None
+        own = [each for each in shape.fields if each.is_stored and not each.is_custom]
+        self._dumpers = [(each, dumper) for each in own if (dumper := dumper_of(each.kind, parent)) is not None]
+        self._loose_arrays = list(filter(_is_loose_array, own))
+        self._escaping = {each.name for each in own if parent and _escapes_pydantic(each.kind)}
+        self._is_native = not _has_private_fields(shape)
+        self._loader_of = cache(lambda name: loader_of(shape.by_name[name].kind))
+
+    def dump(self, value: Any) -> Any:
+        own = self._own_members(value) if self._dumpers else {}
+        return value if not own and self._is_native else self.members(value, own)
+
+    def _own_members(self, value: Any) -> dict[str, Any]:
+        """The properties that the library of the class must not write."""
+        own = {}
+        for field, dumper in self._dumpers:
+            if (given := self._shape.value_of(value, field)) is not msgspec.UNSET:
+                try:
+                    if (made := dumper(given)) is not given:
+                        own[field.name] = made
+                except ValueError as error:
+                    raise ValueError(f"{error} - in `{field.attribute}`") from error
+        for field in self._loose_arrays:
+            own |= dtype_member(field, self._shape.value_of(value, field))
+        return own
+
+    def members(self, value: Any, own: dict[str, Any] | None = None) -> dict[str, Any]:
+        shape, own = self._shape, self._own_members(value) if own is None else own
+        if shape.library == "pydantic":
+            attributes = {each.attribute for each in shape.fields if each.name in own}
+            return {**pydantic_members(value, attributes), **own}
+        if shape.library == "typed dict":
+            return {**value, **own}
+        config = getattr(value, "__struct_config__", None)
+        members = {config.tag_field: config.tag} if config is not None and config.tag is not None else {}
+        members |= {each.name: shape.value_of(value, each) for each in shape.fields}
+        return {name: each for name, each in members.items() if each is not msgspec.UNSET} | own
+
+    def load(self, members: dict[str, msgspec.Raw]) -> Any:
+        shape, values = self._shape, {}
+        for name, raw in members.items():
+            field = shape.by_name.get(name)
+            if shape.library == "pydantic":
+                if not name.endswith(CLASS):
+                    values[name] = self._for_pydantic(field, bytes(raw))
+            elif field is not None:
+                try:
+                    values[name] = self._loader_of(name)(bytes(raw))
+                except MISFITS as error:
+                    raise ValueError(f"{error} - in `{name}`") from error
+        for field in self._loose_arrays:
+            if (dtype := members.get(field.name + CLASS)) and hasattr(values.get(field.name), "astype"):
+                values[field.name] = values[field.name].astype(decode(bytes(dtype)))
+        if shape.library == "pydantic":
+            return shape.of.model_validate(values, strict=False)
+        return self._made_of(values)
+
+    def _for_pydantic(self, field: FieldShape | None, text: bytes) -> Any:
+        if field is not None and not field.is_custom and (field.name in self._escaping or _MARK in text):
+            try:
+                return self._loader_of(field.name)(text)
+            except MISFITS:
+                pass  # a validator of the model may know this form, and pydantic words the error
+        return decode(text)
+
+    def _made_of(self, values: dict[str, Any]) -> Any:
+        """As msgspec does it: without `__init__`, which may have other arguments."""
+        shape, model = self._shape, self._shape.of
+        if shape.library == "msgspec":
+            return model(**{shape.by_name[name].attribute: each for name, each in values.items()})
+        for field in (each for each in shape.fields if each.name not in values):
+            if field.default is not None:
+                values[field.name] = field.default()
+            elif field.name in getattr(model, "__required_keys__", [field.name]):
+                raise ValueError(f"Object missing required field `{field.name}`")
+        if shape.library == "typed dict":
+            return values
+        made = model.__new__(model)
+        for name, each in values.items():
+            object.__setattr__(made, name, each)
+        if shape.library == "attrs":
+            sys.modules["attr"].validate(made)
+            getattr(made, "__attrs_post_init__", NoneType)()
+        elif not any(_is_init_var(each) for each in model.__dataclass_fields__.values()):
+            getattr(made, "__post_init__", NoneType)()  # with an InitVar, its results are the stored fields
+        return made
+
+
+def _is_loose_array(field: FieldShape) -> bool:
+    return not field.is_custom and shapes.is_array(kind := shapes.sole(field.kind)) and not shapes.dtype_of(kind)
+
+
+def dtype_member(field: FieldShape, value: Any) -> dict[str, str]:
+    """The property that tells the dtype of an array, where neither its annotation nor its numbers do."""
+    dtype = getattr(value, "dtype", None)
+    if dtype is None or dtype.kind not in "fiu" or dtype.name in ("float64", "int64") or not _is_loose_array(field):
+        return {}
+    return {field.name + CLASS: dtype.name}
+
+
+def _is_init_var(field: dataclasses.Field[Any]) -> bool:
+    return isinstance(field.type, dataclasses.InitVar) or "InitVar" in str(field.type)
+
+
+_record_codec = lru_cache(shapes.CLASSES_CACHED)(RecordCodec)
+forget_codecs = _record_codec.cache_clear
+
+
+def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:
+    """The JSON of a value for one field. Raises: MISFITS."""
+    dumper = None if field.is_custom else dumper_of(field.kind, shape if shape.library == "pydantic" else None)
+    return to_json(dumper(value) if dumper else value)
+
+
+def default_of(shape: Shape, field: FieldShape) -> Any:
+    """The JSON value of a default that is the same for all objects, or UNSET."""
+    try:
+        if field.default is None or not field.is_stored:
+            return msgspec.UNSET
+        first, second = (field_text(shape, field, field.default()) for _ in range(2))
+    except MISFITS:
+        return msgspec.UNSET
+    return msgspec.json.decode(first) if first == second else msgspec.UNSET

@@ -1,0 +1,92 @@
+"""Compares a value with what was read back from its JSON, and names the first part that has not survived.
+
+What the annotation asks for is no loss: a tuple in a `list[str]` field comes back as a list. Under `Any` it is one.
+"""
+
+from __future__ import annotations
+
+import sys
+from collections import deque
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from decimal import Decimal
+from typing import Any, NamedTuple
+
+from pynori.api.mapping import shapes
+from pynori.api.mapping.shapes import Shape, item_of, shape_of
+from pynori.api.values import registered, to_json
+
+_PLAIN = (str, bytes, int, float, Decimal, list, tuple, dict, set)
+
+
+class Loss(NamedTuple):
+    path: str
+    given: Any
+    read: Any
+
+    def __str__(self) -> str:
+        return f"`{self.path.lstrip('.') or 'it'}` is {self.given!r:.60}, but would be read back as {self.read!r:.60}"
+
+
+def loss_of(given: Any, read: Any, kind: Any, converts: bool = False, skipped: str | None = None) -> Loss | None:
+    """converts: strings may stand for other types. skipped: an attribute that is not compared."""
+    if _is_equal(given, read):
+        return None
+    kind = shapes.sole(kind)
+    is_declared = kind is not Any
+    if shapes.is_vector(kind) or (converts and is_declared and isinstance(given, str) and type(read) is not str):
+        return None
+    if (custom := registered(type(given))) and type(read) is type(given):
+        is_same = to_json(custom.encode(given)) == to_json(custom.encode(read))
+    elif shape := shape_of(kind if isinstance(read, dict) else type(read)):
+        if type(given) is type(read):
+            return _in_record(given, read, shape, converts, skipped)
+        is_same = not isinstance(given, shape.of if shape.library != "typed dict" else ())  # else it is converted
+    elif isinstance(given, Mapping) and isinstance(read, Mapping) and given.keys() == read.keys():
+        losses = ((f"[{key!r}]", loss_of(given[key], read[key], item_of(kind), converts)) for key in given)
+        return _first(losses)
+    elif shapes.is_array(type(read)):
+        numpy = sys.modules["numpy"]
+        wanted = numpy.asarray(given, None if shapes.is_array(type(given)) else read.dtype)
+        is_same = numpy.array_equal(wanted, read, equal_nan=wanted.dtype.kind == read.dtype.kind == "f")
+    elif isinstance(read, list | tuple | deque) and (is_declared or type(given) is type(read)):
+        pairs = enumerate(zip(given, read, strict=False))
+        loss = _first((f"[{at}]", loss_of(*pair, item_of(kind, at), converts)) for at, pair in pairs)
+        if loss is not None:
+            return loss
+        is_same = len(given) == len(read)
+    elif isinstance(read, set | frozenset):
+        is_same = is_declared and read == set(given)
+    elif isinstance(given, datetime) and isinstance(read, datetime) and given.tzinfo and read.tzinfo:
+        is_same = given.astimezone(UTC) == read.astimezone(UTC)  # in a repeated hour, == is false across zones
+    elif isinstance(given, float | Decimal) and isinstance(read, float | Decimal):
+        is_same = (is_declared and Decimal(str(given)) == Decimal(str(read))) or (given != given and read != read)
+    else:
+        is_same = type(given) is type(read) and getattr(type(given), "__eq__", None) is object.__eq__
+    return None if is_same else Loss("", given, read)
+
+
+def _is_equal(given: Any, read: Any) -> bool:
+    try:
+        return bool(given == read) and not getattr(type(given), "ndim", None)
+    except (ValueError, TypeError, ArithmeticError):  # arrays have no one truth
+        return False
+
+
+def _first(losses: Any) -> Loss | None:
+    return next((loss._replace(path=step + loss.path) for step, loss in losses if loss is not None), None)
+
+
+def _in_record(given: Any, read: Any, shape: Shape, converts: bool, skipped: str | None) -> Loss | None:
+    parts = [
+        (each.attribute, shape.value_of(given, each), shape.value_of(read, each), each.kind)
+        for each in shape.fields
+        if each.is_stored and each.attribute != skipped
+    ]
+    if shape.library == "pydantic":
+        for table in ("__pydantic_extra__", "__pydantic_private__"):
+            held, back = getattr(given, table, None) or {}, getattr(read, table, None) or {}
+            # A private attribute that is no data, such as a lock or a connection, is not meant to be stored.
+            names = [name for name, each in held.items() if "extra" in table or isinstance(each, _PLAIN)]
+            parts += [(name, held[name], back.get(name), Any) for name in names]
+    return _first((f".{name}", loss_of(one, other, kind, converts)) for name, one, other, kind in parts)

@@ -1,0 +1,76 @@
+"""The field type `Vector[384]`. NumPy is imported when the first vector is read or written."""
+
+from __future__ import annotations
+
+from binascii import a2b_base64, b2a_base64
+from functools import cache
+from typing import TYPE_CHECKING, Any, ClassVar, TypeAlias, TypeVar, get_args
+
+if TYPE_CHECKING:
+    import numpy
+
+    Size = TypeVar("Size", bound=int)
+    VectorArray: TypeAlias = numpy.ndarray[tuple[Size], numpy.dtype[numpy.float32]]  # `Vector` for type checkers
+
+
+class Vector:
+    """The type of a field that holds an embedding: `embedding: pynori.Vector[384]`.
+
+    The field accepts a NumPy array or a list of that many finite numbers, is stored compactly as bytes, and is read as
+    a float32 array. Type checkers need the spelling `Vector[Literal[384]]`.
+    """
+
+    dimensions: ClassVar[int | None] = None
+
+    def __class_getitem__(cls, size: Any) -> type[Vector]:
+        (dimensions,) = get_args(size) or (size,)
+        if dimensions is int:
+            return Vector
+        if type(dimensions) is not int or dimensions < 1:
+            raise TypeError(f"the size of a Vector must be a positive integer, got {size!r}")
+        return _sized(dimensions)
+
+    @classmethod
+    def __get_pydantic_core_schema__(cls, source: Any, handler: Any) -> Any:
+        from pydantic_core import core_schema
+
+        as_list = core_schema.plain_serializer_function_ser_schema(lambda value: value.tolist(), when_used="json")
+        return core_schema.no_info_plain_validator_function(
+            lambda value: as_vector(value, cls.dimensions), serialization=as_list
+        )
+
+    @classmethod
+    def __get_pydantic_json_schema__(cls, schema: Any, handler: Any) -> dict[str, Any]:
+        sizes = {"minItems": cls.dimensions, "maxItems": cls.dimensions} if cls.dimensions else {}
+        return {"type": "array", "items": {"type": "number"}, **sizes}
+
+
+@cache
+def _sized(dimensions: int) -> type[Vector]:
+    return type(f"Vector[{dimensions}]", (Vector,), {"dimensions": dimensions})
+
+
+def as_vector(value: Any, dimensions: int | None) -> Any:
+    """The float32 array of numbers, or of a vector's stored form. Raises: ValueError."""
+    import numpy
+
+    if isinstance(value, dict) and "@vector" in value:
+        value = value["@vector"]
+    if isinstance(value, str | bytes):
+        data = a2b_base64(value, strict_mode=True) if isinstance(value, str) else value
+        array = numpy.frombuffer(bytearray(data), "<f4")
+    elif (array := numpy.asarray(value)).dtype.kind not in "fiu":
+        raise ValueError(f"a vector must consist of numbers, got {value!r:.60}")
+    elif array.dtype != "<f4":
+        with numpy.errstate(over="ignore"):
+            array = array.astype("<f4")
+    if array.ndim != 1 or not array.size or dimensions not in (None, array.size):
+        raise ValueError(f"a vector must have the shape ({dimensions or 'n'},), got {array.shape}")
+    if not numpy.isfinite(array).all():
+        raise ValueError("a vector must consist of finite float32 numbers, got NaN or infinity")
+    return array
+
+
+def vector_text(value: Any, dimensions: int | None) -> str:
+    """The stored form of a vector: its bytes in Base64. Raises: ValueError."""
+    return b2a_base64(as_vector(value, dimensions).tobytes(), newline=False).decode()

@@ -1,0 +1,1 @@
+"""Queries of a collection: field expressions, their translation for a class, and the selections that they describe."""

@@ -1,0 +1,251 @@
+"""Makes a query mean what it would mean on the objects of a class, not on their documents.
+
+An attribute becomes the name under which it is stored. A document that lacks a field matches as the field's default
+would, since that is what the program reads. A name that the class lacks gives a warning.
+"""
+
+from __future__ import annotations
+
+import operator
+import os
+import sys
+import warnings
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import replace
+from functools import lru_cache
+from typing import Any, NamedTuple
+
+import msgspec
+
+from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.shapes import FieldShape, Shape
+from pynori.api.models import Model, no_such_field
+from pynori.api.names import NAMES_CACHED
+from pynori.api.values import moment_of, to_json
+from pynori.errors import InvalidQuery, UnknownFieldWarning
+from pynori.rql import ast, format_query, parse
+from pynori.rql.ast import And, Between, Call, Comparison, Expression, In, Literal, Not, Or, Parameter, Path
+
+ORDERS = {"<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge}
+_PACKAGE = os.path.dirname(os.path.dirname(os.path.dirname(__file__)))
+
+
+class Gap(NamedTuple):
+    """A test of a field, the documents that lack it, and the value that their objects have."""
+
+    test: Expression
+    is_exact: bool
+    missing: Expression
+    default: Any
+
+
+class Translated(NamedTuple):
+    query: ast.Query | None  # None: it does not parse, which the database will say
+    text: str
+    gaps: list[Gap]
+    unknown: list[str]
+
+
+def translated(model: Model[Any], text: str, parameters: Mapping[str, Any]) -> str:
+    if not model.shapes:
+        return text
+    known = _translated(model, text)
+    for message in known.unknown:
+        warnings.warn(message, UnknownFieldWarning, stacklevel=_caller_level())
+    if not known.gaps:
+        return known.text
+    return _with_defaults(model, text, tuple(_holds(each, parameters) for each in known.gaps))
+
+
+def _caller_level() -> int:
+    level, frame = 1, sys._getframe(1)
+    while frame.f_back is not None and frame.f_code.co_filename.startswith(_PACKAGE):
+        level, frame = level + 1, frame.f_back
+    return level
+
+
+@lru_cache(4 * NAMES_CACHED)
+def _translated(model: Model[Any], text: str) -> Translated:
+    try:
+        query = parse(text)
+    except InvalidQuery:
+        return Translated(None, text, [], [])
+    names = _Names(model, query)
+    renamed = names.renamed()
+    tests = [] if renamed.where is None or renamed.group_by else list(_tests_in(renamed.where, False))
+    gaps = [Gap(test, is_exact, *gap) for test, is_exact, path in tests for gap in names.gaps(path)]
+    return Translated(renamed, text if renamed == query else format_query(renamed), gaps, names.unknown)
+
+
+@lru_cache(4 * NAMES_CACHED)
+def _with_defaults(model: Model[Any], text: str, holding: tuple[bool | None, ...]) -> str:
+    """holding: whether the test of each gap is true of its default; None: nobody knows."""
+    known = _translated(model, text)
+    assert known.query is not None and known.query.where is not None
+
+    def completed(node: Expression) -> Expression:
+        own = [(gap, holds) for gap, holds in zip(known.gaps, holding, strict=True) if gap.test is node]
+        if not own:
+            return ast.with_children(node, completed)
+        finds_missing = isinstance(node, Comparison) and node.operator == "!="
+        for gap, holds in own:
+            if holds is not None and holds != finds_missing:
+                node = Or((node, gap.missing)) if holds else And((node, Not(gap.missing)))
+        return node
+
+    where = completed(known.query.where)
+    return known.text if where == known.query.where else format_query(replace(known.query, where=where))
+
+
+class _Names:
+    """The paths of one query."""
+
+    def __init__(self, model: Model[Any], query: ast.Query) -> None:
+        self.unknown: list[str] = []
+        self._kind = model.kind
+        self._query = query
+        selected = query.select.fields if query.select else ()
+        self._own_names = {
+            query.source.alias,
+            *(each.alias for each in query.loads),
+            *(each.alias for each in query.group_by),
+        }
+        self._own_names |= {each.alias for each in selected if query.group_by}
+
+    def renamed(self) -> ast.Query:
+        query, select = self._query, self._query.select
+        if select is not None:
+            select = replace(select, fields=tuple(map(self._selected, select.fields)))
+        return replace(
+            query, select=select, where=query.where and self._in(query.where),
+            filter=query.filter and self._in(query.filter), includes=tuple(self._in(each) for each in query.includes),
+            order_by=tuple(replace(each, expression=self._in(each.expression)) for each in query.order_by),
+            group_by=tuple(replace(each, expression=self._in(each.expression)) for each in query.group_by),
+        )  # fmt: skip
+
+    def _selected(self, field: ast.SelectField) -> ast.SelectField:
+        given, made = field.expression, self._in(field.expression)
+        keeps_name = made != given and isinstance(given, Path) and field.alias is None
+        alias = given.without(self._query.source.alias).text if keeps_name and isinstance(given, Path) else field.alias
+        return replace(field, expression=made, alias=alias)
+
+    def _in(self, node: Any) -> Any:
+        if isinstance(node, Path):
+            return self._path(node)
+        if isinstance(node, Comparison):
+            return replace(node, left=self._in(node.left))
+        if not isinstance(node, Call):
+            return ast.with_children(node, self._in)
+        if node.name in ("counter", "counters", "timeseries", "id", "getMetadata"):
+            return node
+        # Behind its field, a function takes options.
+        own = [
+            self._in(each) if at == 0 or not isinstance(each, Path) else each for at, each in enumerate(node.arguments)
+        ]
+        return replace(node, arguments=tuple(map(self._in, node.arguments) if node.name == "spatial.point" else own))
+
+    def _path(self, path: Path) -> Path:
+        parts = list(path.parts)
+        for at, declared, field in self._fields_along(path):
+            name, bracket, rest = parts[at].partition("[")
+            if field is not None:
+                parts[at] = field.name + bracket + rest
+            elif not name.startswith("@") and getattr(declared[0].of, "model_config", {}).get("extra") != "allow":
+                self.unknown.append(no_such_field(declared[0].of.__name__, name, declared[0].by_attribute))
+        return replace(path, parts=tuple(parts))
+
+    def _fields_along(self, path: Path) -> Iterator[tuple[int, list[Shape], FieldShape | None]]:
+        """For each part, as far as classes describe them: its position, the classes, and their field of that name."""
+        first = len(path.parts) - len(path.without(self._query.source.alias).parts)
+        kind = self._kind
+        for at in range(first, len(path.parts)) if first or path.parts[0] not in self._own_names else ():
+            name = path.parts[at].partition("[")[0]
+            if not (declared := list(filter(None, map(shapes.shape_of, shapes.options_of(kind))))):
+                return
+            family = [each for base in declared for each in base.family()]
+            found = [each.by_name.get(name) for each in family] + [each.by_attribute.get(name) for each in family]
+            yield at, declared, (field := next(filter(None, found), None))
+            if field is None:
+                return
+            kind = shapes.item_of(shapes.sole(field.kind)) if "[" in path.parts[at] else field.kind
+
+    def gaps(self, path: Path) -> Iterator[tuple[Expression, Any]]:
+        """For each field on a path that has a default: the documents that lack it, and the value at the path then."""
+        if any("[" in each for each in path.parts):
+            return
+        for depth, (at, declared, field) in enumerate(self._fields_along(path)):
+            if field is None or len(declared) > 1 or field.name not in declared[0].by_name:
+                return
+            if field.attribute in ("id", "Id") and not depth:
+                return
+            value = codec.default_of(declared[0], field)
+            for name in path.parts[at + 1 :]:
+                value = value.get(name, msgspec.UNSET) if isinstance(value, dict) else msgspec.UNSET
+            if value is not msgspec.UNSET:
+                missing: Expression = Not(Call("exists", (Path(path.parts[: at + 1]),)))
+                if shapes.is_sequence(shapes.sole(field.kind)):  # an empty array gives an index no value
+                    missing = And((missing, Comparison("!=", Path((*path.parts[: at + 1], "Count")), Literal(0))))
+                if depth:
+                    parent = Path(path.parts[:at])
+                    missing = And((Call("exists", (parent,)), Comparison("!=", parent, Literal(None)), missing))
+                yield missing, value
+
+
+def _tests_in(node: Expression, is_exact: bool) -> Iterator[tuple[Expression, bool, Path]]:
+    is_text_test = isinstance(node, Call) and node.name in ("startsWith", "endsWith") and len(node.arguments) == 2
+    if isinstance(node, Comparison | Between | In) or is_text_test:
+        if (path := ast.as_path(ast.children(node)[0])) is not None:
+            yield node, is_exact, path
+    elif isinstance(node, And | Or | Not) or (isinstance(node, Call) and node.name in ("exact", "boost")):
+        for child in ast.children(node):
+            yield from _tests_in(child, is_exact or ast.is_call(node, "exact"))
+
+
+def _holds(gap: Gap, parameters: Mapping[str, Any]) -> bool | None:
+    """Whether an index would find the default."""
+    wanted: list[Any] = []
+    for each in ast.children(gap.test)[1:]:
+        if isinstance(each, Parameter):
+            try:
+                value = parameters[each.name]
+                wanted.append(value if type(value) in (str, int, float, bool) else msgspec.json.decode(to_json(value)))
+            except (KeyError, *codec.MISFITS):
+                return None
+        elif isinstance(each, Literal) or (isinstance(each, Path) and each.quoted):
+            wanted.append(each.value if isinstance(each, Literal) else each.text)
+        else:
+            return None
+
+    def keys(values: list[Any]) -> list[tuple[str, Any]]:
+        return [_key(one, gap.is_exact) for each in values for one in (each if isinstance(each, list) else [each])]
+
+    return _matches(gap.test, keys([gap.default]), keys(wanted))
+
+
+def _key(value: Any, is_exact: bool) -> tuple[str, Any]:
+    """The kind of a value, and what is compared within the kind."""
+    if isinstance(value, str):
+        moment = moment_of(value)
+        return ("string", value if is_exact else value.lower()) if moment is None else ("time", moment)
+    return ("number", value) if type(value) in (int, float) else ("other", repr(value))
+
+
+def _matches(test: Expression, held: list[tuple[str, Any]], wanted: list[tuple[str, Any]]) -> bool:
+    def some(*tests: Callable[[Any, Any], bool]) -> bool:
+        return len(tests) == len(wanted) and any(
+            all(
+                kind == other != "other" and holds(value, bound)
+                for holds, (other, bound) in zip(tests, wanted, strict=True)
+            )
+            for kind, value in held
+        )
+
+    if isinstance(test, Between):
+        return some(operator.ge, operator.le)
+    if isinstance(test, Call):
+        method = str.startswith if test.name == "startsWith" else str.endswith
+        return some(lambda value, part: isinstance(value, str) and method(value, part))
+    if isinstance(test, Comparison) and test.operator in ORDERS:
+        return some(ORDERS[test.operator])
+    is_found = (all if isinstance(test, In) and test.every else any)(each in held for each in wanted)
+    return is_found != (isinstance(test, Comparison) and test.operator == "!=")

@@ -1,0 +1,130 @@
+"""Writes the row of a table over the document that it came from, so that only the cells that were changed count.
+
+A table shows a value less exactly than its document holds it. A cell is unchanged when the table would show the stored
+value so: as a float, a timestamp, a null for what is missing, or JSON text in a column of mixed types.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from datetime import UTC, date, datetime
+from decimal import Decimal
+from functools import cache
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori.api.columns import json_text
+from pynori.api.document import METADATA, body_of, decode, members_of, stored_members
+from pynori.api.documents import Documents
+from pynori.api.mapping import codec, shapes
+from pynori.api.mapping.vector import as_vector
+from pynori.api.models import DICTS
+from pynori.api.names import folded, quoted
+from pynori.api.values import moment_of, to_json
+
+if TYPE_CHECKING:
+    from pynori.api.records import Stored
+
+_items = msgspec.json.Decoder(list[msgspec.Raw]).decode
+
+
+class RoundTrip:
+    """column: that has the ids."""
+
+    def __init__(self, documents: Documents[Any], column: str) -> None:
+        self._documents = documents
+        self._column = column
+        self._is_mixed = cache(self._column_is_mixed)
+
+    def body_over(self, stored: Stored, row: dict[str, Any]) -> bytes:
+        """A property without a column is dropped, as by any put. Raises: InvalidArgument."""
+        model = self._documents.model
+        members, metadata = stored_members(stored.json)
+        fields = {each.name: each for shape in model.shapes for one in shape.family() for each in one.fields}
+        kept = {name: each for name, each in members.items() if name in row or name.endswith(codec.CLASS)}
+        changed = {}
+        for name, cell in row.items():
+            field, text = fields.get(name), members.get(name)
+            if name == METADATA or (name in ("id", "@id") and text is None and folded(str(cell)) == folded(stored.id)):
+                continue
+            if text is None and field is not None and field.default is not None:
+                with contextlib.suppress(*codec.MISFITS):
+                    text = msgspec.Raw(codec.field_text(model.shapes[0], field, field.default()))
+            if field is not None and shapes.is_vector(shapes.sole(field.kind)) and cell is not None:
+                if (
+                    text is None
+                    or bytes(text) == b"null"
+                    or as_vector(decode(bytes(text)), None).tolist() != list(cell)
+                ):
+                    changed[name] = cell
+            elif (made := self._cell_over(text, cell, name)) is not text:
+                changed[name] = made
+        own = {fields[name].attribute: changed.pop(name) for name in list(changed) if name in fields}
+        kept |= changed
+        if model.shapes:
+            kept = model.with_fields(kept, own, stored.id)
+        return body_of(kept | {METADATA: metadata}, stored.collection)
+
+    def _cell_over(self, text: msgspec.Raw | None, cell: Any, column: str) -> Any:
+        """The stored text itself if the cell shows it, else the new value, whose unchanged parts keep their text."""
+        value: Any = None if text is None else decode(bytes(text))
+        if cell is None or cell != cell:
+            return text if value is None else msgspec.Raw(b"null")
+        if isinstance(cell, str) and cell != value and _is_json(cell) and self._is_mixed(column):
+            return text if json_text(value) == cell else msgspec.Raw(cell.encode())
+        if text is not None and isinstance(cell, dict) and isinstance(value, dict):
+            members = members_of(text)
+            made = {name: self._cell_over(members.get(name), each, f"{column}.{name}") for name, each in cell.items()}
+            if members.keys() <= made.keys() and all(each is members.get(name) for name, each in made.items()):
+                return text
+            return msgspec.Raw(to_json({name: each for name, each in made.items() if each is not None}))
+        if text is not None and isinstance(cell, list) and isinstance(value, list) and len(cell) == len(value):
+            items = _items(text)
+            parts = [self._cell_over(item, each, f"{column}[]") for item, each in zip(items, cell, strict=True)]
+            return (
+                text
+                if all(each is item for each, item in zip(parts, items, strict=True))
+                else msgspec.Raw(to_json(parts))
+            )
+        if text is not None and _shows(cell, value, text):
+            return text
+        return (
+            int(cell)
+            if type(value) is int and type(cell) is float and cell.is_integer() and abs(cell) < 2**53
+            else cell
+        )
+
+    def _column_is_mixed(self, column: str) -> bool:
+        """Whether a table of the collection has JSON text at a path."""
+        from pynori.api.arrow import shows_as_json
+
+        path = ".".join(quoted(each) if "[" not in each else each for each in column.split("."))
+        rows = (
+            Documents(self._documents.database, "", DICTS)
+            .query(f"from {quoted(self._documents.name)} as d select d.{path} as v", {})
+            .texts()
+        )
+        values = [decode(bytes(each)).get("v") for each in rows]
+        for _ in range(column.count("[]")):
+            values = [one for each in values for one in (each if isinstance(each, list) else [each])]
+        return shows_as_json(values)
+
+
+def _is_json(text: str) -> bool:
+    try:
+        return text[:1] in '"{[-0123456789tf' and msgspec.json.decode(text) is not None
+    except msgspec.DecodeError:
+        return False
+
+
+def _shows(cell: Any, value: Any, text: msgspec.Raw) -> bool:
+    if isinstance(cell, date):
+        moment = cell if isinstance(cell, datetime) else datetime(cell.year, cell.month, cell.day)
+        plain = datetime.combine(moment.date(), moment.time(), moment.tzinfo or UTC)
+        return plain == moment_of(value)
+    if type(value) in (int, float) and not isinstance(cell, bool):
+        if isinstance(cell, Decimal):
+            return cell == Decimal(bytes(text).decode())
+        return bool(cell == (float(value) if isinstance(cell, float) else value))
+    return type(cell) is type(value) and bool(cell == value)

@@ -1,0 +1,241 @@
+"""The `Operations` of a database on servers, and restoring one."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from datetime import datetime, timedelta
+from pathlib import PurePosixPath
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.api.options import Options
+from pynori.api.results import read_answer
+from pynori.client import writes
+from pynori.client.discovery import not_reachable, read_addresses, tls_for
+from pynori.client.http import database_path, with_query
+from pynori.client.node import Call, NoAnswer, Node, Reply
+from pynori.client.router import Router
+from pynori.errors import (
+    AlreadyExists,
+    BackupDoesNotExist,
+    IndexDoesNotExist,
+    InvalidArgument,
+    OutcomeNotKnown,
+    PynoriError,
+    code_of_wire_name,
+    error_of_code,
+)
+from pynori.runtime.scheduling import threads
+
+
+class _Entry(msgspec.Struct, rename="pascal", gc=False):
+    timestamp: str
+    values: list[float | str]
+    tag: str | None = None
+
+
+class _Range(msgspec.Struct, rename="pascal"):
+    entries: list[_Entry]
+
+
+class ServerOperations:
+    """changed: is called after each write."""
+
+    def __init__(self, router: Router, name: str, changed: Callable[[], None]) -> None:
+        self._router = router
+        self._name = name
+        self._changed = changed
+
+    def _call(self, method: str, path: str, body: Any = None, /, **query: object) -> Call:
+        text = body if body is None or isinstance(body, bytes | Iterator) else msgspec.json.encode(body)
+        return Call(method, database_path(self._name, path, query), text)
+
+    def _send(self, method: str, path: str, body: Any = None, /, **query: object) -> Reply:
+        try:
+            return self._router.send(self._call(method, path, body, **query))[0]
+        finally:
+            if method != "GET":
+                self._changed()
+
+    def write(self, command: dict[str, Any]) -> dict[str, Any]:
+        """Send one command of a batch, exactly once; returns its result."""
+        self._router.check_open()
+        try:
+            (result,) = writes.write(self._router, self._name, [command])
+        finally:
+            self._changed()
+        assert isinstance(result, writes.OtherResult)
+        return dict(result.told)
+
+    def _operate(self, call: Call) -> dict[str, Any]:
+        """Start an operation, and wait for its result."""
+        try:
+            reply, node = self._router.send(call, is_once=True)
+            if reply.status == 404:
+                raise reply.error()
+            result = _result_of(node, reply, database_path(self._name, "/operations"), self._router.options)
+            self._note_writes_on(node)
+            return result
+        except NoAnswer as error:
+            raise OutcomeNotKnown(f"the operation may be done, wholly or in part: {error}") from error
+        finally:
+            self._changed()
+
+    def _note_writes_on(self, node: Node) -> None:
+        """Balanced reads must go to nodes that have them."""
+        if len(self._router.nodes) > 1:
+            with contextlib.suppress(NoAnswer, KeyError):
+                told = self._router.exchange(node, self._call("GET", "/stats"), {}).json()
+                self._router.note_written(node, [told["DatabaseChangeVector"] or ""])
+
+    def change_matching(self, query: bytes, patches: bool) -> int:
+        call = (
+            self._call("PATCH", "/queries", b'{"Query":%b}' % query)
+            if patches
+            else self._call("DELETE", "/queries", query)
+        )
+        return int(self._operate(call)["Total"])
+
+    def configuration(self, field: str) -> dict[str, Any] | None:
+        reply = self._send("GET", f"/{field.lower()}/config")
+        return None if reply.status == 404 else dict(reply.json())
+
+    def configure(self, field: str, value: dict[str, Any]) -> None:
+        self._send("POST", f"/admin/{field.lower()}/config", value)
+
+    def index_state(self, name: str) -> dict[str, Any]:
+        replies = [self._send("GET", f"/indexes/{each}", name=name) for each in ("stats", "errors")]
+        if any(each.status == 404 for each in replies):
+            raise IndexDoesNotExist(f"there is no index '{name}'")
+        return {name: value for each in replies for name, value in each.json()["Results"][0].items()}
+
+    def reset_index(self, name: str) -> None:
+        self._send("RESET", "/indexes", name=name)
+
+    # ---- what documents carry
+
+    def counters(self, id: str) -> dict[str, int]:
+        return {
+            each["CounterName"]: each["TotalValue"]
+            for each in self._send("GET", "/counters", docId=id).json()["Counters"]
+        }
+
+    def _count(self, id: str, **operation: object) -> dict[str, Any]:
+        return self.write({"Type": "Counters", "Id": id, "Counters": {"DocumentId": id, "Operations": [operation]}})
+
+    def add_to_counter(self, id: str, name: str, delta: int) -> int:
+        told = self._count(id, Type="Increment", CounterName=name, Delta=delta)
+        return int(told["CountersDetail"]["Counters"][0]["TotalValue"])
+
+    def delete_counter(self, id: str, name: str) -> None:
+        self._count(id, Type="Delete", CounterName=name)
+
+    def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None:
+        try:
+            _, node = self._router.send(
+                lambda _: self._call("PUT", "/attachments", source(), id=id, name=name, contentType=content_type)
+            )
+            self._note_writes_on(node)
+        finally:
+            self._changed()
+
+    def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
+        call = self._call("GET", "/attachments", id=id, name=name)
+        try:
+            reply, _ = self._router.send(call, fields={"Range": f"bytes={start}-{end - 1}"})
+        except PynoriError as error:
+            if "416" not in str(error):  # it has become shorter
+                raise
+            return "", b""
+        return reply.fields.get("attachment-hash", ""), reply.body if reply.status == 206 else reply.body[start:end]
+
+    def delete_attachment(self, id: str, name: str) -> None:
+        self.write({"Type": "AttachmentDELETE", "Id": id, "Name": name})
+
+    def revisions(self, id: str, skip: int, limit: int) -> list[bytes]:
+        reply = self._send("GET", "/revisions", id=id, start=skip, pageSize=limit)
+        return [] if reply.status == 404 else list(map(bytes, read_answer(reply.body).results))
+
+    def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
+        import numpy
+
+        moments = numpy.datetime_as_string(numpy.frombuffer(times, "M8[ms]"), timezone="UTC").tolist()
+        rows = numpy.frombuffer(values, "<f8").reshape(len(moments), -1)
+        if not numpy.isfinite(rows).all():
+            rows = numpy.where(numpy.isinf(rows), numpy.where(rows > 0, "Infinity", "-Infinity"), rows.astype(object))
+        entries = [_Entry(moment, row, tag) for moment, row in zip(moments, rows.tolist(), strict=True)]
+        self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Appends": entries}})
+
+    def read_series(self, id: str, name: str, low: int, high: int) -> tuple[bytes, bytes, list[str | None]]:
+        import numpy
+
+        ends = {"from": _time_text(low), "to": _time_text(high)}
+        reply = self._send(
+            "GET", "/timeseries", None, docId=id, name=name, pageSize=limits.SERIES_ARRAY_ENTRIES, **ends
+        )
+        entries = [] if reply.status == 404 else msgspec.json.decode(reply.body, type=_Range).entries
+        width = max((len(each.values) for each in entries), default=0)
+        rows = numpy.array([each.values + [numpy.nan] * (width - len(each.values)) for each in entries], "<f8")
+        times = numpy.array([each.timestamp[:23] for each in entries], "M8[ms]")
+        return times.tobytes(), rows.tobytes(), [each.tag for each in entries]
+
+    def delete_series(self, id: str, name: str, low: int, high: int) -> None:
+        deletes = [{"From": _time_text(low), "To": _time_text(high)}]
+        self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Deletes": deletes}})
+
+    def back_up_to(self, folder: str, incremental: bool) -> str:
+        order = {"BackupType": "Backup", "Incremental": incremental, "LocalSettings": {"FolderPath": folder}}
+        written = self._operate(self._call("POST", "/admin/backup", order))["LocalBackup"]
+        return f"{PurePosixPath(written['BackupDirectory']).name}/{written['FileName']}"
+
+
+def _time_text(time_ms: int) -> str:
+    return (datetime(1970, 1, 1) + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds") + "Z"
+
+
+def _result_of(node: Node, started: Reply, operations: str, options: Options) -> dict[str, Any]:
+    """Wait for an operation of a node. Raises: its error, NoAnswer."""
+    call, pause_ms = Call("GET", with_query(f"{operations}/state", id=started.json()["OperationId"])), 1.0
+    while (state := _checked(node.send(call, options.timeout_ms)).json())["Status"] == "InProgress":
+        threads.sleep(pause_ms := min(2 * pause_ms, limits.BACKUP_POLL_MS))
+    result: dict[str, Any] = state["Result"] or {}
+    if state["Status"] != "Completed":
+        status = result.get("StatusCode") or 500
+        code = AlreadyExists.code if status == 409 and not operations.startswith("/databases") else None
+        raise error_of_code(code or code_of_wire_name(str(result.get("Type")), status), str(result.get("Message")), {})
+    return result
+
+
+def _checked(reply: Reply) -> Reply:
+    if reply.status >= 400:
+        raise reply.error()
+    return reply
+
+
+def restore_on_server(backups: str, url: str, options: Options) -> None:
+    """See `pynori.restore`."""
+    (address, *_), name = read_addresses([url])
+    node, key = Node(address, tls_for(address, options)), options.database_key
+    if key is not None and not address.is_secure:
+        raise InvalidArgument("key= needs an https address, because only a secured server encrypts databases")
+
+    def post(path: str, body: dict[str, Any]) -> Reply:
+        return _checked(node.send(Call("POST", path, msgspec.json.encode(body)), options.timeout_ms))
+
+    try:
+        points = post("/admin/restore/points?type=Local", {"FolderPath": backups}).json()["List"]
+        if len(names := sorted({each["DatabaseName"] for each in points})) != 1:
+            kind = InvalidArgument if names else BackupDoesNotExist
+            raise kind(f"{backups} must hold backups of one database, got {', '.join(names) or 'none'}")
+        order = {
+            "DatabaseName": name, "Type": "Local", "BackupLocation": points[0]["Location"],
+            "LastFileNameToRestore": points[0]["FileName"], "EncryptionKey": key and key.text(),
+        }  # fmt: skip
+        _result_of(node, post("/admin/restore/database", order), "/operations", options)
+    except NoAnswer as error:
+        raise not_reachable(name, [str(error)]) from error
+    finally:
+        node.close()

@@ -1,0 +1,133 @@
+"""Keeps unique values unique across the nodes of a cluster, each of which takes writes by itself.
+
+A client reserves the values that it writes, as compare-exchange values on which the cluster agrees. Then it asks its
+node who has them, writes, and notes the change vector of that write in the reservations. The next client's node may
+lack that write: then the value counts as taken. A reservation whose client has died ends with its lease. All of
+them expire when replication has long brought their writes to every node.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import hashlib
+from collections.abc import Callable
+from datetime import timedelta
+from typing import Any
+from urllib.parse import urlencode
+
+import msgspec
+
+from pynori import limits
+from pynori.api import unique
+from pynori.api.backend import Transaction
+from pynori.api.names import folded
+from pynori.api.records import ReceivedResult
+from pynori.client.http import database_path
+from pynori.client.node import Call, Node
+from pynori.client.router import Router
+from pynori.documents.wire import counts_of, covers
+from pynori.errors import ClusterTransactionConcurrency, OutcomeNotKnown, PynoriError, RequestTimeout, TimeoutExpired
+from pynori.runtime.clock import SystemClock, wire_time
+from pynori.runtime.rand import SystemRand
+from pynori.runtime.scheduling import threads
+
+_clock = SystemClock()
+
+
+class Reservation(msgspec.Struct, rename="pascal"):
+    id: str = ""  # of the document that was last written with the value
+    change_vector: str = ""  # of that write
+    until: float = 0  # a client is writing the value, at most until then; seconds since 1970
+
+
+def write_unique(
+    router: Router, database: str, transaction: Transaction, write: Callable[[], list[ReceivedResult]]
+) -> list[ReceivedResult]:
+    """Raises: DuplicateValue, and what `write` raises."""
+    claims = unique.claims_of(transaction)
+    if not claims:
+        return write()
+    values = {f"pynori/unique/{hashlib.sha256(msgspec.json.encode(each)).hexdigest()[:32]}": each for each in claims}
+    exchange = _Exchange(router, database)
+    earlier, index = exchange.reserve(list(values))
+    after = earlier
+    try:
+        rewritten = {folded(each.id) for each in transaction.commands}
+        others = {key: each for key, each in earlier.items() if each.change_vector and folded(each.id) not in rewritten}
+        node = None
+        if others:
+            reply, node = router.send(Call("GET", database_path(database, "/stats")))
+            has = counts_of(reply.json()["DatabaseChangeVector"] or "")
+            for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
+                raise unique.duplicate(values[key], claims[values[key]], others[key].id)
+        unique.check(lambda query: exchange.ask(query.body, node), transaction, claims, router.options.timeout_ms)
+        results = write()
+        written = {
+            folded(each.id) or str(at): one
+            for at, (each, one) in enumerate(zip(transaction.commands, results, strict=True))
+        }
+        owners = {key: written[folded(claims[value].id)] for key, value in values.items()}
+        after = {key: Reservation(each.id, each.change_vector) for key, each in owners.items()}
+        return results
+    except (OutcomeNotKnown, TimeoutExpired):
+        after = {}  # the lease gives the write time to show
+        raise
+    finally:
+        with contextlib.suppress(PynoriError):  # then the lease ends it
+            exchange.put({key: (index, each) for key, each in after.items()})
+
+
+class _Exchange:
+    def __init__(self, router: Router, database: str) -> None:
+        self._router = router
+        self._database = database
+
+    def reserve(self, keys: list[str]) -> tuple[dict[str, Reservation], int]:
+        """All or none, so that clients cannot wait for each other. Returns what they were, and their new index."""
+        options = self._router.options
+        deadline_ms, pause_ms = _clock.monotonic_ms() + options.timeout_ms, 1
+        while _clock.monotonic_ms() < deadline_ms:
+            found, now = self._read(keys), _clock.now().timestamp()
+            if all(each.until < now for _, each in found.values()):
+                until = now + limits.UNIQUE_LEASE_TIMEOUTS * options.timeout
+                leased = {
+                    key: (index, msgspec.structs.replace(each, until=until)) for key, (index, each) in found.items()
+                }
+                with contextlib.suppress(ClusterTransactionConcurrency):
+                    return {key: each for key, (_, each) in found.items()}, self.put(leased)
+            threads.sleep(1 + SystemRand().below(pause_ms := min(2 * pause_ms, limits.TRANSACTION_PAUSE_MS_MAX)))
+        raise RequestTimeout(f"another client is still writing the same unique value after {options.timeout:g} s")
+
+    def _read(self, keys: list[str]) -> dict[str, tuple[int, Reservation]]:
+        found = dict.fromkeys(keys, (0, Reservation()))
+        for start in range(0, len(keys), limits.UNIQUE_KEYS_STEP):
+            query = urlencode([("key", each) for each in keys[start : start + limits.UNIQUE_KEYS_STEP]])
+            reply, _ = self._router.send(Call("GET", database_path(self._database, f"/cmpxchg?{query}")))
+            for each in reply.json()["Results"] if reply.status == 200 else ():
+                if each["Value"] is not None:
+                    found[each["Key"]] = each["Index"], msgspec.convert(each["Value"]["Object"], Reservation)
+        return found
+
+    def put(self, values: dict[str, tuple[int, Reservation]]) -> int:
+        """Replace the values that have these indexes, and delete the empty ones; returns their new index."""
+        ending = {
+            "@metadata": {"@expires": wire_time(_clock.now() + timedelta(seconds=limits.UNIQUE_RESERVATION_KEPT_S))}
+        }
+        commands: list[dict[str, Any]] = [
+            {"Type": "CompareExchangePUT", "Id": key, "Index": index, "Document": {"Object": each, **ending}}
+            if each.until or each.id else {"Type": "CompareExchangeDELETE", "Id": key, "Index": index}
+            for key, (index, each) in values.items()
+        ]  # fmt: skip
+        if not commands:
+            return 0
+        path = database_path(self._database, "/bulk_docs", {"raft-request-id": SystemRand().random_bytes(16).hex()})
+        body = msgspec.json.encode({"Commands": commands, "TransactionMode": "ClusterWide"})
+        return int(self._router.send(Call("POST", path, body))[0].json()["TransactionIndex"])
+
+    def ask(self, query: bytes, wanted: Node | None) -> bytes:
+        """wanted: the node that is known to have the earlier writes."""
+        call = Call("POST", database_path(self._database, "/queries"), query, self._router.options.timeout_ms)
+        reply, node = self._router.send(call)
+        if wanted not in (None, node):
+            raise RequestTimeout("a node failed while a unique value was being checked. Retry the write.")
+        return reply.body

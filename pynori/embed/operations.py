@@ -1,0 +1,280 @@
+"""The `Operations` of the process that has the files open, on the same code as a server's.
+
+Each imports what it needs, so that opening a database stays quick.
+"""
+
+from __future__ import annotations
+
+import math
+import threading
+import warnings
+from collections.abc import Callable, Iterator
+from contextlib import closing, suppress
+from dataclasses import replace
+from itertools import islice
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Protocol
+
+import msgspec
+from pynori_core.documents import Batch, CommandResult, DocumentSnapshot
+
+from pynori import limits
+from pynori.api.options import Options
+from pynori.embed.store import MEMORY, PROBE
+from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_our_errors
+
+if TYPE_CHECKING:
+    from pynori.documents.kinds import ExtensionCommand
+    from pynori.embed.parts import EmbeddedParts
+    from pynori.embed.queries import EmbeddedQueries
+
+PROBE_TEXT = "This is a test."
+
+
+class OpenFiles(Protocol):
+    @property
+    def has_parts(self) -> bool: ...
+    def parts(self) -> EmbeddedParts: ...
+    def loaded_queries(self) -> EmbeddedQueries: ...
+    def snapshot(self) -> DocumentSnapshot: ...
+    def execute(self, batch: Batch) -> list[CommandResult]: ...
+    def back_up(self, order: bytes) -> str: ...
+
+
+class _Unwatched:
+    progress: dict[str, Any] | None = None
+
+    def check_killed(self) -> None:
+        """Only `close` ends it."""
+
+
+class HeldOperations:
+    """directory: None in memory."""
+
+    def __init__(self, held: OpenFiles, directory: Path | None, options: Options) -> None:
+        self._held = held
+        self._directory = directory
+        self._options = options
+        self._probing = threading.Lock()
+        self._is_probed = directory is None
+
+    def change_matching(self, query: bytes, patches: bool) -> int:
+        from pynori.queries import by_query
+        from pynori.queries.request import from_body
+        from pynori.queries.service import parsed
+        from pynori.queries.threads import QueryThreads
+
+        queries, parts = self._held.loaded_queries(), self._held.parts()
+        request = replace(from_body(msgspec.json.decode(query)), patches=patches)
+
+        async def change() -> int:
+            with closing(QueryThreads()) as threads:
+                work = (
+                    by_query.patching(parts.database, parsed(request), request.parameters, threads, False) if patches
+                    else by_query.deletion(parts.database)
+                )  # fmt: skip
+                prepared, options = await queries.prepare(request), by_query.ByQueryOptions()
+                return int((await by_query.run(prepared, threads, work, options, _Unwatched(), parts.clock))["Total"])
+
+        return parts.on_loop(change)
+
+    def configuration(self, field: str) -> dict[str, Any] | None:
+        return self._held.parts().configuration(field) if self._held.has_parts else None
+
+    def configure(self, field: str, value: dict[str, Any]) -> None:
+        self._held.parts().configure(field, value)
+
+    @with_our_errors
+    def _extend(self, command: ExtensionCommand, batch: Batch | None = None) -> CommandResult:
+        command.add(batch := Batch() if batch is None else batch)
+        return self._held.execute(batch)[-1]
+
+    # ---- indexes
+
+    def index_state(self, name: str) -> dict[str, Any]:
+        from pynori.indexes import statistics
+
+        indexes, parts = self._held.loaded_queries().indexes, self._held.parts()
+
+        async def read() -> dict[str, Any]:
+            return statistics.full(indexes.find(name), parts.database) | statistics.errors(indexes.find(name))
+
+        return parts.on_loop(read)
+
+    def reset_index(self, name: str) -> None:
+        indexes = self._held.loaded_queries().indexes
+        self._held.parts().on_loop(lambda: indexes.reset(name))
+
+    def check_model(self) -> None:
+        """Rebuild the vectors of texts if `embed` is another model than the one that has made them."""
+        from pynori.security.sealed_files import read_file, replace_file
+
+        with self._probing:
+            if self._is_probed or self._directory is None or self._options.embed is None:
+                return
+            try:
+                vector = [float(each) for each in next(iter(self._options.embed([PROBE_TEXT])))]
+            except Exception:  # the query reports it
+                return
+            path, key, known = self._directory / PROBE, self._options.database_key, None
+            with suppress(OSError, PynoriError, msgspec.DecodeError):
+                known = msgspec.json.decode(read_file(path, key), type=list[float])
+            if known is None or not _is_alike(known, vector):
+                for each in self._held.loaded_queries().definitions() if known is not None else ():
+                    if any(sign in str(each).lower() for sign in ("embedding.text", "createvector", "'text'")):
+                        self.reset_index(each["Name"])
+                with suppress(OSError):
+                    replace_file(path, msgspec.json.encode(vector), key)
+            self._is_probed = True
+
+    # ---- counters
+
+    @with_our_errors
+    def counters(self, id: str) -> dict[str, int]:
+        from pynori.documents.counters import counters_of
+
+        with closing(self._held.snapshot()) as snapshot:
+            return {each.name: each.value for each in counters_of(snapshot, id)}
+
+    def add_to_counter(self, id: str, name: str, delta: int, batch: Batch | None = None) -> int:
+        """batch: has more to write in the same transaction."""
+        from pynori.documents.counters import CounterAction, answered_counters, counter_command
+
+        counter = next(
+            answered_counters(self._extend(counter_command(id, [(CounterAction.INCREMENT, name, delta)]), batch))
+        )
+        assert counter is not None
+        return counter.value
+
+    def delete_counter(self, id: str, name: str) -> None:
+        from pynori.documents.counters import CounterAction, counter_command
+
+        self._extend(counter_command(id, [(CounterAction.DELETE, name, 0)]))
+
+    # ---- attachments
+
+    def put_attachment(self, id: str, name: str, content_type: str, source: Callable[[], Iterator[bytes]]) -> None:
+        from pynori.documents.attachments import check_texts, put_attachment
+        from pynori.documents.uploads import Uploads
+
+        check_texts(id, name, content_type)
+        parts = self._held.parts()
+        uploads = Uploads(parts.database.contents)
+
+        async def store() -> None:
+            with closing(uploads):
+                command = put_attachment(id, name, content_type, await uploads.finish())
+                await uploads.store()
+                await parts.database.extend(command)
+
+        try:
+            for piece in source():
+                parts.on_loop(lambda piece=piece: uploads.write(piece))  # type: ignore[misc]
+        except BaseException:
+            uploads.close()
+            raise
+        parts.on_loop(store)
+
+    @with_our_errors
+    def read_attachment(self, id: str, name: str, start: int, end: int) -> tuple[str, bytes]:
+        from pynori.documents.attachments import find_attachment
+        from pynori.documents.contents import CHUNK_SIZE_BYTES, read_chunk
+
+        with closing(self._held.snapshot()) as snapshot:
+            if (found := find_attachment(snapshot, id, name)) is None:
+                return "", b""
+            numbers = range(start // CHUNK_SIZE_BYTES, min(-(-end // CHUNK_SIZE_BYTES), found.content.chunk_count))
+            data = b"".join(read_chunk(snapshot, found.content, number) for number in numbers)
+        return found.content.hash, data[start % CHUNK_SIZE_BYTES :][: end - start]
+
+    def delete_attachment(self, id: str, name: str) -> None:
+        from pynori.documents.attachments import delete_attachment
+
+        self._held.parts()  # they drop contents that nothing names
+        self._extend(delete_attachment(id, name))
+
+    # ---- revisions and time series
+
+    @with_our_errors
+    def revisions(self, id: str, skip: int, limit: int) -> list[bytes]:
+        from pynori.documents.revisions import history, json_of
+
+        with closing(self._held.snapshot()) as snapshot:
+            return [json_of(snapshot, head) for head in islice(history(snapshot, id, skip), limit)]
+
+    def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
+        """Packs the entries as the engine's `series_pack` does."""
+        import numpy
+
+        from pynori.documents.series.commands import SeriesChange
+        from pynori.documents.series.times import UNIX_EPOCH
+
+        count, text = len(times) // 8, (tag or "").encode()
+        width = len(values) // len(times)
+        layout = [
+            ("time", "<i8"),
+            ("width", "u1"),
+            ("tag_size", "<u2"),
+            ("values", "<f8", (width,)),
+            ("tag", "u1", (len(text),)),
+        ]
+        packed = numpy.empty(count, layout)
+        packed["time"], packed["width"] = numpy.frombuffer(times, "<i8") + UNIX_EPOCH, width
+        packed["values"] = numpy.frombuffer(values, "<f8").reshape(count, width)
+        packed["tag_size"], packed["tag"] = 0 if tag is None else len(text) + 1, numpy.frombuffer(text, "u1")
+        self._extend(SeriesChange(id, name).append_packed(packed.tobytes()).command())
+
+    @with_our_errors
+    def read_series(self, id: str, name: str, low: int, high: int) -> tuple[bytes, bytes, list[str | None]]:
+        import numpy
+        from pynori_core.documents import read_series
+
+        from pynori.documents.series.times import UNIX_EPOCH
+
+        with closing(self._held.snapshot()) as snapshot:
+            times, columns, tags = read_series(
+                snapshot, id, name, low + UNIX_EPOCH, high + UNIX_EPOCH, limits.SERIES_CHUNK_ENTRIES, None, False
+            )
+        if not tags:
+            return b"", b"", []
+        rows = numpy.column_stack([numpy.frombuffer(each, "<f8", len(tags)) for each in columns])
+        return (numpy.frombuffer(times, "<i8", len(tags)) - UNIX_EPOCH).tobytes(), rows.tobytes(), tags
+
+    def delete_series(self, id: str, name: str, low: int, high: int) -> None:
+        from pynori.documents.series.commands import SeriesChange
+        from pynori.documents.series.times import UNIX_EPOCH
+
+        self._extend(SeriesChange(id, name).delete(low + UNIX_EPOCH, high + UNIX_EPOCH).command())
+
+    # ---- backups
+
+    def back_up_to(self, folder: str, incremental: bool) -> str:
+        from pynori.backup.order import BackupOrder
+
+        if self._directory is None:
+            raise OperationFailed(f"backup() needs a database in a folder or on a server, got {MEMORY}")
+        return self._held.back_up(msgspec.json.encode(BackupOrder(folder, incremental)))
+
+
+def _is_alike(first: list[float], second: list[float]) -> bool:
+    if first == second or len(first) != len(second):
+        return first == second
+    product = sum(one * other for one, other in zip(first, second, strict=True))
+    return product > limits.EMBEDDING_PROBE_SIMILARITY * math.hypot(*first) * math.hypot(*second)
+
+
+def restore_in_folder(backups: str, target: str, options: Options) -> None:
+    """See `pynori.restore`."""
+    from pynori.backup.chains import restore_points
+    from pynori.backup.destinations import destination_at
+    from pynori.backup.order import RestoreOrder
+    from pynori.embed.restores import restore_folder
+
+    if "://" in target:
+        raise InvalidArgument(f"the target must be a folder or an http(s) URL, got '{target}'")
+    points = restore_points(destination_at(backups))
+    if len(names := sorted({each.database_name for each in points})) > 1:
+        raise InvalidArgument(f"{backups} must hold backups of one database, got {', '.join(names)}")
+    order = RestoreOrder(destination_at(points[0].location), points[0].file_name, options.database_key)
+    if left_out := restore_folder(order, Path(target).expanduser()).get("LeftOut"):
+        warnings.warn(f"the restore left out {'; '.join(left_out)}", stacklevel=3)
