@@ -15,9 +15,10 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # Modules whose package has another name.
 PACKAGES = {
     "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
-    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl",
+    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl", "pytest_benchmark": "pytest-benchmark",
 }  # fmt: skip
-OF_FIXTURES = {"pytest", "ravendb"}  # whoever uses the fixtures has them
+# Whoever uses the fixtures, a backend for a framework, or these libraries' types has them.
+OF_USERS = {"pytest", "ravendb", "asgiref", "django", "langchain_core", "pandas", "pydantic_core"}
 STANDARD = sys.stdlib_module_names | {"compression"}  # since Python 3.14
 
 
@@ -40,4 +41,4 @@ def test_what_is_imported_is_installed(folder: str, extras: list[str]) -> None:
     """The requirements of the package, with those of its extras, cover the imports of a folder."""
     wanted = PROJECT["dependencies"] + [each for extra in extras for each in PROJECT["optional-dependencies"][extra]]
     names = {re.split(r"[^\w-]", requirement, maxsplit=1)[0] for requirement in wanted}
-    assert imported(ROOT / folder) - OF_FIXTURES <= names
+    assert imported(ROOT / folder) - OF_USERS <= names

@@ -4,9 +4,22 @@ import re
 import subprocess
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).resolve().parent.parent
 PAGES = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=True, text=True, check=True).stdout.split()
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]+))?\)")
+# What readers search for, and the page that explains it.
+SEARCHED = {
+    **dict.fromkeys(("ACID", "isolation", "MVCC", "WAL", "fsync", "group commit", "eventual", "linearizable"), "concepts"),
+    **dict.fromkeys(("case-insensitive", "pagination", "geospatial", "query plan"), "queries"),
+    **dict.fromkeys(("quorum", "leader election", "high availability"), "cluster"),
+    **dict.fromkeys(("latency", "throughput", "benchmark"), "performance"),
+    **dict.fromkeys(("semantic search", "nearest neighbour"), "vectors"),
+    **dict.fromkeys(("quota", "multi-tenant"), "tenants"),
+    "TTL": "expiration", "mTLS": "security", "downsampling": "time-series", "migration": "dumps", "CLI": "cli",
+    "change feed": "clients", "backpressure": "documents",
+}  # fmt: skip
 
 
 def anchors(text: str) -> set[str]:
@@ -26,9 +39,10 @@ def test_links_lead_somewhere() -> None:
     assert not broken, "\n".join(broken)
 
 
-def test_the_places_for_new_things_are_there() -> None:
-    """`Where does it go?` names files that exist, and names that stand in the file of their cell."""
-    section = (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8").partition("## Where does it go?")[2]
+@pytest.mark.parametrize("heading", ["Where does it go?", "Fast paths"])
+def test_what_the_architecture_names_is_there(heading: str) -> None:
+    """The table names files that exist, and names that stand in the file of their cell."""
+    section = (ROOT / "ARCHITECTURE.md").read_text(encoding="utf-8").partition(f"## {heading}")[2]
     wrong = []
     for row in section.partition("\n## ")[0].splitlines():
         for cell in row.split("|"):
@@ -38,3 +52,14 @@ def test_the_places_for_new_things_are_there() -> None:
             text = "".join(file.read_text(encoding="utf-8") for file in files if file.is_file())
             wrong += [f"{name} is not in {cell.strip()}" for name in marked if name.isidentifier() and name not in text]
     assert not wrong, "\n".join(wrong)
+
+
+def test_the_index_lists_every_page() -> None:
+    listed = {target for target, _ in LINK.findall((ROOT / "docs" / "index.md").read_text(encoding="utf-8"))}
+    assert not {page.name for page in (ROOT / "docs").glob("*.md")} - listed - {"index.md"}
+
+
+@pytest.mark.parametrize("term", SEARCHED)
+def test_a_search_for_a_standard_term_finds_its_page(term: str) -> None:
+    text = " ".join((ROOT / "docs" / f"{SEARCHED[term]}.md").read_text(encoding="utf-8").split())
+    assert term.lower() in text.lower()
