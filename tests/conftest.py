@@ -40,8 +40,12 @@ def certificates(tmp_path_factory: pytest.TempPathFactory) -> Any:
 
 @pytest.fixture(scope="session", autouse=True)
 def early_s3_server(request: pytest.FixtureRequest) -> None:
-    """SeaweedFS holds writes back in its first 15 seconds. Other tests run meanwhile; its own report a failed start."""
-    if any("s3_settings" in item.fixturenames for item in request.session.items):
+    """SeaweedFS holds writes back in its first 15 seconds. Other tests run meanwhile; its own report a failed start.
+
+    In a parallel run, only the processes that get such a test start a server.
+    """
+    is_parallel = hasattr(request.config, "workerinput")
+    if not is_parallel and any("s3_settings" in item.fixturenames for item in request.session.items):
         from tests.backup.s3 import new_folder
 
         with pytest.MonkeyPatch.context() as patch, contextlib.suppress(pytest.skip.Exception, AssertionError):
