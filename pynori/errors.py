@@ -733,6 +733,8 @@ DAMAGE_LISTENERS: list[Callable[[str], object]] = []
 
 def lacks_space(error: BaseException) -> bool:
     """Whether a full disk or quota is the cause, also of a failed sync and of the refusals that follow it."""
+    from pynori_core import base as engine
+
     causes = (os.strerror(errno.ENOSPC), os.strerror(errno.EDQUOT))
     return isinstance(error, DiskFull | engine.DiskFull) or any(each in str(error) for each in causes)
 

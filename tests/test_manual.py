@@ -11,7 +11,8 @@ PAGES = subprocess.run(["git", "ls-files", "*.md"], cwd=ROOT, capture_output=Tru
 LINK = re.compile(r"\]\((?!\w+:)([^)#\s]*)(?:#([^)\s]+))?\)")
 # What readers search for, and the page that explains it.
 SEARCHED = {
-    **dict.fromkeys(("ACID", "isolation", "MVCC", "WAL", "fsync", "group commit", "eventual", "linearizable"), "concepts"),
+    **dict.fromkeys(("ACID", "isolation", "MVCC", "WAL", "fsync", "group commit"), "concepts"),
+    **dict.fromkeys(("eventual", "linearizable"), "concepts"),
     **dict.fromkeys(("case-insensitive", "pagination", "geospatial", "query plan"), "queries"),
     **dict.fromkeys(("quorum", "leader election", "high availability"), "cluster"),
     **dict.fromkeys(("latency", "throughput", "benchmark"), "performance"),

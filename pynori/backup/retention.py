@@ -60,6 +60,7 @@ class Restored(NamedTuple):
 
     at: datetime
     original: str  # the id of that database's group; "": unknown
+    is_paused: bool = False  # the task is disabled, so somebody has started this run by hand
 
 
 def mark_name(group_id: str, task_id: int) -> str:
@@ -74,7 +75,8 @@ def _group_of(mark: str) -> str:
 def yield_to_original(destination: Destination, database: str, mark: str, restored: Restored, now: datetime) -> None:
     """Raises: OperationFailed when an older database of this name has backed up there since the restore.
 
-    Then the original is alive, and the copy marks its own chains. It does not yield to a copy of itself.
+    Then the original is alive, and the copy marks its own chains. It does not yield to a copy of itself. A paused
+    task does not make its first backup beside those of the original at all.
     """
     latest = now + timedelta(milliseconds=limits.RESTORE_FUTURE_MS_MAX)
     folders = [each.name for each in destination.list() if each.is_folder and names.is_chain_of(each.name, database)]
@@ -86,6 +88,11 @@ def yield_to_original(destination: Destination, database: str, mark: str, restor
     older = [
         chains for group, chains in by_group.items() if group == original or chains[0].files[0].time <= restored.at
     ]
+    if restored.is_paused and older and not own:
+        raise OperationFailed(
+            f"this database is a restored copy, and its task is paused because {destination} has the backups of the "
+            "original. Give the task its own destination, or enable it if this database replaces the original."
+        )
     if any(restored.at < file.time <= latest for chains in older for chain in chains for file in chain.files):
         for chain in own:
             if COPY_MARK not in chain.marks:

@@ -199,6 +199,8 @@ def _send(router: Router, database: str, commands: list[Command]) -> list[Receiv
             reply, node = router.send(call_for, is_once=True)
         except NoAnswer as error:
             raise _Lost(*sent[-1], str(error), error.is_pending) from error
+        except OutcomeNotKnown as error:  # from a node that is stopping; the others may have the result
+            raise _Lost(*sent[-1], str(error), is_pending=True) from error
         except RequestIdExpired:
             sent[-1][0].ticket = None
             expired += 1

@@ -92,7 +92,8 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
     snapshot = given["SnapshotSettings"] or {}
     has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
     mode = encryption.get("EncryptionMode", "")
-    restored = Restored(at, str(given.get(RESTORED_FROM))) if (at := _time(given, RESTORED_AT)) else None
+    at = _time(given, RESTORED_AT)
+    restored = Restored(at, str(given.get(RESTORED_FROM)), bool(given.get("Disabled"))) if at else None
     notes = tuple(_notes(given, snapshot))
     return Configuration(given["BackupType"], destinations, mode, key, has_indexes, notes, restored)
 
