@@ -380,7 +380,10 @@ class Connected:
     def expires(self) -> bool:
         """Whether documents are deleted when they are due."""
         if not self._expires:
-            known = self.backend.operations.configuration("Expiration")
+            try:
+                known = self.backend.operations.configuration("Expiration")
+            except InvalidArgument:  # the holder of the folder has version 0.1.0, which expires nothing
+                return False
             self._expires = known is not None and not known.get("Disabled")
         return self._expires
 

@@ -114,7 +114,9 @@ class ClassModel(Model[T]):
         self._id_is_text = any(shapes.bare(each) in (str, Any) for each in id_kinds)
         config = getattr(kind, "model_config", {})
         # Such a class passes over the metadata by itself.
-        self._reads_whole = kind if self.is_passive and config.get("extra") in (None, "ignore") else None
+        self._reads_whole = (
+            kind if kind in self._classes and self.is_passive and config.get("extra") in (None, "ignore") else None
+        )
         # pydantic's own JSON of such a class needs no repair.
         self._writes_itself = kind if is_pydantic(kind) and all(map(_is_simple, shapes.types_within(kind))) else None
 

@@ -100,8 +100,8 @@ def test_what_an_address_may_be(relays: list[Relay]) -> None:
         assert len(db.backend.router.nodes) == 3 and db.studio().endswith("database=New")
         with pytest.raises(errors.OperationFailed, match="need an embedded database"):
             db.snapshot()
-    wrong = {url: "no database", f"{url}/a,{url}/b": "different", f"{url}/a/b": "more"}
-    wrong[f"https{url[4:]}/a,{url}"] = "some do not"
+    wrong = {url: "database name", f"{url}/a,{url}/b": "one database", f"{url}/a/b": "more"}
+    wrong[f"https{url[4:]}/a,{url}"] = "got both"
     for address, words in wrong.items():
         with pytest.raises(errors.InvalidArgument, match=words):
             pynori.open(address)

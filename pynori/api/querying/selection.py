@@ -278,7 +278,8 @@ class Selection(Generic[T]):
         if not (
             documents.model.is_passive and is_alike and len(documents.model.shapes) < 2
             and not documents.touches_unique(names) and after.keys() - names == before.keys() - names
-            and not any(_changes_in_scripts(after[name]) for name in names) and not {"id", "Id"} & {*names}
+            and not {"id", "Id"} & {*names}
+            and not any(_changes_in_scripts(documents.model.field(each), after) for each in fields)
         ):  # fmt: skip
             return self._update_each(fields)
         script = " ".join(f"this[{to_json(name).decode()}] = $v{at};" for at, name in enumerate(names))
@@ -308,8 +309,11 @@ class Selection(Generic[T]):
         return changed
 
 
-def _changes_in_scripts(text: msgspec.Raw) -> bool:
-    return not bytes(text).startswith(b'"') and _INEXACT_IN_SCRIPTS.search(bytes(text)) is not None
+def _changes_in_scripts(field: shapes.FieldShape, members: Members) -> bool:
+    """JavaScript has one type of number, which is that of a float field."""
+    text = bytes(members.get(field.name, b"-0"))
+    is_kept = text.startswith(b'"') or (shapes.sole(field.kind) is float and field.name in members)
+    return not is_kept and _INEXACT_IN_SCRIPTS.search(text) is not None
 
 
 def _from_text(text: str, parameters: Mapping[str, Any], unused: set[str]) -> Condition:

@@ -90,6 +90,7 @@ def test_changes_by_condition(db: pynori.Database) -> None:
         items.where().update(price="cheap")
     assert items.where(P.stock == 0).update(active=False, maker=Maker("it's")) == 551 == items.count("active = false")
     assert b'"weight":1.10' in db.get_json("items/old") and db.get("items/old").metadata["By"] == "Ada"
+    assert items.where(P.stock == 1).update(price=10.0) == 550 and items.where(P.price > 1).first().price == 10
     assert items.where(P.maker.city == "it's").order_by(P.sku).limit(50).delete() == 50
     assert items.where(P.stock == 7).delete() == items.where(P.stock == 7).update(stock=1) == 0
     assert items.where().delete() == 1_051 and len(items) == 0
