@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from typing import Any
 
 import msgspec
+from pynori_core.encoding import strict_json
 
 from pynori.rql.members import LENGTH, computed_name, computed_value
 
@@ -24,6 +25,12 @@ _decode_any = msgspec.json.Decoder(float_hook=float).decode  # also numbers beyo
 encode: Callable[[Any], bytes] = msgspec.json.Encoder().encode
 
 METADATA = "@metadata"
+
+
+def strict(text: str) -> bytes:
+    """JSON that a client has written into a string, with single quotes and bare NaN as request bodies may have them."""
+    json = text.encode(errors="replace")
+    return strict_json(json) or json
 
 
 def fields_of(json: bytes) -> RawObject:

@@ -13,6 +13,7 @@ from typing import Any, TypeVar
 import msgspec
 
 from pynori.errors import InvalidQuery
+from pynori.queries.json_text import strict
 
 Choice = TypeVar("Choice", bound=Enum)
 
@@ -26,7 +27,7 @@ class Options:
         self.what = what
         if isinstance(value, str):
             try:
-                value = msgspec.json.decode(value)
+                value = msgspec.json.decode(strict(value))
             except (msgspec.DecodeError, RecursionError) as error:
                 raise InvalidQuery(f"the options of {what} are not valid JSON: {error}") from None
         if value is None:

@@ -5,6 +5,7 @@ Both forms become a `QueryRequest`; null means absent, durations come as TimeSpa
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from enum import Enum
@@ -14,9 +15,12 @@ import msgspec
 
 from pynori.errors import InvalidArgument, InvalidQuery
 from pynori.limits import LOOP_ITEMS_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_WAIT_MS_DEFAULT, QUERY_WAIT_MS_MAX
+from pynori.queries.json_text import fields_of, strict
 from pynori.runtime.durations import timespan_ms
 
 PAGE_SIZE_MAX = 2**31 - 1  # what clients send when they want everything
+_PASSES_ON = re.compile(r"\b(?:declare|select|update)\b", re.IGNORECASE)
+_PARAMETER = re.compile(r"\$(\w+)")
 
 
 class ProjectionBehavior(Enum):
@@ -46,6 +50,12 @@ class QueryRequest:
     time_series_names: bool = False
     streams: bool = False  # the answer is one of /streams/queries
     patches: bool = False  # the `update` of the text is carried out
+    written: Mapping[str, msgspec.Raw] = field(default_factory=dict)  # parameters whose digits a float may have lost
+
+    @property
+    def exact_parameters(self) -> Mapping[str, Any]:
+        """The parameters for results and scripts. Only for encoding, which gives each number all its digits."""
+        return {**self.parameters, **self.written} if self.written else self.parameters
 
     @property
     def is_long(self) -> bool:
@@ -62,8 +72,8 @@ class QueryRequest:
 _encode: Callable[[QueryRequest], bytes] = msgspec.json.Encoder().encode
 
 
-def from_body(body: Mapping[str, Any]) -> QueryRequest:
-    """The index query object of a request's body."""
+def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
+    """The index query object of a request's body. json: its text, which has all digits of the parameters."""
     text = body.get("Query")
     if not isinstance(text, str) or not text.strip():
         raise InvalidQuery("the request body must have 'Query', a non-empty string")
@@ -82,20 +92,32 @@ def from_body(body: Mapping[str, Any]) -> QueryRequest:
         disable_caching=bool(body.get("DisableCaching")),
         skip_duplicate_checking=bool(body.get("SkipDuplicateChecking")),
         projection=_projection(body.get("ProjectionBehavior")),
+        written=_written(text, parameters, json),
     )
 
 
-def parameters_from_text(text: str) -> dict[str, Any]:
-    """The parameters of a query string: one JSON object."""
-    if not text:
-        return {}
+def parameters_from_text(text: str) -> tuple[dict[str, Any], bytes]:
+    """The parameters of a query string, one JSON object, and the `json` for `from_body` that has them."""
+    json = strict(text or "{}")
     try:
-        value = msgspec.json.decode(text)
+        value = msgspec.json.decode(json)
     except (msgspec.DecodeError, RecursionError) as error:
         raise InvalidArgument(f"the parameters are not valid JSON: {error}") from None
     if not isinstance(value, dict):
         raise InvalidArgument("the parameters must be a JSON object")
-    return {name.removeprefix("$"): each for name, each in value.items()}
+    return value, b'{"QueryParameters":%b}' % json
+
+
+def _written(text: str, parameters: Mapping[str, Any], json: bytes) -> dict[str, msgspec.Raw]:
+    """The JSON of the parameters that may hold decimals, and that a projection or a patch may pass on."""
+    names = [name for name, value in parameters.items() if isinstance(value, float | list | dict)]
+    if not names or not json or (clause := _PASSES_ON.search(text)) is None:
+        return {}
+    passed_on = set(_PARAMETER.findall(text, clause.end()))
+    if not (names := [name for name in names if name.removeprefix("$") in passed_on]):
+        return {}
+    texts = fields_of(bytes(fields_of(json)["QueryParameters"]))
+    return {name.removeprefix("$"): msgspec.Raw(msgspec.json.format(bytes(texts[name]), indent=-1)) for name in names}
 
 
 def _number(body: Mapping[str, Any], name: str, default: int) -> int:

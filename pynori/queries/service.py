@@ -56,7 +56,7 @@ class Prepared:
     """A query that is parsed and planned, with its index and its result etag; nothing is open yet."""
 
     __slots__ = (
-        "_clock", "_database", "_index", "_running", "_scripts", "_sorters", "_timings",
+        "_began_ms", "_clock", "_database", "_index", "_running", "_scripts", "_sorters", "_timings",
         "job", "plan", "request", "result_etag", "values",
     )  # fmt: skip
 
@@ -73,7 +73,9 @@ class Prepared:
         moved: int,
         sorters: Mapping[str, str],
         running: RunningQueries,
+        began_ms: float,
     ) -> None:
+        self._began_ms = began_ms
         self._database = database
         self._clock = clock
         self._timings = timings
@@ -135,7 +137,7 @@ class Prepared:
     ) -> Execution:
         """Match, and choose what makes results of what was found."""
         query, request = self.plan.query, self.request
-        parameters, value_of = self.values.parameters, self._database.value_of
+        parameters, value_of = request.exact_parameters, self._database.value_of
         scripts = QueryScripts(query, parameters, documents, self._scripts, self._sorters, value_of, self._database.id)
         distinct = query.select is not None and query.select.distinct
         kept = view is not None and not view.auto and request.projection not in FROM_DOCUMENTS
@@ -168,6 +170,7 @@ class Prepared:
             self.plan, found, projector or projector_of(query, sources), facts, documents, self.values, self._clock,
             metadata_only=request.metadata_only, close=close, highlights=highlights, timings=self._timings,
             running=run, included=scripts.included, filter=filter, unranked_score=unranked_score(query, self._index),
+            began_ms=self._began_ms,
         )  # fmt: skip
 
     def _series(self, scripts: QueryScripts, sources: Sources, facts: Facts) -> Projector | None:
@@ -236,7 +239,8 @@ async def prepare(
 
     compare_exchange: as in Values. raft_index: up to which entry of the cluster's log its values are known here.
     """
-    values = Values(request.parameters, clock.now(), compare_exchange)
+    began_ms = clock.monotonic_ms()
+    values = Values(request.parameters, clock.now(), compare_exchange, request.written)
     is_long = request.is_long
     query = await gil.run(is_long, lambda: parsed(request))
     timings = timings_of(query, clock)
@@ -248,4 +252,6 @@ async def prepare(
             index = await open_index(indexes, planned, request.wait_ms)
     moved = raft_index if any(word in request.text.lower() for word in ("cmpxchg", "timeseries")) else 0
     sorters = indexes.sorters()
-    return Prepared(database, planned, request, values, index, scripts, clock, timings, moved, sorters, running)
+    return Prepared(
+        database, planned, request, values, index, scripts, clock, timings, moved, sorters, running, began_ms
+    )

@@ -9,7 +9,7 @@ from __future__ import annotations
 import calendar
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
@@ -31,12 +31,13 @@ class Values:
     """What the values of one query are resolved with.
 
     now: the moment of the query. compare_exchange: gives the value under a key as clients read it, an object with
-    "Key", "Index" and "Value"; None when there is none.
+    "Key", "Index" and "Value"; None when there is none. written: as in QueryRequest.
     """
 
     parameters: Mapping[str, Any]
     now: datetime
     compare_exchange: Callable[[str], dict[str, Any] | None] = lambda key: None
+    written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
 
     def of(self, expression: Expression) -> Any:
         """The value of a literal, a parameter or a call that gives one. Raises InvalidQuery for anything else."""
@@ -51,6 +52,11 @@ class Values:
         if isinstance(expression, Path) and expression.quoted:
             return expression.text
         raise InvalidQuery(f"expected a value at position {getattr(expression, 'position', 0)}")
+
+    def json_of(self, expression: Expression) -> bytes:
+        """The same as JSON, in which the numbers of a parameter have all their digits."""
+        written = self.written.get(expression.name) if isinstance(expression, Parameter) else None
+        return msgspec.json.encode(self.of(expression) if written is None else written)
 
     def scalar(self, expression: Expression) -> Scalar:
         """One value that a field can be compared with."""

@@ -272,6 +272,20 @@ const scenarios = {
         assert.deepEqual([ids(await lazy.getValue()), await count.getValue()], [["products/4"], 4]);
     },
 
+    async failingStreams(store) {
+        const bulk = store.bulkInsert();
+        for (let units = 0; units < 3000; units++) await bulk.store(new Product({ units }), `products/${units}`);
+        await bulk.finish();
+        for (const last of [0, 2, 2999]) {
+            const session = store.openSession();
+            const text = `declare function f(p) { if (p.units == ${last}) throw new Error('too far');
+                return { name: 'x'.repeat(500) } } from Products p select f(p)`;
+            await assert.rejects(async () => {
+                for await (const item of await session.advanced.stream(session.advanced.rawQuery(text))) assert.ok(item);
+            }, /Failed, see the log/);
+        }
+    },
+
     async changes(store) {
         await new Products_ByName().execute(store);
         await fill(store);

@@ -50,6 +50,7 @@ QUERY_SCENARIOS = {
     "vectors": "The nearest documents by a vector and by a document, as floats and quantised.",
     "facets": "Facets by term, by range, paged, and from a stored set-up.",
     "streams": "Query results as streams with their statistics, and lazy queries in one request.",
+    "failingStreams": "A stream whose projection fails raises an error, wherever that happens.",
     "changes": "Patches and deletion by query, over an index and over a collection.",
     "management": "Indexes are paused, locked, disabled, built anew and deleted; sorters and analyzers come and go.",
 }

@@ -66,7 +66,8 @@ def test_search_looks_into_objects(desk: Run) -> None:
         await desk.put("c", "U", Address="Side street")
         for words, ids in {"main": "ab", "door": "a", '"main road"': "b", "sid*": "c"}.items():
             assert sorted(await repeated(desk, "from U where search(Address, $w)", p={"w": words})) == list(ids)
-        assert "whole words" in await refusal(desk, "from U where proximity(search(Address, 'main ro*'), 2)")
+        for name in ("Address", "Missing"):
+            assert "not wildcard" in await refusal(desk, f"from U where proximity(search({name}, 'main ro*'), 2)")
         found = await desk.ask("from U where boost(search(Address, 'door'), 0)")
         assert [each["@metadata"]["@index-score"] for each in found["Results"]] == [0]
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import heapq
 
 import msgspec
 from pynori_core.index import IndexSnapshot
@@ -13,9 +14,11 @@ from pynori.http.core.response import TEXT, Response, json_response
 from pynori.indexes.creation_task import creation_task
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import LISTS_KEY, term_text
+from pynori.indexes.fields import DOCUMENT_ID_FIELD
 from pynori.indexes.index import Index
 from pynori.limits import INDEX_TERMS_ANSWER_MAX, INDEX_TERMS_PAGE_MAX
 from pynori.runtime.scheduling import gil
+from pynori.text.filters import lower
 
 Term = bool | int | float | str | None
 WORDS: dict[str, Term] = {"null": None, "true": True, "false": False}
@@ -117,6 +120,8 @@ def terms_answer(index: Index, field_name: str, after: str, limit: int) -> Respo
             field = next((each for each in snapshot.fields() if each.name.lower() == field_name.lower()), None)
         if field is not None:
             found = listed_terms(snapshot, field.number, after, limit)
+        elif field_name == DOCUMENT_ID_FIELD and not index.definition.is_map_reduce:
+            found = listed_ids(snapshot, after, limit)
         elif field_name.endswith(IS_ARRAY) and index.definition.type.startswith("JavaScript") and limit and not after:
             listed = msgspec.json.decode(snapshot.meta(LISTS_KEY) or b"[]")
             found = [True] if field_name.removesuffix(IS_ARRAY) in listed else []
@@ -137,6 +142,13 @@ def listed_terms(snapshot: IndexSnapshot, field: int, after: str, limit: int) ->
             break
         last, skips_null = page[-1][0], page[-1][0] is None
     return found
+
+
+def listed_ids(snapshot: IndexSnapshot, after: str, limit: int) -> list[Term]:
+    """The same for the ids of the indexed documents, in lower case."""
+    entries = snapshot.distinct_documents(snapshot.documents_between(lower(after) or None, None, include_low=False))
+    pages = (entries[start : start + INDEX_TERMS_PAGE_MAX] for start in range(0, len(entries), INDEX_TERMS_PAGE_MAX))
+    return [*heapq.nsmallest(limit, (lower(id) for page in pages for id in snapshot.documents(page)))]
 
 
 def term_of(snapshot: IndexSnapshot, field: int, text: str) -> Term:

@@ -8,6 +8,8 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 from typing import Any
 
+import msgspec
+
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
 from pynori.http.core.intake import read_values
 from pynori.http.core.request import Body, Request
@@ -21,6 +23,16 @@ from pynori.limits import MULTI_GET_REQUESTS_MAX, MULTI_GET_STREAM_SIZE_BYTES_MA
 MISSING = b'{"Results":[null],"Includes":{}}'
 
 
+class WrittenRequest(msgspec.Struct, rename="pascal"):
+    content: msgspec.Raw = msgspec.Raw(b"null")
+
+
+class Written(msgspec.Struct, rename="pascal"):
+    """The bodies of the inner requests as the client has written them, with all digits of their numbers."""
+
+    requests: list[WrittenRequest]
+
+
 async def post(request: Request) -> Response | StreamResponse:
     """Run several requests to the database in one."""
     inner = request.json_object().get("Requests")
@@ -28,6 +40,10 @@ async def post(request: Request) -> Response | StreamResponse:
         raise InvalidArgument("the body must have 'Requests', a list of objects")
     if len(inner) > MULTI_GET_REQUESTS_MAX:
         raise LimitExceeded(f"the multi-get has more requests than MULTI_GET_REQUESTS_MAX ({MULTI_GET_REQUESTS_MAX})")
+    if any(isinstance(entry.get("Content"), dict) for entry in inner):
+        for entry, written in zip(inner, request.decoded(Written).requests, strict=True):
+            if isinstance(entry.get("Content"), dict):
+                entry["Content"] = written.content
     return await read_ahead(StreamResponse(pieces(request, inner)), WHOLE_ANSWER_SIZE_BYTES_MAX)
 
 

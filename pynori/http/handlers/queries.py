@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator, Mapping
+import logging
+from collections.abc import Iterator
 from contextlib import closing
 from dataclasses import replace
 from typing import Any, Final
-
-import msgspec
 
 from pynori.errors import (
     IndexDoesNotExist,
@@ -34,6 +33,7 @@ from pynori.http.core.shapes import as_pynori_error
 from pynori.http.handlers import compare_exchange
 from pynori.http.handlers.batches import Waits
 from pynori.queries import by_query
+from pynori.queries.json_text import fields_of
 from pynori.queries.plan.planner import explanation
 from pynori.queries.request import PAGE_SIZE_MAX, QueryRequest, from_body, parameters_from_text
 from pynori.queries.results import tables
@@ -47,6 +47,8 @@ from pynori.runtime.durations import timespan_ms
 NO_CACHE: Final = b"Cache-Control: no-cache\r\n"  # a client has to ask again each time, though it sees no change
 CSV: Final = b"text/csv; charset=utf-8"
 
+log = logging.getLogger("pynori.http")
+
 
 def post(request: Request) -> Reply:
     """Run the query in the request body."""
@@ -56,7 +58,7 @@ def post(request: Request) -> Reply:
         ready = queries.answer(request.body)
         if ready is not None:
             return ready_response(request, *ready)
-    return answer(request, with_flags(request, from_body(request.json_object())))
+    return answer(request, with_flags(request, from_body(request.json_object(), request.body)))
 
 
 def has_no_options(request: Request) -> bool:
@@ -76,7 +78,7 @@ async def get(request: Request) -> Answer:
 
 async def post_stream(request: Request) -> Answer:
     """Run the query in the request body, and stream its results as JSON, JSON Lines or CSV."""
-    return await stream(request, with_flags(request, from_body(request.json_object())))
+    return await stream(request, with_flags(request, from_body(request.json_object(), request.body)))
 
 
 async def get_stream(request: Request) -> Answer:
@@ -86,15 +88,17 @@ async def get_stream(request: Request) -> Answer:
 
 def from_url(request: Request) -> QueryRequest:
     wait = request.text("waitfornonstaleresultstimeout") or None
+    parameters, json = parameters_from_text(request.text("parameters") or request.text("queryparameters"))
     asked = from_body(
         {
             "Query": request.text("query"),
-            "QueryParameters": parameters_from_text(request.text("parameters") or request.text("queryparameters")),
+            "QueryParameters": parameters,
             "Start": request.number("start", 0),
             "PageSize": request.number("pagesize", PAGE_SIZE_MAX),
             "WaitForNonStaleResults": request.flag("waitfornonstaleresults") or wait is not None,
             "WaitForNonStaleResultsTimeout": wait,
-        }
+        },
+        json,
     )
     return with_flags(request, asked)
 
@@ -193,19 +197,10 @@ def patch_by_query(request: Request) -> Answer:
         body = {"Query": body}
     if not isinstance(body, dict):
         raise InvalidArgument("the request body must have 'Query', a query object or a string")
-    asked = replace(from_body(body), patches=True)
+    asked = replace(from_body(body, bytes(fields_of(request.body)["Query"])), patches=True)
     database, threads = request.open_database().database, request.server.query_threads
-    work = by_query.patching(database, parsed(asked), with_digits(request, asked), threads, request.flag("details"))
+    work = by_query.patching(database, parsed(asked), asked.exact_parameters, threads, request.flag("details"))
     return start_by_query(request, asked, work, "UpdateByQuery")
-
-
-def with_digits(request: Request, asked: QueryRequest) -> Mapping[str, object]:
-    """The parameters of a patch by query. Their decimals keep all digits, since the script may store them."""
-    decoder = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode()))
-    try:
-        return from_body(decoder.decode(request.body)["Query"]).parameters if asked.parameters else {}
-    except msgspec.DecodeError:  # such as a bare NaN
-        return asked.parameters
 
 
 def start_by_query(request: Request, asked: QueryRequest, work: by_query.Work, kind: str) -> Response:
@@ -258,9 +253,9 @@ async def stream(request: Request, asked: QueryRequest) -> Answer:
     prepared = await prepared_for(request, replace(asked, streams=True))
     execution = await threads.run(prepared.begin, prepared.job)
     pieces = execution.lines() if form == "jsonl" else execution.object_pieces()
-    # Node's client and the scans of Pynori 0.1.0 overlook an error at the end, so their connection is cut.
-    is_node = request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici"))
-    if (execution.query.select or execution.query.filter) and not is_node:
+    if form == "jsonl" and request.fields.get(b"user-agent", b"").lower().startswith((b"node", b"undici")):
+        pieces = with_failure_for_node(pieces, request.url)
+    elif execution.query.select or execution.query.filter:  # the scans of Pynori 0.1.0 overlook an error at the end
         pieces = with_error_at_end(pieces, b'{"Error":%b}\n' if form == "jsonl" else b'],"Error":%b}', request.url)
     chunks = threaded(threads, pieces, execution.close, prepared.job)
     return StreamResponse(chunks, JSON_LINES if form == "jsonl" else JSON)
@@ -273,6 +268,19 @@ def with_error_at_end(pieces: Iterator[bytes], ending: bytes, url: str) -> Itera
     except (InvalidQuery, JavaScriptError, LimitExceeded) as error:
         known = as_pynori_error(error, url)
         yield ending % encode_json(f"{known.wire_name}: {known.message}")
+
+
+def with_failure_for_node(pieces: Iterator[bytes], url: str) -> Iterator[bytes]:
+    """The same for Node's client, which overlooks both `Error` and a cut connection.
+
+    A last line that is not JSON makes it raise an error, which quotes up to 20 characters. After a line break, the
+    program could not catch that error.
+    """
+    try:
+        yield from pieces
+    except Exception as error:
+        log.error("a streamed query failed: %s", as_pynori_error(error, url).message)
+        yield b"Failed, see the log"
 
 
 async def stream_table(request: Request, asked: QueryRequest) -> Answer:

@@ -331,12 +331,12 @@ class FullText:
             raise misused(call)
         slop = self._values.count(call.arguments[1], "the distance of proximity()")
         field, texts, _ = self._search_parts(search, exact)
+        if any(not quoted and "*" in _ESCAPED.sub("", piece) for text in texts for piece, quoted in pieces_of(text)):
+            raise InvalidQuery("Proximity search works only on simple string terms, not wildcard or prefix ones")
         if field is None:
             return NOTHING
         if not field.text:
             raise InvalidQuery(f"proximity() needs a field that is indexed for full-text search, got '{field.name}'")
-        if any(not quoted and "*" in _ESCAPED.sub("", piece) for text in texts for piece, quoted in pieces_of(text)):
-            raise InvalidQuery("proximity() takes whole words, got a pattern with '*'")
         terms = self._analyzer(field.name).terms(" ".join(texts).replace('"', " "))
         noted = self._note(search)
         noted += [term for term, _ in terms]

@@ -22,6 +22,7 @@ from pynori_core.index import Matches, Ordered
 
 from pynori.errors import InvalidQuery
 from pynori.limits import JSON_DEPTH_MAX, QUERY_LIKE_POSTINGS_MAX, QUERY_LIKE_TERMS_MAX, QUERY_LIKE_TOKENS_MAX
+from pynori.queries.json_text import strict
 from pynori.queries.options import Options, folded
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Literal, Parameter
@@ -108,7 +109,7 @@ def read_source(json: Any) -> LikeSource:
     document = json
     if isinstance(json, str):
         try:
-            document = msgspec.json.decode(json)
+            document = msgspec.json.decode(strict(json))
         except (msgspec.DecodeError, RecursionError) as error:
             raise InvalidQuery(f"the document of moreLikeThis() is not valid JSON: {error}") from None
     if not isinstance(document, dict):

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping, Sequence
 from typing import TYPE_CHECKING, Any, Final
 
+import msgspec
 from pynori_core.index import Ordered
 
 from pynori.queries.json_text import encode
@@ -92,7 +93,7 @@ def _named_terms(path: Path | None, answered: Mapping[str, Any]) -> dict[str, An
 
 
 class RawEntries:
-    """A projector for `debug=entries`: each field of an entry with its terms."""
+    """A projector for `debug=entries`: each field of an entry with its terms, and its document or its group."""
 
     def __init__(self, index: IndexSnapshot) -> None:
         self._index = index
@@ -100,6 +101,7 @@ class RawEntries:
     def render(self, rows: Sequence[Row]) -> list[bytes | None]:
         ids = Ordered.of([row.entry for row in rows])
         columns = [(field.name, self._index.values(ids, field.number)) for field in self._index.fields()]
+        owners = self._index.documents(ids)
         made: list[bytes | None] = []
         for number, row in enumerate(rows):
             entry: dict[str, Any] = {
@@ -107,5 +109,9 @@ class RawEntries:
                 for name, found in columns
                 if found[number]
             }
-            made.append(encode({**entry, "id()": lower(row.id)}))
+            if row.is_group:  # its id begins with the number of the group
+                entry |= {"hash(key())": str(int(owners[number][:16], 16)), "key()": msgspec.Raw(row.json or b"{}")}
+            else:
+                entry["id()"] = lower(row.id)
+            made.append(encode(entry))
         return made

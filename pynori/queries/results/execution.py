@@ -142,8 +142,12 @@ class Execution:
         included: Mapping[tuple[str, str], None] = NOTHING_INCLUDED,
         filter: Filter | None = None,
         unranked_score: float | None = None,
+        began_ms: float | None = None,
     ) -> None:
-        """included: as in Includes. filter: of the query, when it has one. unranked_score: of rows without a score."""
+        """included: as in Includes. filter: of the query, when it has one. unranked_score: of rows without a score.
+
+        began_ms: when the query arrived, before it waited for its index and matched.
+        """
         self.query = query = plan.query
         self.facts = facts
         self._found = found
@@ -156,7 +160,7 @@ class Execution:
         self._highlights = highlights
         self._explanations = explanations_of(query, values)
         self._timings = timings
-        self._began_ms = clock.monotonic_ms()
+        self._began_ms = clock.monotonic_ms() if began_ms is None else began_ms
         self._close = close
         self._running = running
         self._includes = Includes(query, values, included, are_whole=isinstance(self._projector, WholeDocuments))

@@ -280,7 +280,7 @@ class Fields:
         if isinstance(expression, Path):
             return self._path_getter(expression)
         if isinstance(expression, Literal | Parameter):
-            constant = encode(self._sources.values.of(expression))
+            constant = self._sources.values.json_of(expression)
             return lambda row: constant
         if isinstance(expression, Call):
             return self._call_getter(expression)

@@ -27,6 +27,27 @@ static class Carried
         for (var count = 0; count < 2; count++) Equal((true, Large), (many.MoveNext(), Bytes(many.Current.Stream)));
     }
 
+    public static void AnAttachmentAndANewSeriesCauseNoConflict(IDocumentStore store)
+    {
+        using var session = store.OpenShop();
+        session.Advanced.OptimisticConcurrencyMode = OptimisticConcurrencyMode.Writes;
+        var (product, files) = (session.Load<Product>("products/1"), session.Advanced.Attachments);
+        Action[] changes =
+        [
+            () => files.Store(product, "a", new MemoryStream([1])), () => files.Copy(product, "a", product, "b"),
+            () => files.Rename(product, "b", "c"), () => files.Delete(product, "c"),
+        ];
+        foreach (var change in changes)
+        {
+            change();
+            session.TimeSeriesFor(product, $"Series{product.UnitsInStock}").Append(DateTime.UtcNow, 1);
+            session.SaveChanges();
+            product.UnitsInStock++;
+            session.SaveChanges();
+        }
+        Equal(product.UnitsInStock, store.Load<Product>(product.Id).UnitsInStock);
+    }
+
     public static void CountersInASession(IDocumentStore store)
     {
         using var session = store.OpenShop();

@@ -37,6 +37,25 @@ static class Queries
         Equal(true, stream.Current.Metadata.ContainsKey("@index-score"));
     }
 
+    public static async Task AStreamWhoseProjectionFails(IDocumentStore store)
+    {
+        store.Save([.. Enumerable.Range(0, 3000).Select(number => new Product { UnitsInStock = number })]);
+        foreach (var last in new[] { 0, 2, 2999 })
+        {
+            var text = $"declare function f(p) {{ if (p.UnitsInStock == {last}) throw new Error('too far'); "
+                + "return { Name: 'x'.repeat(500) } } from Products p select f(p)";
+            using var session = store.OpenAsyncSession();
+            var message = "";
+            try
+            {
+                await using var stream = await session.Advanced.StreamAsync(session.Advanced.AsyncRawQuery<Product>(text));
+                while (await stream.MoveNextAsync()) { }
+            }
+            catch (Exception error) { message = error.ToString(); }
+            Equal(true, message.Contains("Error: too far"));
+        }
+    }
+
     public static void Groups(IDocumentStore store)
     {
         using var session = store.OpenShop();
