@@ -44,6 +44,7 @@ class Write:
     node: str
     at: float
     is_replicated: bool = False  # another instance had it as well, before the client was told
+    until: float = 0.0  # if it was stored at some time between `at` and this one
 
 
 @dataclass
@@ -68,7 +69,8 @@ class Work:
     def is_forgotten(self, write: Write) -> bool:
         """Whether the disk that had it may have been set back before any other had it."""
         return not write.is_replicated and any(
-            node == write.node and begin <= write.at <= end for node, begin, end in self.forgotten
+            node == write.node and begin <= max(write.at, write.until) and write.at <= end
+            for node, begin, end in self.forgotten
         )
 
 
@@ -100,12 +102,14 @@ class Clients:
         self._chance = chance
         self._known: dict[tuple[str, str], int] = {}  # indexes of values, as somebody saw them last
         self._short_lived: list[str] = []
-        self._acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {
+        self.acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {
             "write": self.write, "delete": self.delete, "read value": self.read_value, "write value": self.write_value,
             "transact": self.transact, "create": self.create, "drop": self.drop, "add instance": self.add_instance,
             "delete instance": self.delete_instance, "add node": self.add_node, "remove node": self.remove_node,
             "carry": self.carry, "short life": self.short_life,
         }  # fmt: skip
+        self.outside: NodeLoop  # of clients that outlive the process which they ask
+        self.outside_acts: dict[str, Callable[[Node, str], Awaitable[None]]] = {}
         self._names, self._weights = list(weights), list(weights.values())
 
     def act(self) -> None:
@@ -120,22 +124,31 @@ class Clients:
         self.start(node, name, db)
 
     def start(self, node: Node, name: str, db: str) -> asyncio.Task[None]:
-        return self._run(node, name, db, lambda: self._acts[name](node, db))
+        if name not in self.outside_acts:
+            return self.run(node, name, db, lambda: self.acts[name](node, db))
+        with self.outside.running():
+            act = self._perform(node, name, db, lambda: self.outside_acts[name](node, db))
+            task = self.outside.create_task(act, name=f"client: {name}")
+        self._tasks.append((self.outside, task))
+        return task
 
     @property
     def pending(self) -> list[str]:
         """The acts without an answer whose nodes still run."""
+        for loop, task in self._tasks:
+            if loop is self.outside and task.done():
+                task.result()
         self._tasks = [(loop, task) for loop, task in self._tasks if not loop.is_dead and not task.done()]
         return [f"{task.get_name()} at {loop.name}" for loop, task in self._tasks]
 
-    def _run(self, node: Node, name: str, db: str, act: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
+    def run(self, node: Node, name: str, db: str, act: Callable[[], Awaitable[None]]) -> asyncio.Task[None]:
         task = node.run(f"client: {name}", self._perform(node, name, db, act))
         self._tasks.append((node.loop, task))
         return task
 
     def invite_again(self, node: Node, guest: Node) -> None:
         """Add a node again whose first invitation came to nothing."""
-        self._run(node, "invite", guest.name, lambda: self._invite(node, guest))
+        self.run(node, "invite", guest.name, lambda: self._invite(node, guest))
 
     async def _perform(self, node: Node, name: str, db: str, act: Callable[[], Awaitable[None]]) -> None:
         try:

@@ -14,6 +14,7 @@ if TYPE_CHECKING:
 
 RATES = (0.9, 0.97, 1.03, 1.1)
 JUMPS_S = (-86_400.0, -60.0, -1.0, 0.5, 60.0, 86_400.0)
+YEAR_S = 365 * 86_400.0
 LASTS_S = (0.05, 0.5, 2.0, 5.0)
 LOOK_S = 0.000_5
 
@@ -29,6 +30,7 @@ class Faults:
         self._number = 0
         # Only one node of a run forgets: two that do may take with them what a majority had.
         self._forgetful = chance.choice(world.nodes[: world.plan.nodes])
+        self._untimely = chance.choice(world.nodes[: world.plan.nodes])  # a majority of wrong clocks is believed
         self._copy: tuple[Copy, float] | None = None  # of its files, and when that was made
         self._kinds: dict[str, Callable[[Node], Callable[[], None] | None]] = {
             "partition": self._partition, "one-way": self._one_way, "delay": self._delay,
@@ -36,7 +38,7 @@ class Faults:
             "blackout": self._black_out, "stop": self._stop, "pause": self._pause,
             "drift": self._drift, "jump": self._jump, "slow disk": self._slow,
             "break": lambda node: self._break(False), "hang": lambda node: self._break(True),
-            "old copy": lambda node: self._set_back(),
+            "old copy": lambda node: self._set_back(), "wrong clock": lambda node: self._wrong_clock(),
         }  # fmt: skip
 
     def strike(self) -> None:
@@ -158,6 +160,16 @@ class Faults:
     def _jump(self, node: Node) -> None:
         node.jump_s += self._chance.choice(JUMPS_S)
         self._world.note(node.name, f"its time of day is off by {node.jump_s} s")
+
+    def _wrong_clock(self) -> Callable[[], None]:
+        node, by_s = self._untimely, self._chance.choice((YEAR_S, YEAR_S, -YEAR_S))
+
+        def move(by_s: float) -> None:
+            node.jump_s += by_s
+            self._world.note(node.name, f"its time of day is off by {node.jump_s} s")
+
+        move(by_s)
+        return lambda: move(-by_s)
 
     def _slow(self, node: Node) -> Callable[[], None]:
         node.storage.slow_factor = self._chance.choice((20.0, 200.0))

@@ -164,6 +164,8 @@ def _lost(world: World, members: list[Node]) -> Iterator[str]:
                 yield f"{write} has deleted {vector}, which is back"
         yield from _unlike_transacted(world, state, name, group, there)
         yield from _lost_extensions(world, group, opened)
+        if name == world.db:
+            yield from world.stories.problems(opened[0].database, instances)
 
 
 def _ids(opened: list[OpenDatabase]) -> set[str]:

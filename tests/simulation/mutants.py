@@ -117,6 +117,37 @@ MUTANTS = {
         "pynori.cluster.consensus.state_machine", "            table.clear()\n            table.update(loaded",
         "            table.update(loaded", missed="tests/cluster/test_nodes.py finds it",
     ),
+    "an old copy keeps its id": one(
+        "pynori.server.databases.old_copies",
+        "        if not silent or mark.origin is Origin.SAME:\n", "        if True:\n",
+    ),
+    "an old copy keeps what was deleted": one(
+        "pynori.server.parts.replication", "        if not isinstance(purged, int) or", "        if True or",
+    ),
+    "an old copy votes": one(
+        "pynori.cluster.consensus.vote_guard", "if floor is None and not self.is_active:", "if True:",
+        missed="few histories lose the only other holder of an entry; tests/cluster/test_old_copies.py finds it",
+    ),
+    "an old copy believes what a heartbeat commits": one(
+        "pynori.cluster.consensus.vote_guard", "        if heartbeat.commit <= applied or", "        if True or",
+    ),
+    "a change of extensions is a change of the content": one(
+        "pynori.replication.outgoing", "frame_version=self._connection.frame_version", "frame_version=2"
+    ),
+    "a wrong clock is believed": one(
+        "pynori.parts.runner", "if task.needs_clock else", "if False else"
+    ),
+    "an expiry is an ordinary deletion": one(
+        "pynori.documents.time_rules", "            batch.flags = Flag.EXPIRED\n", ""
+    ),
+    "a request id is not kept": one(
+        "pynori.http.handlers.request_ids", "write(Receipt(id.name, digest))",
+        "write(Receipt(id.name[:8] + request.server.rand.random_bytes(16), digest))",
+    ),
+    "a stopping node cuts the saves that wait": Mutant(
+        "pynori.http.connection.listener",
+        (("        self.stored_waits.end()\n", ""), ("            connection.give_up()\n", "            pass\n")),
+    ),
     "silent connections are kept": one(
         "pynori.runtime.net.channel", "if now - self._heard_at > silence_s:", "if False:"
     ),

@@ -58,7 +58,7 @@ class Node:
         self.server: Server | None = None  # while one runs
         self.jump_s = 0.0  # by which its time of day is off
         self.rate = 1.0  # of its clocks
-        self.starts = 0
+        self.starts = self.stops = self.crashes = 0
         self.failures: list[str] = []  # of its processes so far
         self.is_paused = False
         self._is_wanted = False  # by somebody who waits for its stop
@@ -141,6 +141,7 @@ class Node:
     def crash(self, lost_power: bool) -> None:
         """The process ends at once. lost_power: so does the machine, and what was not synced is gone."""
         self._note("crashes without power" if lost_power else "is killed")
+        self.crashes += 1
         loop, storage = self.loop, self.storage
         threads: Threads = loop.threads
         self._end_of_start()
@@ -158,6 +159,7 @@ class Node:
     def stop(self) -> None:
         """The process is asked to end, and does so in order."""
         self._note("is asked to stop")
+        self.stops += 1
         server, self.server = self.server, None
         assert server is not None
         self.run("stop", self._stop(server))

@@ -11,7 +11,7 @@ from typing import Any
 
 FAULTS = (
     "partition", "one-way", "kill", "power", "blackout", "stop", "pause", "drift", "jump", "slow disk", "break", "hang",
-    "delay", "old copy",
+    "delay", "old copy", "wrong clock",
 )  # fmt: skip
 UNION = """
 const seen = new Set();
@@ -46,10 +46,15 @@ class Plan:
         weights: dict[str, float] = {"write": 8, "read value": 2, "write value": 3, "transact": 2}
         for name, weight in (("delete", 1.0), ("create", 0.3), ("drop", 0.2), ("add instance", 0.3),
                              ("delete instance", 0.25), ("add node", 0.4), ("remove node", 0.15),
-                             ("carry", 5.0), ("short life", 4.0)):  # fmt: skip
+                             ("carry", 5.0), ("short life", 4.0), ("race", 5.0), ("lease", 4.0), ("pay", 3.0),
+                             ("save", 3.0)):  # fmt: skip
             if chance.random() < 0.4:
                 weights[name] = weight
         armed = tuple(kind for kind in FAULTS if chance.random() < 0.35)
+        if "wrong clock" in armed:
+            weights["lease"] = 4.0
+        if "stop" in armed:
+            weights["save"] = 3.0
         if "old copy" in armed:
             armed += ("old copy",) * (1 + len(armed) // 3)  # it takes two strikes
             weights["short life"] = 4.0
@@ -70,5 +75,6 @@ class Plan:
         return {
             "DatabaseName": name, "ConflictSolverConfig": solver,
             "Revisions": {"Default": {}} if "carry" in self.weights else None,
+            "Expiration": {"DeleteFrequencyInSec": 1} if "lease" in self.weights else None,
             "Topology": {"DynamicNodesDistribution": self.is_dynamic},
         }  # fmt: skip

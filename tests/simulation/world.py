@@ -28,6 +28,7 @@ from tests.simulation.network import Network
 from tests.simulation.node import Node
 from tests.simulation.plan import Plan
 from tests.simulation.storage import simulated_engine
+from tests.simulation.stories import Stories
 from tests.simulation.watch import Broken, Watch
 
 DB = "db"
@@ -71,7 +72,12 @@ class World:
         ]
         self.clients = Clients(self, _child(chance), self.plan.weights)
         self.faults = Faults(self, _child(chance))
+        self.stories = Stories(self, _child(chance))
         self.is_quiet = False
+
+    def is_calm(self, node: Node) -> bool:
+        """Whether a node and the way to it are as quick as usual."""
+        return not node.is_paused and node.storage.slow_factor == 1.0 and self.network.late_s < 0.1
 
     def note(self, who: str, text: str) -> None:
         """Add an event to the history."""
@@ -101,6 +107,7 @@ class World:
         finally:
             for node in self.nodes:
                 node.close()
+            self.stories.loop.end()
         result.digest = self._hash.hexdigest()
         result.virtual_s = self.time.now
         result.counts = self.clients.work.counts + Counter(

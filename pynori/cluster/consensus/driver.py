@@ -411,8 +411,6 @@ class Driver:
                 elif message not in votes:
                     self._send(message)
             for read in ready.read_states:
-                if read.context == READ_CONTEXT:
-                    self.guard.confirmed(node.term, read.index)
                 self._reads.answered(read.context, read.index)
                 self._take_soon()  # others have come since that question was asked
             if ready.soft_state is not None:
@@ -494,7 +492,8 @@ class Driver:
         for response in responses:
             if response.target == self.node_id:
                 try:
-                    self._node.step(response)
+                    if self.guard.lets_in(response):  # a sole voter would elect itself
+                        self._node.step(response)
                 except MessageRefused:
                     continue
             else:
@@ -544,6 +543,8 @@ class Driver:
             message, has_lost = guard.checked(message, self.applied_index, self._loop.time())
             if has_lost:
                 self._disown(message)
+        if message.kind == MessageKind.READ_INDEX_RESPONSE and READ_CONTEXT in (e.data for e in message.entries):
+            guard.confirmed(message.term, message.index)  # the core refuses it while it knows no members
         is_let_in = guard.lets_in(message)
         self._look_at_guard()
         return message if is_let_in else None
