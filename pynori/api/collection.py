@@ -25,6 +25,7 @@ from pynori.api.watch import Watch
 from pynori.errors import (
     AlreadyExists,
     ConcurrencyError,
+    Conflict,
     DocumentDoesNotFit,
     DuplicateValue,
     InvalidArgument,
@@ -240,8 +241,11 @@ class Collection(Generic[T]):
                 return whole_id
             try:
                 return database.put(command).id
-            except ConcurrencyError:
-                if not (is_new and not expected and (tries_left := tries_left - 1)):
+            except Conflict as error:
+                if is_new:  # no document has the id, or another one
+                    self.model.forget_id(value)
+                is_taken = is_new and not expected and isinstance(error, ConcurrencyError)
+                if not (is_taken and (tries_left := tries_left - 1)):
                     raise
 
     def insert(
@@ -274,6 +278,8 @@ class Collection(Generic[T]):
             on: A field, or a combination of fields, that was declared in `unique`.
             ttl: As for `put`.
         """
+        from pynori.api.unique import are_alike
+
         fields, rules = _stored_names(self.model, on), self._database.unique.get(folded(self.name), ())
         if fields not in rules:
             raise InvalidArgument(
@@ -287,7 +293,7 @@ class Collection(Generic[T]):
                 # The first broken rule may be another one, by the very document that is to be replaced.
                 owner = self._database.backend.read_latest(error.document_id)
                 theirs = {} if owner is None else members_of(owner.json)
-                if tuple(error.fields) != fields and any(theirs.get(name) != members.get(name) for name in fields):
+                if tuple(error.fields) != fields and not are_alike(fields, theirs, members):
                     raise
                 id = error.document_id
         return self._put(value, members, id, None, None)

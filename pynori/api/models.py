@@ -86,6 +86,9 @@ class Model(Generic[T]):
     def note_id(self, value: Any, members: Members, id: str) -> None:
         """Write the id into the field that the value has for it."""
 
+    def forget_id(self, value: Any) -> None:
+        """Take a generated id out of a value that was not stored."""
+
 
 class ClassModel(Model[T]):
     """How documents become the objects of a class, or of a union of classes."""
@@ -243,7 +246,8 @@ class ClassModel(Model[T]):
             text = codec.field_text(self.shapes[0], field, value)
         except (TypeError, ValueError, RecursionError) as error:
             raise unwritable(f"{error} - in `{field.attribute}`") from error
-        if type(value) not in (str, int, bool) and not field.is_custom:
+        has_bytes = self.shapes[0].library == "pydantic" and bytes in shapes.types_within(field.kind)
+        if type(value) not in (str, int, bool) and not field.is_custom and not has_bytes:
             with contextlib.suppress(*codec.MISFITS):  # the class itself judges that
                 if loss := loss_of(value, _field_loader(field)(text), field.kind, True):
                     raise self._lossy(loss._replace(path=field.attribute + loss.path))
@@ -268,6 +272,11 @@ class ClassModel(Model[T]):
             members[self._id.name] = id
             with contextlib.suppress(AttributeError, ValueError):  # a frozen object stays as it is
                 setattr(value, self._id.attribute, id)
+
+    def forget_id(self, value: Any) -> None:
+        if self._id is not None and self._id_is_text:
+            with contextlib.suppress(AttributeError, ValueError):
+                setattr(value, self._id.attribute, "" if shapes.bare(self._id.kind) is str else None)
 
 
 DICTS: Model[Any] = Model()

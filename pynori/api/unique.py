@@ -13,12 +13,12 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from pynori.api.backend import Query, Transaction
-from pynori.api.document import members_of
+from pynori.api.backend import Operations, Query, Transaction
+from pynori.api.document import is_due, members_of
 from pynori.api.names import folded, quoted
 from pynori.api.queries import waiting
 from pynori.api.records import metadata_of
-from pynori.api.values import moment_of
+from pynori.api.values import moment_of, to_json
 from pynori.errors import DuplicateValue, InvalidArgument, RequestTimeout
 
 
@@ -74,7 +74,17 @@ def _value_of(collection: str, fields: tuple[str, ...], members: dict[str, Any],
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
-def check(ask: Callable[[Query], bytes], transaction: Transaction, claims: dict[Value, Claim], timeout_ms: int) -> None:
+def are_alike(fields: tuple[str, ...], first: dict[str, Any], second: dict[str, Any]) -> bool:
+    """Whether the properties of two documents have one value in some fields."""
+    texts = ({name: to_json(each[name]) for name in fields if name in each} for each in (first, second))
+    one, other = (_value_of("", fields, each, strictly=False) for each in texts)
+    return one is not None and one == other
+
+
+def check(
+    ask: Callable[[Query], bytes], operations: Operations, transaction: Transaction, claims: dict[Value, Claim],
+    timeout_ms: int,
+) -> None:  # fmt: skip
     """Raises: DuplicateValue; RequestTimeout, when the index lags."""
     rewritten = {folded(each.id) for each in transaction.commands}
     for collection, fields in dict.fromkeys(each[:2] for each in claims):
@@ -87,8 +97,18 @@ def check(ask: Callable[[Query], bytes], transaction: Transaction, claims: dict[
             raise RequestTimeout(f"the index of the unique field {', '.join(fields)} is still stale. Retry the write.")
         for text in found.results:
             id, value = metadata_of(text).id or "", _value_of(collection, fields, members_of(text), strictly=False)
-            if value is not None and value in claims and folded(id) not in rewritten:
+            if (
+                value is not None
+                and value in claims
+                and folded(id) not in rewritten
+                and not _has_expired(text, operations)
+            ):
                 raise duplicate(value, claims[value], id)
+
+
+def _has_expired(text: msgspec.Raw, operations: Operations) -> bool:
+    known = operations.configuration("Expiration") if is_due(bytes(text)) else None
+    return known is not None and not known.get("Disabled")
 
 
 def duplicate(value: Value, claim: Claim, owner: str) -> DuplicateValue:

@@ -189,7 +189,7 @@ class ServerBackend(Backend):
         if transaction.unique:
             from pynori.client.reservations import write_unique
 
-            return write_unique(self.router, self.name, transaction, lambda: self._write(transaction))
+            return write_unique(self.router, self.name, self.operations, transaction, lambda: self._write(transaction))
         return self._write(transaction)
 
     def _write(self, transaction: Transaction) -> list[ReceivedResult]:

@@ -19,7 +19,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api import unique
-from pynori.api.backend import Transaction
+from pynori.api.backend import Operations, Transaction
 from pynori.api.names import folded
 from pynori.api.records import ReceivedResult
 from pynori.client.http import database_path
@@ -41,7 +41,11 @@ class Reservation(msgspec.Struct, rename="pascal"):
 
 
 def write_unique(
-    router: Router, database: str, transaction: Transaction, write: Callable[[], list[ReceivedResult]]
+    router: Router,
+    database: str,
+    operations: Operations,
+    transaction: Transaction,
+    write: Callable[[], list[ReceivedResult]],
 ) -> list[ReceivedResult]:
     """Raises: DuplicateValue, and what `write` raises."""
     claims = unique.claims_of(transaction)
@@ -60,7 +64,9 @@ def write_unique(
             has = counts_of(reply.json()["DatabaseChangeVector"] or "")
             for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
                 raise unique.duplicate(values[key], claims[values[key]], others[key].id)
-        unique.check(lambda query: exchange.ask(query.body, node), transaction, claims, router.options.timeout_ms)
+        unique.check(
+            lambda query: exchange.ask(query.body, node), operations, transaction, claims, router.options.timeout_ms
+        )
         results = write()
         written = {
             folded(each.id) or str(at): one

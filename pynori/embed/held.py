@@ -243,7 +243,13 @@ class Held(Backend):
             if claims := unique.claims_of(transaction):
                 self._check_open()
                 with self._claiming:
-                    unique.check(lambda query: self.ask([query])[0], transaction, claims, self._options.timeout_ms)
+                    unique.check(
+                        lambda query: self.ask([query])[0],
+                        self.operations,
+                        transaction,
+                        claims,
+                        self._options.timeout_ms,
+                    )
                     return self.execute(transaction.native)[len(transaction.checks) :]
         return self.execute(transaction.native)[len(transaction.checks) :]
 

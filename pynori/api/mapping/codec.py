@@ -14,7 +14,7 @@ import dataclasses
 import sys
 from collections.abc import Callable, Mapping
 from decimal import Decimal
-from functools import cache, lru_cache
+from functools import cache, lru_cache, partial
 from pathlib import PurePath
 from types import NoneType
 from typing import Any, Literal, get_args, get_origin
@@ -67,6 +67,8 @@ def dumper_of(kind: Any, parent: Shape | None = None) -> Dumper | None:
             return {CLASS: type(value).__name__, **_record_codec(shape).members(value)}
         if len(typed_dicts) == 1 and isinstance(value, dict):
             return _record_codec(typed_dicts[0]).dump(value)
+        if len(records) == 1 and records[0].library == "pydantic" and isinstance(value, Mapping):
+            return _record_codec(records[0]).dump_mapping(value)
         for option, dumper in others if value is not None else ():
             if len(options) == 1 or shapes.is_vector(option) or isinstance(value, origin_of(option)):
                 return dumper(value)
@@ -90,8 +92,8 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
         return lambda value: vector_text(value, origin.dimensions)
     if shapes.is_array(kind):
         return lambda value: plain(value) if isinstance(value, origin) else value
-    if origin is bytes and parent is not None and parent.of.model_config.get("ser_json_bytes", "utf8") == "utf8":
-        return _dump_bytes
+    if origin is bytes and parent is not None:
+        return partial(_dump_bytes, parent.of.model_config.get("ser_json_bytes", "utf8"))
     if not (shapes.is_sequence(kind) or shapes.is_mapping(kind)):
         return None
     is_fixed = origin is tuple and get_args(shapes.bare(kind))[-1:] != (...,)
@@ -112,14 +114,16 @@ def _dumper(kind: Any, parent: Shape | None) -> Dumper | None:
     return dump
 
 
-def _dump_bytes(value: Any) -> Any:
-    """pydantic writes bytes as UTF-8."""
+def _dump_bytes(form: str, value: Any) -> Any:
+    """As pydantic writes bytes, which is not as `to_json` does."""
+    if not isinstance(value, bytes):
+        return value
+    if form != "utf8":
+        return value.hex() if form == "hex" else base64.urlsafe_b64encode(value).decode()
     try:
-        if isinstance(value, bytes):
-            value.decode()
+        return value.decode()
     except UnicodeDecodeError:
         return {CLASS: "bytes", "base64": value}
-    return value
 
 
 # ---------------------------------------------------------------- reading
@@ -262,6 +266,11 @@ class RecordCodec:
     def dump(self, value: Any) -> Any:
         own = self._own_members(value) if self._dumpers else {}
         return value if not own and self._is_native else self.members(value, own)
+
+    def dump_mapping(self, value: Mapping[str, Any]) -> Mapping[str, Any]:
+        """A mapping that stands for an object of the class."""
+        own = {field.name: dumper(value[field.name]) for field, dumper in self._dumpers if field.name in value}
+        return value if all(each is value[name] for name, each in own.items()) else {**value, **own}
 
     def _own_members(self, value: Any) -> dict[str, Any]:
         """The properties that the library of the class must not write."""

@@ -4,20 +4,21 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable
-from datetime import date, datetime
+from datetime import date, datetime, timedelta
 from decimal import Decimal
 from typing import Any, NoReturn
 
 import msgspec
 
 from pynori.api.mapping import codec, shapes
-from pynori.api.mapping.shapes import is_a, shape_of
+from pynori.api.mapping.shapes import Shape, is_a, shape_of
 from pynori.api.models import no_such_field
 from pynori.api.names import quoted
 from pynori.api.values import to_json
 from pynori.errors import InvalidArgument, UnknownField
 
 Bind = Callable[[Any], str]  # makes a value a parameter, and gives its name in the query
+_WORDS = ("true", "false", "null", "not", "and", "or", "distinct")  # that RQL would not take for a field
 _NUMBERS = (int, float, Decimal)
 
 
@@ -55,13 +56,14 @@ class Fields:
     `fields["name"]` reaches a field whose name is not an identifier. An unknown name raises `UnknownField`.
     """
 
-    def __init__(self, kind: Any, path: tuple[str, ...] = (), title: str = "") -> None:
+    def __init__(self, kind: Any, path: tuple[str, ...] = (), title: str = "", parent: Shape | None = None) -> None:
+        self._parent = parent  # the pydantic model that writes the value
         self._kind = kind
         self._path = path  # as documents spell it; an array that is entered ends with []
         self._title = title
 
     def __getattr__(self, name: str) -> Field:
-        if name.startswith("__") or name in ("_kind", "_path", "_title"):
+        if name.startswith("__") or name in ("_kind", "_parent", "_path", "_title"):
             raise AttributeError(name)
         return self[name]
 
@@ -76,7 +78,7 @@ class Fields:
         declared = list(filter(None, map(shape_of, shapes.options_of(kind))))
         for shape in (each for base in declared for each in base.family()):
             if (field := shape.by_attribute.get(name)) is not None and field.is_stored:
-                return Field(field.kind, (*path, field.name), title)
+                return Field(field.kind, (*path, field.name), title, shape if shape.library == "pydantic" else None)
         if not declared and (shapes.sole(kind) is Any or shapes.is_mapping(shapes.sole(kind))):
             return Field(shapes.item_of(shapes.sole(kind)), (*path, name), title)
         if not declared:
@@ -198,6 +200,10 @@ class Field(Fields):
         if isinstance(value, Fields | list | tuple | set):
             raise InvalidArgument(f"'{self._title}' must be compared with a single value, got {value!r:.60}")
         value = value.item() if getattr(value, "shape", None) == () and hasattr(value, "item") else value
+        if isinstance(value, timedelta):
+            raise InvalidArgument(f"queries cannot compare a timedelta, got one for '{self._title}'. Store seconds.")
+        if isinstance(value, bytes) and self._parent is not None and (dumper := codec.dumper_of(kind, self._parent)):
+            return dumper(value)
         if any(shapes.bare(each) is Any for each in options) or _fits(value, options):
             return value
         try:
@@ -223,10 +229,15 @@ def _fits(value: object, options: list[Any]) -> bool:
 
 def path_of(field: Field) -> str:
     """The field in RQL."""
-    return ".".join(each if re.fullmatch(r"[A-Za-z]\w*(\[\])?", each) else quoted(each) for each in field._path)
+    return ".".join(
+        each if re.fullmatch(r"[A-Za-z]\w*(\[\])?", each) and each.lower() not in _WORDS else quoted(each)
+        for each in field._path
+    )
 
 
 def order_of(field: Field) -> str:
+    if is_a(shapes.sole(field._kind), timedelta):
+        raise InvalidArgument(f"queries cannot sort by a timedelta, got '{field._title}'. Store seconds.")
     return path_of(field) + (" desc" if field._is_descending else "")
 
 

@@ -6,6 +6,7 @@ import builtins
 import re
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
+from datetime import date, datetime
 from decimal import Decimal, localcontext
 from itertools import count
 from typing import Any, Generic, NamedTuple, TypeVar
@@ -28,6 +29,7 @@ from pynori.api.values import to_json
 from pynori.errors import ConcurrencyError, DocumentDoesNotFit, InvalidArgument
 
 T = TypeVar("T")
+_ALIAS = "pynori_document"
 _INEXACT_IN_SCRIPTS = re.compile(rb"\d{16}|\.\d*0(?!\d)|\d[eE]|\.\d{14}|-0\b")  # numbers whose text would change
 
 
@@ -91,6 +93,7 @@ class Selection(Generic[T]):
 
     def _text(self, bind: Bind, more: str = "") -> str:
         text = f"from {quoted(self._documents.name)}"
+        text += f" as {_ALIAS}" if f"{_ALIAS}." in more else ""
         if self._conditions:
             text += " where " + " and ".join(text_of(each, bind) for each in self._conditions)
         if self._order:
@@ -145,7 +148,7 @@ class Selection(Generic[T]):
         if not fields:
             raise InvalidArgument("select() expects at least one field")
         return self._run(
-            "select " + ", ".join(f"{path_of(_checked(each))} as {quoted(title_of(each))}" for each in fields)
+            "select " + ", ".join(f"{_selected(_checked(each))} as {quoted(title_of(each))}" for each in fields)
         )
 
     def sum(self, field: Field) -> Any:
@@ -170,7 +173,7 @@ class Selection(Generic[T]):
         kind, path = shapes.sole(kind_of(_checked(field))), path_of(field)
         if kind not in (int, float, Decimal, Any):
             raise InvalidArgument(f"expected a numeric field, got '{title_of(field)}'")
-        if kind in (int, float) and not self._is_paged and "[" not in path:
+        if kind in (int, float) and not self._is_paged and "[" not in path and "'" not in path:
             facet = replace(self, _order=())._run(f"select facet(sum({path}), min({path}), max({path}))")[0]["Values"]
             found = self.count()
             told = facet[0] if facet and facet[0].get("Min") is not None else None
@@ -188,7 +191,9 @@ class Selection(Generic[T]):
     def _extreme(self, field: Field, is_greatest: bool) -> Any:
         choose = builtins.max if is_greatest else builtins.min
         kind = shapes.sole(kind_of(_checked(field)))
-        if self._is_paged or kind in (str, Decimal, Any) or "[" in path_of(field):  # an index ignores case and digits
+        if (
+            self._is_paged or kind not in (int, float, date, datetime) or "[" in path_of(field)
+        ):  # an index ignores case and digits
             return choose(self._values(field), default=None)
         lacking = self.where(Condition(lambda bind: f"(true and not exists({path_of(field)}))"))
         first = self._having(field).order_by(-field if is_greatest else field)
@@ -198,7 +203,11 @@ class Selection(Generic[T]):
         """The values of a field as its objects have them, without None."""
         model, title, load = self._documents.model, title_of(field), codec.loader_of(kind_of(field))
         own = model.shapes[0].by_attribute.get(title.partition(".")[0]) if model.shapes else None
-        if own is not None and ("." in title or codec.default_of(model.shapes[0], own) not in (None, msgspec.UNSET)):
+        if own is not None and (
+            "." in title
+            or bytes in shapes.types_within(own.kind)
+            or codec.default_of(model.shapes[0], own) not in (None, msgspec.UNSET)
+        ):
             values: list[Any] = list(self.all())
             for name in title.split("."):
                 values = [each.get(name) if isinstance(each, Mapping) else getattr(each, name, None) for each in values]
@@ -330,6 +339,11 @@ def _from_text(text: str, parameters: Mapping[str, Any], unused: set[str]) -> Co
         )
 
     return Condition(write)
+
+
+def _selected(field: Field) -> str:
+    """In `select`, a name in quotes would be a string."""
+    return f"{_ALIAS}.{path}" if (path := path_of(field)).startswith("'") else path
 
 
 def _checked(field: Field) -> Field:

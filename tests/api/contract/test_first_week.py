@@ -6,11 +6,13 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from datetime import date, timedelta
 
+import pydantic
 import pytest
 
 import pynori
 from pynori import errors
 from tests.api.contract.conftest import NAMES
+from tests.api.shop import Order
 from tests.waiting import wait_until
 
 
@@ -232,3 +234,33 @@ def test_the_asyncio_form(db: pynori.Database) -> None:
         assert await items.counters(tea).increment("seen") == 1
 
     asyncio.run(steps())
+
+
+def test_unusual_fields(db: pynori.Database) -> None:
+    """Names that RQL must quote, and types whose JSON is not ordered as they are, or depends on the library."""
+    rows = db.collection("Rows")
+    for name in ("unit price", "true", "not"):
+        rows.put_many([{name: 2}, {name: 3}])
+        field = rows.fields[name]
+        assert rows.where(field > 2).select(field) == [{name: 3}] and rows.where().sum(field) == 5
+
+    class Blob(pydantic.BaseModel):
+        data: bytes
+        span: timedelta = timedelta(seconds=9)
+
+    blobs = db.collection(Blob)
+    P, (first, second) = blobs.fields, blobs.put_many([{"data": b"x"}, Blob(data=b"y", span=timedelta(2))])
+    assert blobs[first].data == b"x" and blobs.update(first, data=b"a").data == b"a"
+    assert blobs.where(P.data == b"y").update(data=b"abcd") == 1 and blobs[second].data == b"abcd"
+    assert blobs.where().max(P.span) == timedelta(2) and blobs.where().max(P.data) == b"abcd"
+    with pytest.raises(errors.InvalidArgument, match="timedelta"):
+        blobs.where().order_by(P.span).all()
+
+
+def test_unique_fields_with_expiry_and_refusals(db: pynori.Database) -> None:
+    orders = db.collection(Order, unique=["product", "count"])
+    orders.put(Order("tea"), ttl=-1)
+    key, refused = orders.insert(Order("tea")), Order("tea")
+    with pytest.raises(errors.DuplicateValue):
+        orders.put(refused)
+    assert refused.id is None and db.collection("Orders").upsert({"product": "tea", "count": 1.0}, on="count") == key
