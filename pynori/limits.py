@@ -154,6 +154,24 @@ CHANGES_ITEMS_STEP: Final = 512  # changed documents that one turn of the event 
 CHANGES_MESSAGE_INTERVAL_MS: Final = 5  # between two messages to a client; changes in between share one
 CHANGES_HEARTBEAT_MS: Final = 5_000  # a silent connection gets an empty message
 
+# ---- subscriptions
+SUBSCRIPTIONS_MAX: Final = 4_096  # of one database
+SUBSCRIPTION_WORKERS_MAX: Final = 4_096  # connected to one database on one node
+SUBSCRIPTION_NAME_SIZE_BYTES_MAX: Final = 256
+SUBSCRIPTION_BATCH_DOCUMENTS_MAX: Final = 16_384  # a worker that asks for more gets so many
+SUBSCRIPTION_BATCH_SIZE_BYTES: Final = 4 * MIB  # a batch ends with the document that goes beyond it
+SUBSCRIPTION_MESSAGE_SIZE_BYTES_MAX: Final = 64 * KIB  # from a worker; holds the longest change vector
+SUBSCRIPTION_STEP_ITEMS: Final = 256  # that the event loop reads itself, or that a script gets at once
+SUBSCRIPTION_READ_ITEMS_MAX: Final = 262_144  # that one read examines, so that its snapshot ends soon
+SUBSCRIPTION_READ_MS: Final = 1_000  # after so long, slow scripts send what they have
+SUBSCRIPTION_PREVIEW_MS: Final = 15_000  # `try` looks so long for a first document
+SUBSCRIPTION_LAG_ITEMS_MAX: Final = 200_000  # that one request for statuses counts, in a few milliseconds
+SUBSCRIPTION_STORE_MS: Final = 5_000  # between stores of a position that has only passed over documents
+SUBSCRIPTION_PAUSE_MS: Final = 2  # after a read without a match, for each other subscription with workers
+SUBSCRIPTION_VACANCY_MS: Final = 500  # a worker waits so long for one that may be leaving
+SUBSCRIPTION_HEARTBEAT_MS: Final = 2_000
+SUBSCRIPTION_SILENCE_MS: Final = 30_000  # a peer that receives or sends nothing for so long is gone
+
 # ---- queries
 RQL_SIZE_BYTES_MAX: Final = 64 * KIB
 RQL_DEPTH_MAX: Final = 64  # conditions within conditions

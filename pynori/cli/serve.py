@@ -116,8 +116,10 @@ async def _serve(loaded: Loaded) -> None:
             await load_sample(server.databases)
         with _named("ServerUrl", address):
             listener = await listen(server, address)
+        listeners = contextlib.ExitStack()
         try:
-            server.announce(str(listener.address), settings.tcp_url or "")
+            tcp_url = await _listen_for_workers(listener, settings.tcp_url, listeners)
+            server.announce(str(listener.address), tcp_url)
             if settings.parent_process_id is not None:
                 server.tasks.start("watch of the parent", _watch_parent(settings.parent_process_id, stopping))
             async with _probes(listener, settings.health_url) as probe_url:
@@ -126,10 +128,23 @@ async def _serve(loaded: Loaded) -> None:
             log.info("serve", "stopping: finishing the requests in progress")
             await listener.drain(settings.shutdown_grace_seconds)
         finally:
+            listeners.close()
             listener.close()
     finally:
         await server.stop()
     log.info("serve", "stopped")
+
+
+async def _listen_for_workers(main: Listener, url: str | None, listeners: contextlib.ExitStack) -> str:
+    """Give subscription workers an address of their own, if there is one. Returns it with the port that was bound."""
+    if url is None:
+        return ""
+    from pynori.http.connection.subscription_port import listen_for_workers
+
+    address = Address.parse(url, "tcp")
+    with _named("ServerUrl.Tcp", address, "--tcp-url"):
+        listener = listeners.enter_context(contextlib.closing(await listen_for_workers(main, address)))
+    return str(replace(address, port=listener.address.port))
 
 
 @contextlib.asynccontextmanager

@@ -248,7 +248,7 @@ OPTIONS: tuple[Option, ...] = (
         "tcp_url",
         TCP_ADDRESS,
         ("tcp-url",),
-        "The TCP address that is advertised to clients for subscriptions. This version does not listen there.",
+        "A separate address for subscription workers. Without it, they connect to the port of `ServerUrl`.",
     ),
     Option(
         "PublicServerUrl",

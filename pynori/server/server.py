@@ -51,6 +51,7 @@ from pynori.server.services.databases import DatabaseService
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.imports import Imports
 from pynori.server.services.scrubber import Scrubber
+from pynori.server.services.subscriptions import SubscriptionService
 from pynori.server.services.supervision import Supervision
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
@@ -153,6 +154,7 @@ class Server:
         """In the order in which they open. A new service is one line here."""
         services = (
             DatabaseService(self.databases, self.state),
+            SubscriptionService(self.databases, self.state),
             self.scrubber,
             self.backups,
             self.supervision,

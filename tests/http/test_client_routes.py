@@ -46,8 +46,6 @@ def test_the_list_has_the_paths_of_the_installed_python_client() -> None:
 @pytest.mark.parametrize(
     ("method", "target", "body", "feature"),
     [
-        ("PUT", f"{DB}/subscriptions", {"Query": "from Users"}, "data subscriptions"),
-        ("GET", "/info/remote-task/tcp?database=db&remote-task=s&tag=Subscription/db", None, "data subscriptions"),
         ("PUT", f"{DB}/admin/etl", {}, "ETL tasks"),
         ("GET", "/Databases/db/ETL/stats", None, "ETL tasks"),
     ],

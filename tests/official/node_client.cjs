@@ -338,18 +338,6 @@ const scenarios = {
         await assert.rejects(store.smuggler.import(changed, file), /truncated/);
         fs.rmSync(file);
     },
-
-    async unsupported(store) {
-        await assert.rejects(store.subscriptions.create({ query: "from Users" }), (error) => {
-            assert.equal(error.name, "RouteNotFoundException");
-            assert.match(error.message, /does not support data subscriptions/);
-            return true;
-        });
-        const worker = store.subscriptions.getSubscriptionWorker({ subscriptionName: "users" });
-        const failure = new Promise((resolve) => worker.on("error", resolve));
-        worker.on("batch", (batch, done) => done());
-        assert.match((await failure).message, /does not support data subscriptions/);
-    },
 };
 
 async function main() {

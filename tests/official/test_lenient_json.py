@@ -9,7 +9,6 @@ import pytest
 import requests
 from pynori_core.encoding import strict_json
 from ravendb import DocumentStore
-from ravendb.documents.subscriptions.options import SubscriptionWorkerOptions
 
 
 class Reading:
@@ -74,9 +73,3 @@ def test_strict_json_is_never_changed() -> None:
         assert strict_json(json.dumps({text: [text, -1]}).encode()) is None
         assert json.loads(strict_json(json.dumps([text, math.nan, text]).encode())) == [text, "NaN", text]
         strict_json(text.encode())
-
-
-def test_a_subscription_worker_fails_at_once(store: DocumentStore) -> None:
-    worker = store.subscriptions.get_subscription_worker(SubscriptionWorkerOptions("users"))
-    with worker, pytest.raises(Exception, match="does not support data subscriptions"):
-        worker.run(lambda batch: None).result(timeout=20)

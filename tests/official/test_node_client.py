@@ -38,7 +38,6 @@ SCENARIOS = {
     "carried": "Attachments and counters go in with a save and a bulk insert, and come back.",
     "backups": "An encrypted backup task is defined, started by hand, and tells its status; its file is restored.",
     "dumps": "An export of one collection is imported again, through a script.",
-    "unsupported": "A subscription, which this version does not have, fails with an error that names the feature.",
 }
 
 QUERY_SCENARIOS = {

@@ -10,7 +10,15 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups, certificates, indexes, instance_files, task_statuses, transactions
+from pynori.cluster.commands import (
+    backups,
+    certificates,
+    indexes,
+    instance_files,
+    subscriptions,
+    task_statuses,
+    transactions,
+)
 from pynori.cluster.commands.compare_exchange import forget_expiry
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model import database_topology, topology
@@ -173,6 +181,7 @@ def _forget_database(view: View, record: Record, keeps_permissions: bool = False
     view.delete("records", key)
     view.delete("creating", key)
     view.delete(task_statuses.STATUSES, key)
+    subscriptions.forget_database(view, key)
     for identity in view.keys("identities", f"{key}/"):
         view.delete("identities", identity)
     _start_purge(view, record)

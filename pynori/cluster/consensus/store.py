@@ -37,7 +37,7 @@ Tables = dict[str, dict[str, Any]]
 # What lies in which table: see TABLES.md. Small ones are loaded whole, large ones are read where they lie.
 SMALL_TABLES = (
     "cluster", "records", "identities", "creating", "deleting", "cluster_transactions", "compare_exchange_counts",
-    "purging", "transactions_applied", "decisions", "task_statuses",
+    "purging", "transactions_applied", "decisions", "task_statuses", "subscriptions",
 )  # fmt: skip
 LARGE_TABLES = ("compare_exchange", "compare_exchange_expiry", "transactions", "requests", "requests_order")
 

@@ -27,6 +27,7 @@ from pynori.config import Settings
 from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.connection.deadlines import ListenerLimits, check_time
 from pynori.http.connection.protocol import Connection
+from pynori.http.connection.subscription_workers import worker_protocol
 from pynori.http.core.access import ANYBODY, Permission
 from pynori.http.core.audit import address_of
 from pynori.http.core.request import Request
@@ -86,6 +87,7 @@ class Listener:
         self.loop = asyncio.get_running_loop()
         self.moment = Moment()  # as of the last tick: exact enough for deadlines
         self.connections: set[Connection] = set()
+        self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
         self.door: Door | None = None
         self.audit: AuditLog | None = None
@@ -198,6 +200,13 @@ class Listener:
     def gave_away(self, transport: asyncio.Transport) -> None:
         """A connection has left HTTP; its transport is still closed with the listener."""
         self._given_away.add(transport)
+
+    def worker_protocol(self, connection: Connection) -> asyncio.Protocol | None:
+        if self.workers is None or len(self.workers) >= self.limits.connections_max:
+            return None
+        self.workers.add(protocol := worker_protocol(connection))
+        protocol.on_lost = partial(self.workers.discard, protocol)
+        return protocol
 
     def lost(self, connection: Connection) -> None:
         if connection in self.connections:
@@ -332,6 +341,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener.gates = server.databases.tenants.gates.by_name
     server.databases.tenants.gates.listeners.append(listener.forget_short_cuts)
     listener.audit = server.audit
+    listener.workers = set()
     await listener.start(address)
     server.databases.loading.users.append(listener.databases_in_use)
     return listener

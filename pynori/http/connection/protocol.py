@@ -82,6 +82,9 @@ class ConnectionListener(ShortCutListener, Protocol):
     def gave_away(self, transport: asyncio.Transport) -> None:
         """Keep the transport of a connection that has left HTTP, to close it with the others."""
 
+    def worker_protocol(self, connection: Connection) -> asyncio.Protocol | None:
+        """The protocol for a subscription worker; None: this address serves no more of them."""
+
     def wait_for_state(self, request: Request) -> Reply:
         """Call the request's route as soon as this node knows what the client knows."""
 
@@ -155,6 +158,9 @@ class Connection(ShortCuts, asyncio.Protocol):
         if self.closing or self.last_request:
             return b""
         between = not (self.in_head or self.in_body)
+        if between and not self.requests and data[:1] == b"{" and (worker := self.listener.worker_protocol(self)):
+            self.hand_over(worker, data)
+            return b""
         if between and data.startswith(RESET):
             # The parser knows the methods of the standards alone; this one begins a message or is refused.
             data = STAND_IN + data[len(RESET) :]
@@ -524,10 +530,15 @@ class Connection(ShortCuts, asyncio.Protocol):
             return
         lines = b"Connection: Upgrade\r\n" + field("Upgrade", upgrade.name) + upgrade.fields
         transport.write(self.listener.bare_head(101) + lines + b"\r\n")
+        self.hand_over(upgrade.protocol, self.behind_upgrade)
+
+    def hand_over(self, protocol: asyncio.Protocol, rest: bytes) -> None:
+        """rest: what has arrived for that protocol."""
+        transport = self.transport
+        assert transport is not None
         if self.reading_paused:
             self.reading_paused = False
             transport.resume_reading()
-        protocol, rest = upgrade.protocol, self.behind_upgrade
         self.upgrading = None
         self.transport = None
         self.closing = True

@@ -10,10 +10,8 @@ import re
 
 from pynori.errors import RouteNotFound
 
-SUBSCRIPTIONS = "data subscriptions"
 # By feature: what to use instead, and its paths.
 FEATURES: dict[str, tuple[str, str]] = {
-    SUBSCRIPTIONS: ("the Changes API", "~/subscriptions ~/subscription-tasks"),
     "ETL tasks": ("", "~/admin/etl ~/etl /admin/etl"),
     "queue sinks (Kafka, RabbitMQ)": ("", "~/admin/queue-sink ~/queue-sink"),
     "CDC sinks": ("", "~/admin/cdc-sink ~/cdc-sink"),

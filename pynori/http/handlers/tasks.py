@@ -15,6 +15,7 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.http.handlers import subscriptions
 from pynori.http.handlers.databases import record_of
 from pynori.runtime.clock import wire_time
 from pynori.server.databases.ongoing import (
@@ -150,11 +151,14 @@ def list_all(request: Request) -> Response:
     """Return all tasks of the database, each with its responsible node."""
     record = record_of(request)
     tasks = [shape(request, record, kind, task) for kind in TASK_TYPES for task in tasks_of(record, kind)]
-    return json_response({"OngoingTasks": tasks, "SubscriptionsCount": 0})
+    subscribed = subscriptions.tasks(request)
+    return json_response({"OngoingTasks": tasks + subscribed, "SubscriptionsCount": len(subscribed)})
 
 
 def get(request: Request) -> Response:
     """Return one task, by its id or its name."""
+    if subscriptions.is_meant(request):
+        return subscriptions.get_task(request)
     kind, record = task_type(request.required("type")), record_of(request)
     task = find_task(record, kind, request.number("key", 0), request.text("taskname"))
     return Response(404) if task is None else json_response(shape(request, record, kind, task))
@@ -162,6 +166,8 @@ def get(request: Request) -> Response:
 
 async def delete(request: Request) -> Response:
     """Delete a task."""
+    if subscriptions.is_meant(request):
+        return await subscriptions.delete_task(request)
     kind, task_id = task_type(request.required("type")), request.number("id", 0)
 
     def change(record: Record) -> None:
@@ -173,6 +179,8 @@ async def delete(request: Request) -> Response:
 
 async def set_state(request: Request) -> Response:
     """Enable or disable a task."""
+    if subscriptions.is_meant(request):
+        return await subscriptions.set_task_state(request)
     kind, disabled = task_type(request.required("type")), request.flag("disable", True)
     task_id = 0
 

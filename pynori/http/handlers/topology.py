@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Any
 
 import pynori
 from pynori.cluster.model.topology import PROMOTABLE, WATCHER
-from pynori.errors import BadRequest, DatabaseDoesNotExist, Forbidden, SubscriptionDoesNotExist
+from pynori.errors import BadRequest, DatabaseDoesNotExist
 from pynori.http.core.access import Permission
-from pynori.http.core.missing_features import SUBSCRIPTIONS, not_supported
 from pynori.http.core.request import Request
 from pynori.http.core.response import SERVER_VERSION, Response, encode_json, json_response
 from pynori.runtime.net.address import Address
@@ -123,25 +123,28 @@ def tcp_of_database(request: Request) -> Response:
 
 
 def tcp_of_task(request: Request) -> Response:
-    """Return the TCP address for a task. A subscription worker is refused."""
+    """Return the TCP address for a task."""
     if request.flag("verify-database"):
         name = request.named_database("database")
         request.require(Permission.READ, database_name=name)
         request.server.databases.find(name)
-    if request.text("tag").startswith("Subscription"):
-        # A worker retries for minutes after most errors. Of those that end it, the Python client knows only a 403.
-        is_python = request.fields.get(b"user-agent", b"").startswith(b"python")
-        raise (Forbidden if is_python else SubscriptionDoesNotExist)(not_supported(SUBSCRIPTIONS))
     return json_response(tcp_address(request))
 
 
 def tcp_address(request: Request) -> dict[str, Any]:
+    """The address of subscription workers: the one that the client has used, unless they have their own."""
     server = request.server
-    port = Address.parse(server.tcp_url, "tcp").port if server.tcp_url else None
+    try:
+        address = replace(Address.parse(request.base_url()), scheme="tcp")
+    except ValueError as error:
+        raise BadRequest(f"the header field 'Host' is invalid: {error}") from None
+    if server.tcp_url:
+        own = Address.parse(server.tcp_url, "tcp")
+        address = replace(address, port=own.port) if own.host in ("0.0.0.0", "::") else own
     return {
-        "Url": server.tcp_url,
-        "Port": port,
-        "Urls": [server.tcp_url] if server.tcp_url else [],
+        "Url": str(address),
+        "Port": address.port,
+        "Urls": [str(address)],
         "Certificate": _certificate(request),
         "NodeTag": server.node_tag,
         "ServerId": server.server_id,

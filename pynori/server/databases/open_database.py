@@ -33,6 +33,8 @@ from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
 from pynori.server.tasks.replication_standby import ReplicationStandby
 from pynori.server.tasks.responsible import ClusterHost
+from pynori.server.tasks.subscriptions import ClusterSubscriptions
+from pynori.subscriptions.part import Subscriptions
 
 UNFOLLOWED = "a record that cannot be followed"  # as an owner of tombstones
 
@@ -74,6 +76,7 @@ class OpenDatabase:
         self.changes = parts.add(ChangeFeed(database, self.indexes, state))
         self.operations = parts.add(Operations(clock, self.changes.operation_changed))
         self.backups = parts.add(DatabaseBackups(database, state))
+        self.subscriptions = parts.add(Subscriptions(database, self.tasks, ClusterSubscriptions(state, self.name)))
 
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""

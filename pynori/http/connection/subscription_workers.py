@@ -1,0 +1,41 @@
+"""Takes over a connection whose first byte is `{`: no HTTP request begins so, and a subscription worker does.
+
+The connection has passed TLS and authentication like any other, and is cut like any other when its certificate loses
+the database.
+"""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request, Route, one_spelling
+from pynori.http.core.response import Response
+from pynori.server.server import Server
+from pynori.subscriptions.connection import WorkerConnection
+from pynori.subscriptions.part import Subscriptions
+
+if TYPE_CHECKING:
+    from pynori.http.connection.protocol import Connection
+
+_ROUTE = Route("TCP", "subscription worker", lambda request: Response(204), Permission.READ)  # for the audit log
+
+
+def worker_protocol(connection: Connection) -> WorkerConnection:
+    listener = connection.listener
+
+    def admit(database: str) -> None:
+        name = one_spelling(database)
+        request = Request(listener, connection.caller, _ROUTE.method, _ROUTE.path, "", {}, _ROUTE, name, b"")
+        request.require(Permission.READ, "a subscription worker")
+        connection.upgraded = request
+
+    return WorkerConnection(admit, lambda database: _find(listener.server, one_spelling(database)))
+
+
+async def _find(server: Server, database: str) -> Subscriptions:
+    databases = server.databases
+    if databases.look_up(database.lower())[0] is None:
+        await databases.catch_up(database)
+        await databases.loading.load(database)
+    return databases.find(database).subscriptions

@@ -1,0 +1,1 @@
+"""Data subscriptions, for a server and an embedded database alike. PROTOCOL.md describes the wire and the positions."""

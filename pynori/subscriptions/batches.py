@@ -1,0 +1,328 @@
+"""Reads one batch from ranges of the item stream, and measures what a subscription has yet to deliver.
+
+A range `(start, end)` has the etags after `start` up to `end`. It names no documents: one that changes leaves its
+range and appears at the end of the stream, so reading a range again gives only versions that are still current.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+from dataclasses import dataclass, field
+from enum import IntEnum
+from typing import NamedTuple
+
+from pynori_core.bulk import SubscriptionScan, wire_ticks_of
+from pynori_core.documents import DocumentSnapshot, StoredDocument, StreamItem, compare_vectors, key_of
+
+from pynori import limits
+from pynori.documents import revisions
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind
+from pynori.documents.stream.readers import Departure
+from pynori.documents.wire import counts_of
+from pynori.errors import LimitExceeded, with_our_errors
+from pynori.runtime.clock import Clock
+from pynori.runtime.scheduling import jobs
+from pynori.subscriptions.criteria import criteria_of
+from pynori.subscriptions.definitions import ARCHIVED, Entry, Position
+from pynori.subscriptions.messages import (
+    FAILURES,
+    Renderer,
+    RevisionPair,
+    Selected,
+    deletion_message,
+    failure_message,
+    failure_text,
+    in_ascii,
+    pair_of,
+)
+
+STREAM_END = 2**63 - 1
+
+
+class Form(IntEnum):
+    """ScanForm of `bulk/subscriptions.pyx`."""
+
+    MESSAGES = 0
+    ITEMS = 1
+    COUNTS = 2
+
+
+class Stop(IntEnum):
+    """ScanStop of `bulk/subscriptions.pyx`."""
+
+    END = 0
+    FULL = 1
+    BUSY = 2
+    FAILED = 3
+
+
+class Range(NamedTuple):
+    start: int
+    end: int
+    seen: str  # the change vector that is done once everything up to `start` is
+
+
+@dataclass(slots=True, eq=False)
+class Batch:
+    """What one read has made of its ranges."""
+
+    text: bytes = b""  # the messages
+    count: int = 0  # of documents
+    taken: list[Range] = field(default_factory=list)  # done when the batch is acknowledged
+    left: list[Range] = field(default_factory=list)  # still to be read; the last one is the rest of the stream
+    claims: bytes = b""
+    is_complete: bool = True  # no limit has ended it
+    has_examined: bool = False  # some item of the stream
+    failures: list[str] = field(default_factory=list)
+
+
+class Backlog(NamedTuple):
+    """What follows a position, as far as it was counted. The subscription's condition is not applied."""
+
+    documents: int
+    first_etag: int  # of the oldest of them; 0: there is none
+    first_ticks: int  # when that was written
+    tombstones: int  # of any collection
+    reached: int
+    is_complete: bool
+
+
+class Selection:
+    """The versions that one subscription has yet to deliver, in one snapshot."""
+
+    def __init__(
+        self, entry: Entry, database: Database, snapshot: DocumentSnapshot, seen: str, form: Form,
+        busy: bytes | None = None,
+    ) -> None:  # fmt: skip
+        criteria = criteria_of(entry["Query"])
+        self._snapshot, self._seen, self._form = snapshot, seen, form
+        self._collection = criteria.collection
+        self._of_revisions = criteria.query.source.revisions
+        self._has_departures = entry["IncludeDeletions"] and bool(self._collection)
+        self._seen_etag = counts_of(seen).get(database.id, 0)
+        self.scan = SubscriptionScan(
+            snapshot, criteria.collection, seen, self._seen_etag, form,
+            ARCHIVED.index(entry["ArchivedDataProcessingBehavior"]), entry["IncludeDeletions"],
+            None if form is Form.COUNTS else criteria.condition, busy,
+        )  # fmt: skip
+        self.first: tuple[int, int] | None = None  # etag and ticks of the first that the scan itself has not selected
+
+    def step(self, start: int, end: int, is_long: bool) -> tuple[Stop, int, list[Selected]]:
+        """Why it stopped, the etag that it reached, and what it has selected. END may come before `end`."""
+        if self._of_revisions:
+            return self._revisions(max(start, self._seen_etag), end)
+        scan = self.scan
+        departed = self._snapshot.departed_since(self._collection, start, count=1) if self._has_departures else []
+        if departed and departed[0][0] == start + 1:
+            return self._departure(start, departed[0][1])
+        stop = Stop(scan.read(start, min(end, departed[0][0] - 1) if departed else end, is_long))
+        return stop, scan.reached, [*scan.take_items()]
+
+    def _departure(self, start: int, id: str) -> tuple[Stop, int, list[Selected]]:
+        """An id that was deleted here and is used in another collection has no tombstone."""
+        newest = self._snapshot.newest(id)
+        self.scan.steps_left -= 1
+        if newest is None or self._is_in_collection(newest) or newest.kind == "CONFLICT" or not self._is_due(newest):
+            return Stop.END, start + 1, []
+        if (stop := self._take(id)) is not Stop.END:
+            return stop, start, []
+        self.first = self.first or (start + 1, wire_ticks_of(newest.last_modified.encode()))
+        return stop, start + 1, [Departure(start + 1, id, self._collection, newest.change_vector)]
+
+    def _revisions(self, start: int, end: int) -> tuple[Stop, int, list[Selected]]:
+        scan, found = self.scan, list[Selected]()
+        heads = self._snapshot.extensions_since(Kind.REVISION, start, limits.SUBSCRIPTION_STEP_ITEMS, False)
+        for head in heads:
+            if head.etag > end:
+                return Stop.END, end, found
+            scan.steps_left -= 1
+            if head.deleted or not self._is_in_collection(head) or not self._is_due(head):
+                continue
+            if (stop := self._take(head.id)) is not Stop.END:
+                return stop, head.etag - 1, found
+            self.first = self.first or (head.etag, revisions.ticks_of(head))
+            if self._form is not Form.COUNTS:
+                found.append(pair := self._pair(head))
+                scan.size_left -= pair.size_bytes
+        return Stop.END, heads[-1].etag if heads else end, found
+
+    def _pair(self, head: StreamItem) -> RevisionPair:
+        snapshot = self._snapshot
+        both = snapshot.extensions(Kind.REVISION, head.id, first=head.name, descending=True, count=2)
+        current, *previous = (None if revisions.is_deletion(each) else each.json for each in both)
+        return pair_of(previous[0] if previous else None, current, head)
+
+    def _is_in_collection(self, item: StreamItem) -> bool:
+        return key_of(item.collection) == key_of(self._collection) if self._collection else item.collection != "@hilo"
+
+    def _is_due(self, item: StreamItem) -> bool:
+        """As the scan's own rule."""
+        is_covered = compare_vectors(item.change_vector, self._seen) in ("equal", "older")
+        return item.etag > self._seen_etag and (not is_covered or "Resolved" in item.flags)
+
+    def _take(self, id: str) -> Stop:
+        if self.scan.count_left <= 0 or self.scan.size_left <= 0:
+            return Stop.FULL
+        if not self.scan.claim(id):
+            return Stop.BUSY
+        self.scan.count_left -= 1
+        return Stop.END
+
+
+def backlog_of(
+    entry: Entry, database: Database, snapshot: DocumentSnapshot, position: Position, count_max: int, steps_max: int
+) -> Backlog:
+    """Count up to `count_max` versions, within `steps_max` items."""
+    selection = Selection(entry, database, snapshot, position.seen, Form.COUNTS)
+    scan, last_etag = selection.scan, snapshot.counts()[2]
+    scan.count_left, scan.size_left, scan.steps_left = count_max, 1, steps_max
+    stop, reached = Stop.END, position.etag
+    while stop is Stop.END and reached < last_etag and scan.steps_left > 0:
+        stop, reached, _ = selection.step(reached, last_etag, steps_max > limits.SUBSCRIPTION_STEP_ITEMS)
+    first = min(
+        filter(None, (selection.first, (scan.first_etag, scan.first_ticks) if scan.first_etag else None)),
+        default=(0, 0),
+    )
+    return Backlog(count_max - scan.count_left, *first, scan.tombstones, reached, reached >= last_etag)
+
+
+@with_our_errors
+def read_batch(
+    entry: Entry, database: Database, clock: Clock, ranges: list[Range], count_max: int, busy: bytes | None,
+    is_long: bool,
+) -> Batch:  # fmt: skip
+    """ranges: in order, the last one without an end. is_long: in a thread; else it looks at few items.
+
+    busy: as in SubscriptionScan. Raises: PynoriError.
+    """
+    vector = database.change_vector  # before the snapshot, which then has all of it
+    with closing(database.snapshot()) as snapshot:
+        while True:
+            try:
+                return _Reading(entry, database, snapshot, clock, count_max, busy, is_long).read(ranges, vector)
+            except LimitExceeded:  # of the includes
+                if count_max == 1:
+                    raise
+                count_max //= 2
+
+
+class _Reading:
+    def __init__(
+        self, entry: Entry, database: Database, snapshot: DocumentSnapshot, clock: Clock, count_max: int,
+        busy: bytes | None, is_long: bool,
+    ) -> None:  # fmt: skip
+        criteria = criteria_of(entry["Query"])
+        self._is_plain = is_plain(entry)
+        form = Form.MESSAGES if self._is_plain else Form.ITEMS
+        self._selection = Selection(entry, database, snapshot, entry["Seen"], form, busy)
+        self._renderer = None if self._is_plain else Renderer(criteria.query, database, snapshot, clock.now())
+        self._last_etag = snapshot.counts()[2]
+        self._clock, self._count_max, self._is_long = clock, count_max, is_long
+        self._deadline_ms = clock.monotonic_ms() + limits.SUBSCRIPTION_READ_MS
+        self._steps_max = limits.SUBSCRIPTION_READ_ITEMS_MAX if is_long else limits.SUBSCRIPTION_STEP_ITEMS
+        self._selection.scan.steps_left = self._steps_max
+        self._size_left = limits.SUBSCRIPTION_BATCH_SIZE_BYTES if is_long else limits.LOOP_BODY_SIZE_BYTES_MAX
+        self._texts: list[bytes] = []
+        self._batch = Batch()
+
+    def read(self, ranges: list[Range], vector: str) -> Batch:
+        batch, scan = self._batch, self._selection.scan
+        for each in ranges:
+            reached = self._read_range(each) if batch.is_complete else each.start
+            if reached < each.end:
+                is_at_end = each.end == STREAM_END and batch.is_complete
+                batch.left.append(Range(reached, each.end, vector if is_at_end else each.seen))
+        if batch.count and self._renderer is not None:
+            self._texts.append(self._renderer.included())
+        batch.text, batch.claims = in_ascii(b"".join(self._texts)), scan.claims
+        batch.has_examined = scan.steps_left < self._steps_max
+        return batch
+
+    def _read_range(self, whole: Range) -> int:
+        """Returns the etag that it has reached."""
+        batch, start, end = self._batch, whole.start, min(whole.end, self._last_etag)
+        reached = start
+        while reached < end and not self._is_full():
+            stop, reached = self._step(reached, end)
+            if stop is Stop.BUSY:
+                self._note_taken(Range(start, reached, whole.seen))
+                batch.left.append(Range(reached, reached + 1, whole.seen))
+                start = reached = reached + 1
+        self._note_taken(Range(start, reached, whole.seen))
+        batch.is_complete = reached >= end
+        return reached
+
+    def _note_taken(self, taken: Range) -> None:
+        if taken.start < taken.end:
+            self._batch.taken.append(taken)
+
+    def _is_full(self) -> bool:
+        if self._batch.count >= self._count_max or self._size_left <= 0 or self._selection.scan.steps_left <= 0:
+            return True
+        return bool(self._batch.taken or self._texts) and self._is_late()
+
+    def _is_late(self) -> bool:
+        return self._clock.monotonic_ms() > self._deadline_ms
+
+    def _step(self, start: int, end: int) -> tuple[Stop, int]:
+        jobs.check()
+        scan, room = self._selection.scan, self._count_max - self._batch.count
+        scan.count_left = room = room if self._is_plain else min(room, limits.SUBSCRIPTION_STEP_ITEMS)
+        scan.size_left = self._size_left
+        stop, reached, selected = self._selection.step(start, end, self._is_long)
+        failed = selected.pop() if stop is Stop.FAILED else None
+        if self._is_plain:
+            self._add(scan.take_text(), room - scan.count_left)
+        elif (cut := self._render(selected)) is not None:
+            return Stop.FULL, cut
+        if failed is None:
+            return stop, reached
+        self._add(self._failure(failed, scan.failure), 1)
+        return stop, failed.etag
+
+    def _render(self, selected: list[Selected]) -> int | None:
+        """Returns the last etag that it has dealt with, if it has left some."""
+        assert self._renderer is not None
+        versions = [each for each in selected if isinstance(each, StoredDocument | RevisionPair)]
+        texts: Iterable[bytes]
+        try:
+            texts = self._renderer.messages(versions)
+            if len(versions) < len(selected):
+                made = iter(texts)
+                texts = [deletion_message(e) if isinstance(e, StreamItem | Departure) else next(made) for e in selected]
+            elif (size_bytes := sum(map(len, texts))) <= self._size_left or not size_bytes:
+                self._add(b"".join(texts), len(texts) - texts.count(b""))
+                return None
+        except FAILURES:
+            texts = map(self._render_alone, selected)
+        for each, text in zip(selected, texts, strict=True):
+            self._add(text, bool(text))
+            if self._size_left <= 0 or self._is_late():
+                return each.etag
+        return None
+
+    def _render_alone(self, selected: Selected) -> bytes:
+        assert self._renderer is not None
+        if isinstance(selected, StreamItem | Departure):
+            return deletion_message(selected)
+        try:
+            return self._renderer.messages([selected])[0]
+        except FAILURES as error:
+            jobs.check()
+            return self._failure(selected, error)
+
+    def _failure(self, selected: Selected, reason: object) -> bytes:
+        self._batch.failures.append(failure_text(selected, reason))
+        return failure_message(selected, reason)
+
+    def _add(self, text: bytes, count: int) -> None:
+        self._texts.append(text)
+        self._size_left -= len(text)
+        self._batch.count += count
+
+
+def is_plain(entry: Entry) -> bool:
+    """Whether the engine alone writes the batches."""
+    return criteria_of(entry["Query"]).is_plain and not entry["IncludeDeletions"]

@@ -1,0 +1,258 @@
+"""One worker's connection, in RavenDB's TCP protocol: JSON objects one after another, in both directions.
+
+The worker has one batch at a time, so a slow one costs the memory of that batch. PROTOCOL.md lists the messages.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import socket
+from collections.abc import Awaitable, Callable
+from typing import Any, cast
+
+import msgspec
+from pynori_core.bulk import object_end
+from pynori_core.documents import guid
+
+from pynori import limits
+from pynori.errors import (
+    BadRequest,
+    DatabaseDoesNotExist,
+    Forbidden,
+    PynoriError,
+    SubscriptionClosed,
+    SubscriptionDoesNotExist,
+    SubscriptionInUse,
+    Unavailable,
+)
+from pynori.runtime import log
+from pynori.runtime.clock import wire_time
+from pynori.runtime.scheduling.fair_pool import work_for
+from pynori.subscriptions.feed import Feed, Strategy, Worker
+from pynori.subscriptions.part import Moved, Restarted, Subscriptions
+
+VERSIONS = (53_000, 51_000, 50_000, 41_400, 40)
+ACCEPTED = b'{"Type":"ConnectionStatus","Status":"Accepted"}'
+END_OF_BATCH = b'{"Type":"EndOfBatch"}'
+CONFIRM = b'{"Type":"Confirm"}'
+HEARTBEAT = b"\r\n"
+
+
+class Header(msgspec.Struct, rename="pascal"):
+    operation: str
+    database_name: str | None = None
+    operation_version: int = 0
+
+
+class Options(msgspec.Struct, rename="pascal"):
+    subscription_name: str
+    strategy: Strategy | None = None
+    max_docs_per_batch: int | None = None
+    close_when_no_docs_left: bool | None = None
+    worker_id: str | None = None
+
+
+class Message(msgspec.Struct, rename="pascal"):
+    type: str
+
+
+class NothingLeft(SubscriptionClosed):
+    """The worker has asked to end when it has all documents."""
+
+
+class WorkerConnection(asyncio.Protocol):
+    """admit: raises Forbidden unless the client may read a database. find: gives that database's subscriptions."""
+
+    _transport: asyncio.Transport
+    _task: asyncio.Task[None]
+
+    def __init__(self, admit: Callable[[str], None], find: Callable[[str], Awaitable[Subscriptions]]) -> None:
+        self.on_lost: Callable[[], None] = lambda: None
+        self._admit, self._find = admit, find
+        self._loop = asyncio.get_running_loop()
+        self._received = b""
+        self._arrived = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None  # of the next heartbeat, or of the end
+        self._written_at = 0.0
+        self._node_tag = ""
+        self._has_batch = False  # from sending it until its acknowledgement is stored
+        self._is_open = True
+
+    # ---- the socket
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        raw = transport.get_extra_info("socket")
+        if raw is not None and raw.family in (socket.AF_INET, socket.AF_INET6):
+            # Heartbeats that nobody receives end the connection, and free the subscription.
+            raw.setsockopt(socket.IPPROTO_TCP, socket.TCP_USER_TIMEOUT, limits.SUBSCRIPTION_SILENCE_MS)
+        self._task = self._loop.create_task(self._run(), name="subscription worker")
+
+    def data_received(self, data: bytes) -> None:
+        if self._is_open:
+            self._received = (self._received + data).lstrip()
+            self._arrived.set()
+            if len(self._received) > limits.SUBSCRIPTION_MESSAGE_SIZE_BYTES_MAX:
+                self._end(BadRequest("a message of the worker is larger than SUBSCRIPTION_MESSAGE_SIZE_BYTES_MAX"))
+            elif not self._has_batch and self._timer is not None and b'"DisposedNotification"' in self._received:
+                self._transport.close()
+
+    def connection_lost(self, failure: Exception | None) -> None:
+        self._is_open = False
+        self._set_timer(None)
+        self._arrived.set()
+        if not self._has_batch:  # else its acknowledgement may have arrived
+            self._task.cancel()
+        self.on_lost()
+
+    def _write(self, *pieces: bytes) -> None:
+        if self._is_open and not self._transport.is_closing():
+            self._written_at = self._loop.time()
+            self._transport.writelines(pieces)
+
+    def _beat(self) -> None:
+        interval_s = limits.SUBSCRIPTION_HEARTBEAT_MS / 1_000
+        self._set_timer(self._loop.call_later(interval_s, self._beat))
+        if self._loop.time() - self._written_at > interval_s / 2:
+            self._probe()
+
+    def _probe(self) -> None:
+        # RavenDB's Python client cannot read a heartbeat between two messages of one packet.
+        is_quiet = self._loop.time() - self._written_at > limits.SUBSCRIPTION_VACANCY_MS / 1_000
+        if self._is_open and is_quiet and not self._transport.get_write_buffer_size():
+            self._write(HEARTBEAT)
+
+    def _set_timer(self, timer: asyncio.TimerHandle | None) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = timer
+
+    def _end(self, reason: PynoriError) -> None:
+        self._write(json.dumps(_last_message(reason, self._node_tag)).encode())
+        self._close()
+        self._task.cancel()
+
+    def _close(self) -> None:
+        """Read on for a while: a reset would discard the last message."""
+        if self._is_open and not self._transport.is_closing():
+            self._set_timer(self._loop.call_later(limits.LINGER_MS / 1_000, self._transport.abort))
+            with contextlib.suppress(OSError):
+                self._transport.write_eof()
+        self._is_open = False
+
+    async def _next(self) -> bytes:
+        """The next object. Raises: BadRequest, EOFError."""
+        while not self._received or (end := object_end(self._received, 0)) < 0:
+            if self._received[:1] not in b"{":
+                raise BadRequest("a message of the worker must be a JSON object")
+            if not self._is_open:
+                raise EOFError
+            self._arrived.clear()
+            await self._arrived.wait()
+        text, self._received = self._received[:end], self._received[end:].lstrip()
+        return text
+
+    # ---- the session
+
+    async def _run(self) -> None:
+        try:
+            async with asyncio.timeout(limits.HEADER_TIMEOUT_MS / 1_000):
+                database = await self._negotiate()
+                options = msgspec.json.decode(await self._next(), type=Options)
+            self._beat()
+            await self._work(await self._find(database), options)
+        except PynoriError as error:
+            self._end(error)
+        except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
+            self._end(BadRequest(f"a message of the worker is invalid: {error}"))
+        except (EOFError, TimeoutError):
+            pass
+        except Exception as error:
+            log.error("subscriptions", f"serving a worker failed: {error}", error=error)
+            self._end(PynoriError(f"serving the worker failed: {error}"))
+        finally:
+            self._close()
+
+    async def _negotiate(self) -> str:
+        """Returns the name of the database. Raises: EOFError after a refusal."""
+        for _ in VERSIONS:
+            header = msgspec.json.decode(await self._next(), type=Header)
+            if header.operation == "Drop":
+                break
+            try:
+                if header.operation != "Subscription" or not header.database_name:
+                    raise Forbidden(f"this address serves the operation Subscription, got {header.operation[:40]}")
+                self._admit(header.database_name)
+            except PynoriError as error:
+                self._respond("AuthorizationFailed", header.operation_version, error.message)
+                break
+            if header.operation_version in VERSIONS:
+                self._respond("Ok", header.operation_version)
+                return header.database_name
+            lower = next((each for each in VERSIONS if each < header.operation_version), -1)
+            self._respond("TcpVersionMismatch", lower, f"the supported versions are {VERSIONS}")
+        raise EOFError
+
+    def _respond(self, status: str, version: int, message: str | None = None) -> None:
+        response = {"Status": status, "Message": message, "Version": version}
+        self._write(json.dumps(response | {"LicensedFeatures": {"DataCompression": False}}).encode())
+
+    async def _work(self, subscriptions: Subscriptions, options: Options) -> None:
+        self._node_tag = subscriptions.database.node_tag
+        work_for(subscriptions.database.name)
+        if subscriptions.host.has_majority():
+            await subscriptions.host.confirm_majority()  # another node may have just created it
+        peer = self._transport.get_extra_info("peername")
+        count_max = min(max(1, options.max_docs_per_batch or 4_096), limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX)
+        worker = Worker(
+            (options.worker_id or guid())[:100], options.strategy or Strategy.OPEN_IF_FREE, count_max,
+            bool(options.close_when_no_docs_left), f"{peer[0]}:{peer[1]}" if isinstance(peer, tuple) else "local",
+            wire_time(subscriptions.host.clock.now()), self._end, self._probe,
+        )  # fmt: skip
+        feed = subscriptions.join(options.subscription_name)
+        try:
+            await feed.admit(worker)
+            self._write(ACCEPTED)
+            while self._is_open:
+                await self._deliver(feed, worker)
+        finally:
+            subscriptions.leave(feed, worker)
+
+    async def _deliver(self, feed: Feed, worker: Worker) -> None:
+        batch = await feed.next_batch(worker)
+        if batch is None:
+            raise NothingLeft("the subscription has no documents left")
+        if self._transport.get_write_buffer_size() > limits.SUBSCRIPTION_BATCH_SIZE_BYTES:
+            raise BadRequest("the worker has acknowledged batches that it has not read")
+        self._has_batch = True
+        self._write(batch.text, END_OF_BATCH)
+        batch.text = b""
+        if msgspec.json.decode(await self._next(), type=Message).type != "Acknowledge":
+            raise EOFError
+        await feed.acknowledge(worker)
+        self._has_batch = False
+        self._write(CONFIRM)
+
+
+def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
+    """Its status tells the client whether and where to connect again."""
+    told = {"Message": reason.message, "Exception": f"{reason.wire_name}: {reason.message}"}
+    data: dict[str, Any] = {}
+    if isinstance(reason, SubscriptionInUse):
+        status = "InUse"
+    elif isinstance(reason, SubscriptionDoesNotExist):
+        status = "NotFound"
+    elif isinstance(reason, SubscriptionClosed):
+        status = "Closed"
+        data = {"CanReconnect": isinstance(reason, Restarted), "NoDocsLeft": isinstance(reason, NothingLeft)}
+    elif isinstance(reason, Unavailable) and not isinstance(reason, DatabaseDoesNotExist):
+        status = "Redirect"
+        data = {
+            "CurrentTag": node_tag, "RedirectedTag": (reason.tag or None) if isinstance(reason, Moved) else None,
+            "Reasons": [{node_tag: reason.message}], "RegisterConnectionDurationInTicks": 0,
+        }  # fmt: skip
+    else:
+        return {"Type": "Error", "Status": "None", **told, "Code": reason.code}
+    return {"Type": "ConnectionStatus", "Status": status, **told, "Data": data}

@@ -1,0 +1,107 @@
+"""Reads the query of a subscription, and says which of its work the engine can do alone.
+
+There is no index, so `where` means what `filter` means in a query.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, replace
+from functools import lru_cache
+
+from pynori_core.expressions import Program
+
+from pynori import limits
+from pynori.errors import InvalidQuery
+from pynori.expr.compile import compile
+from pynori.queries.json_text import METADATA
+from pynori.queries.values import FUNCTIONS
+from pynori.rql.ast import (
+    And,
+    Call,
+    Expression,
+    Parameter,
+    Path,
+    Query,
+    SourceKind,
+    declared_functions,
+    is_call,
+    walk,
+    with_children,
+)
+from pynori.rql.calls import check_calls
+from pynori.rql.lower import Lowering
+from pynori.rql.parser import parse
+
+_INCLUDED = ("counters", "timeseries")
+
+
+@dataclass(frozen=True, slots=True)
+class Criteria:
+    """What a subscription selects, and what it sends of that."""
+
+    collection: str  # "": all
+    condition: Program | None  # the part of the condition that the scan tests
+    query: Query  # its `filter` is the rest of the condition
+
+    @property
+    def is_plain(self) -> bool:
+        """Whether the scan writes the messages itself."""
+        query = self.query
+        return not (query.filter or query.select or query.includes or query.source.revisions)
+
+
+@lru_cache(maxsize=limits.RQL_CACHED_QUERIES)
+def criteria_of(text: str) -> Criteria:
+    """Raises: InvalidQuery."""
+    query = parse(text)
+    _refuse_clauses(query)
+    conditions = tuple(_without_intersect(each) for each in (query.where, query.filter) if each is not None)
+    operands = [part for each in conditions for part in (each.operands if isinstance(each, And) else (each,))]
+    query = replace(query, where=None, filter=_all_of(operands))
+    check_calls(query)
+    for node in (node for each in operands for node in walk(each)):
+        if isinstance(node, Parameter):
+            raise InvalidQuery(
+                f"a subscription cannot have parameters, got ${node.name}. Write the value in its place."
+            )
+    native = [each for each in operands if _is_native(each, query)]
+    test = _all_of(native)
+    condition = None if test is None else compile(Lowering(query.source.alias, query.loads).condition(test))
+    rest = _all_of([each for each in operands if each not in native])
+    collection = "" if query.source.kind is SourceKind.ALL_DOCUMENTS else query.source.name
+    return Criteria(collection, condition, replace(query, filter=rest))
+
+
+def _refuse_clauses(query: Query) -> None:
+    refused = {
+        "an index": query.source.kind is SourceKind.INDEX,
+        "group by": query.group_by,
+        "order by": query.order_by,
+        "update": query.update,
+        "distinct": query.select is not None and query.select.distinct,
+        "limit": query.skip or query.take or query.filter_limit,
+        **{f"include {each.name}()": each.name not in _INCLUDED for each in query.includes if isinstance(each, Call)},
+    }
+    for clause, is_there in refused.items():
+        if is_there:
+            raise InvalidQuery(f"the query of a subscription cannot use {clause}")
+
+
+def _without_intersect(node: Expression) -> Expression:
+    if is_call(node, "intersect") and len(node.arguments) > 1:
+        return And(tuple(map(_without_intersect, node.arguments)))
+    return with_children(node, _without_intersect)
+
+
+def _all_of(operands: list[Expression]) -> Expression | None:
+    return And(tuple(operands)) if len(operands) > 1 else next(iter(operands), None)
+
+
+def _is_native(condition: Expression, query: Query) -> bool:
+    """Whether it needs nothing but the stored document: no script, no clock, and none of the server's metadata."""
+    others = declared_functions(query) | {"regex", *FUNCTIONS}
+    return not query.source.revisions and not any(
+        (isinstance(node, Call) and node.name in others) or (isinstance(node, Path) and METADATA in node.text)
+        for each in (condition, *(load.path for load in query.loads))
+        for node in walk(each)
+    )

@@ -1,0 +1,124 @@
+"""What is stored of a subscription, and the interface of the place that stores it.
+
+An entry has RavenDB's field names, and those of PROTOCOL.md. It is shared, so nobody changes it: a command
+(`cluster/commands/subscriptions.py`) replaces it.
+"""
+
+from __future__ import annotations
+
+from abc import ABC, abstractmethod
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from pynori_core.base import EngineError
+from pynori_core.documents import canonical_vector, merge_vectors
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.wire import counts_of
+from pynori.errors import InvalidArgument
+from pynori.parts.fields import NUMBER, SWITCH, TEXT, typed
+
+Entry = Mapping[str, Any]
+RECORD_FIELD = "Subscriptions"  # holds the entries in a backup, and in the configuration of a folder
+ARCHIVED = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in the order of the engine's ArchivedRule
+BEGINNING, NOW, UNCHANGED = "BeginningOfTime", "LastDocument", "DoNotChange"
+DEFAULTS: Entry = {
+    "MentorNode": None, "PinToMentorNode": False, "Disabled": False, "IncludeDeletions": False,
+    "ArchivedDataProcessingBehavior": ARCHIVED[0], "LastBatchAckTime": None, "LastClientConnectionTime": None,
+    "Seen": "", "Etags": {},
+}  # fmt: skip
+_SETTINGS = ("Query", "MentorNode", "PinToMentorNode", "Disabled", "IncludeDeletions", "ArchivedDataProcessingBehavior")
+
+
+class Store(ABC):
+    """Keeps the subscriptions of one database, and calls `Subscriptions.changed` after each change."""
+
+    @abstractmethod
+    def all(self) -> list[Entry]: ...
+
+    @abstractmethod
+    def get(self, name: str) -> Entry | None:
+        """Names are case-insensitive."""
+
+    @abstractmethod
+    async def change(self, command: str, fields: dict[str, Any], request: str = "") -> Any:
+        """Apply `subscription.<command>` durably. request: under this id it is applied once. Raises: PynoriError."""
+
+    @abstractmethod
+    def responsible(self, entry: Entry) -> str:
+        """The tag of the node that serves the workers; "": none can."""
+
+    @abstractmethod
+    def check_mentor(self, tag: str) -> None:
+        """Raises: InvalidArgument unless this node has the database."""
+
+    def is_gone(self) -> bool:
+        """Whether the database has been deleted."""
+        return False
+
+
+class Position(NamedTuple):
+    """How far a subscription has come, on one instance."""
+
+    etag: int  # of this instance: everything up to it is done
+    seen: str  # a change vector: the versions that it covers are done on every instance
+
+    @classmethod
+    def of(cls, entry: Entry, database: Database) -> Position:
+        return cls(entry["Etags"].get(database.id, 0), entry["Seen"])
+
+    def fields(self, database: Database) -> dict[str, Any]:
+        """As an entry has it."""
+        own = f"{database.node_tag}:{self.etag}-{database.id}" if self.etag else ""
+        return {"Seen": merge_vectors(self.seen, own), "Etags": {database.id: self.etag}}
+
+
+def checked_options(given: Mapping[str, Any]) -> dict[str, Any]:
+    """The body of a request that creates or updates a subscription, without its nulls. Raises: InvalidArgument."""
+    options = typed(
+        given, Name=TEXT, Id=NUMBER, CreateNew=SWITCH, Query=TEXT, ChangeVector=TEXT, MentorNode=TEXT,
+        PinToMentorNode=SWITCH, Disabled=SWITCH, IncludeDeletions=SWITCH, ArchivedDataProcessingBehavior=TEXT,
+    )  # fmt: skip
+    options = {field: value for field, value in options.items() if value is not None}
+    name = options.get("Name", "")
+    if len(name.encode(errors="replace")) > limits.SUBSCRIPTION_NAME_SIZE_BYTES_MAX or not name.isprintable():
+        raise InvalidArgument(
+            f"the name of a subscription must be printable and have at most {limits.SUBSCRIPTION_NAME_SIZE_BYTES_MAX} "
+            f"bytes (SUBSCRIPTION_NAME_SIZE_BYTES_MAX), got {name[:60]!r}"
+        )
+    if not 0 <= options.get("Id", 0) < 2**53:
+        raise InvalidArgument(f"'Id' must be between 1 and 2^53, got {options['Id']}")
+    if (archived := options.get("ArchivedDataProcessingBehavior", ARCHIVED[0])) not in ARCHIVED:
+        raise InvalidArgument(
+            f"'ArchivedDataProcessingBehavior' must be one of {', '.join(ARCHIVED)}, got '{archived[:40]}'"
+        )
+    return options
+
+
+def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any]:
+    """The fields of an entry that checked options set. Raises: InvalidArgument."""
+    settings = {field: options[field] for field in _SETTINGS if field in options}
+    if settings.get("MentorNode") == "":
+        settings["MentorNode"] = None
+    start = options.get("ChangeVector") or UNCHANGED
+    if start == UNCHANGED:
+        return settings
+    if start == NOW:
+        start = Position(database.last_etag, database.change_vector).fields(database)["Seen"]
+    try:
+        seen = "" if start == BEGINNING else canonical_vector(start)
+    except (EngineError, ValueError):
+        raise InvalidArgument(
+            f"'ChangeVector' must be {BEGINNING}, {NOW}, {UNCHANGED} or a change vector, got '{start[:80]}'"
+        ) from None
+    etags = counts_of(seen)
+    if etags.get(database.id, 0) > database.last_etag:
+        raise InvalidArgument(f"'ChangeVector' must not be later than the database's last change, got '{start[:80]}'")
+    return settings | {"Seen": seen, "Etags": etags}
+
+
+def shown(entry: Entry) -> dict[str, Any]:
+    """RavenDB's SubscriptionState, as clients and dumps have it."""
+    fields = ("SubscriptionId", "SubscriptionName", *_SETTINGS, "LastBatchAckTime", "LastClientConnectionTime")
+    return {field: entry[field] for field in fields} | {"ChangeVectorForNextBatchStartingPoint": entry["Seen"] or None}

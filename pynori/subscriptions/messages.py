@@ -1,0 +1,163 @@
+"""Makes the messages of a batch that the engine cannot write alone: scripts, projections, revisions and includes."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Sequence
+from datetime import datetime
+from typing import Any, NamedTuple
+
+import msgspec
+from pynori_core.base import ExpressionError
+from pynori_core.documents import DocumentSnapshot, StoredDocument, StreamItem
+from pynori_core.encoding import Document
+
+from pynori.documents.database import Database
+from pynori.documents.stream.readers import Departure
+from pynori.errors import InvalidQuery, JavaScriptError, JavaScriptParseError
+from pynori.js.engine import Program
+from pynori.queries.json_text import METADATA, decode, encode, fields_of
+from pynori.queries.match.rows import Row, load_documents
+from pynori.queries.results.filtering import Filter
+from pynori.queries.results.includes import Includes
+from pynori.queries.results.projection import Sources, WholeDocuments, projector_of
+from pynori.queries.scripts import UNNAMED, QueryScripts
+from pynori.queries.values import Values
+from pynori.rql.ast import Query
+
+FAILURES = (JavaScriptError, ExpressionError, InvalidQuery)  # for which one document is to blame
+_PROJECTED = b',"@projection":true}}'
+_BEYOND_ASCII = re.compile(r"[^\x00-\x7f]+")
+
+
+class RevisionPair(NamedTuple):
+    """A revision and the one before it, in the place of a stored document."""
+
+    etag: int
+    id: str
+    change_vector: str
+    json: bytes
+
+    @property
+    def size_bytes(self) -> int:
+        return len(self.json)
+
+    @property
+    def body(self) -> Document:
+        return Document.from_json(self.json)
+
+
+Version = StoredDocument | RevisionPair
+Selected = Version | StreamItem | Departure  # the last two are deletions
+
+
+class Renderer:
+    """For one batch. Blocks, so it belongs in a thread. Raises: InvalidQuery."""
+
+    def __init__(self, query: Query, database: Database, snapshot: DocumentSnapshot, now: datetime) -> None:
+        def compare_exchange(key: str) -> dict[str, Any] | None:
+            text = database.value_of(key)
+            return None if text is None else {"Key": key, "Value": {"Object": decode(text)}}
+
+        self._query = query
+        self._database = database
+        self._snapshot = snapshot
+        self._values = values = Values({}, now, compare_exchange)
+        self._scripts = scripts = QueryScripts(
+            query, {}, snapshot, database.scripts, {}, database.value_of, database.id
+        )
+        self._filter = None if query.filter is None else Filter(query, values, snapshot, scripts)
+        self._projector = projector_of(query, Sources(values, scripts.runner))
+        self._are_whole = isinstance(self._projector, WholeDocuments)
+        are_documents = self._are_whole and not query.source.revisions
+        self._includes = Includes(query, values, scripts.included, are_whole=are_documents)
+
+    def check_scripts(self) -> None:
+        """Raises: InvalidQuery when the JavaScript does not compile."""
+        query = self._query
+        script = query.select.script if query.select is not None else None
+        if script is not None or query.declarations:
+            sources = ("null" if script is None else script.text, *(each.script for each in query.declarations))
+            try:
+                self._database.scripts.define(Program("project", sources, (UNNAMED,), self._database.id))
+            except JavaScriptParseError as error:
+                raise InvalidQuery(f"the query contains an invalid script: {error}") from error
+
+    def messages(self, versions: Sequence[Version]) -> list[bytes]:
+        """The messages of each version, joined; b"" where the query passes it over. Raises: one of FAILURES."""
+        snapshot, includes = self._snapshot, self._includes
+        rows = passed = [Row(snapshot, each.id, stored=each) for each in versions]
+        if self._filter is not None:
+            passed = [row for row, passes in self._filter.decided(iter(rows)) if passes]
+        for row in passed if self._query.loads else ():
+            if not row.loaded:
+                load_documents(row, self._query, self._values)
+        made: dict[Row, bytes] = {}
+        has_includes = includes.wanted
+        for row, result in zip(passed, self._projector.render(passed), strict=True):
+            if isinstance(result, bytes) and (self._are_whole or _has_own_metadata(result, row)):
+                made[row] = b'{"Type":"Data","Data":%b}' % result
+                if has_includes:
+                    includes.add(row, result)
+            elif result:
+                made[row] = b"".join(self._completed(row, result if isinstance(result, list) else [result]))
+        return [made.get(row, b"") for row in rows]
+
+    def _completed(self, row: Row, results: list[bytes]) -> Iterator[bytes]:
+        """A worker needs the id and the change vector of the document, whatever a script has returned."""
+        for result in results:
+            if result == b"false":
+                continue
+            if not result.startswith(b"{"):
+                raise InvalidQuery(f"the projection must return an object, got {result[:40].decode(errors='replace')}")
+            self._includes.add(row, result)
+            data = {**fields_of(result), METADATA: row.metadata() | {"@projection": True}}
+            yield encode({"Type": "Data", "Data": data})
+
+    def included(self) -> bytes:
+        """The messages that follow the documents. Raises: LimitExceeded."""
+        text, includes = b"", self._includes
+        if includes.paths or self._scripts.included:
+            text = b'{"Type":"Includes","Includes":{%b}}' % b"".join(includes.write(self._snapshot))
+        members = includes.extension_members(self._snapshot)
+        for kind, more in (("CounterIncludes", ("IncludedCounterNames",)), ("TimeSeriesIncludes", ())):
+            if kind in members:
+                text += encode({"Type": kind, **{name: members[name] for name in (kind, *more)}})
+        return text
+
+
+def _has_own_metadata(result: bytes, row: Row) -> bool:
+    """Whether a projection ends with the metadata of its document."""
+    text = row.json or b""
+    return result.endswith(text[text.rfind(b'"@metadata":') : -2] + _PROJECTED)
+
+
+def failure_message(version: Selected, reason: object) -> bytes:
+    data = {METADATA: {"@id": version.id, "@change-vector": version.change_vector}}
+    return encode({"Type": "Data", "Data": data, "Exception": failure_text(version, reason)})
+
+
+def failure_text(version: Selected, reason: object) -> str:
+    return f"the subscription's query failed on document '{version.id}': {reason}"
+
+
+def deletion_message(deletion: StreamItem | Departure) -> bytes:
+    metadata = {"@id": deletion.id, "@collection": deletion.collection, "@change-vector": deletion.change_vector}
+    return encode({"Type": "Data", "Data": {METADATA: metadata | {"@deleted": True}}})
+
+
+def pair_of(previous: bytes | None, current: bytes | None, head: StreamItem) -> RevisionPair:
+    metadata = {
+        "@collection": head.collection, "@change-vector": head.change_vector, "@flags": head.flags, "@id": head.id,
+        "@last-modified": head.last_modified,
+    }  # fmt: skip
+    pair = {"Previous": msgspec.Raw(previous or b"null"), "Current": msgspec.Raw(current or b"null")}
+    return RevisionPair(head.etag, head.id, head.change_vector, encode({**pair, METADATA: metadata}))
+
+
+def in_ascii(text: bytes) -> bytes:
+    """The same JSON with escapes, because RavenDB's Python client decodes each packet on its own."""
+    if text.isascii():
+        return text
+    return _BEYOND_ASCII.sub(lambda found: json.dumps(found[0])[1:-1], text.decode(errors="surrogatepass")).encode()

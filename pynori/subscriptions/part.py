@@ -1,0 +1,374 @@
+"""The subscriptions of an open database: their administration, their feeds, and the tombstones that they need.
+
+A subscription without a worker costs nothing but its entry. One listener serves all feeds, and wakes only those whose
+collection has changed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import closing
+from functools import partial
+from typing import Any
+
+from pynori_core.documents import DocumentSnapshot, key_of
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.stream.follower import Follower
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseDoesNotExist,
+    InvalidArgument,
+    NoLeader,
+    Overloaded,
+    PynoriError,
+    SubscriptionClosed,
+    SubscriptionDoesNotExist,
+    Unavailable,
+    with_our_errors,
+)
+from pynori.parts.part import Part, Record
+from pynori.parts.runner import Task, TaskRunner
+from pynori.runtime.clock import wire_ticks
+from pynori.runtime.scheduling.jobs import Job
+from pynori.subscriptions.batches import STREAM_END, Batch, Range, backlog_of, read_batch
+from pynori.subscriptions.criteria import criteria_of
+from pynori.subscriptions.definitions import DEFAULTS, Entry, Position, Store, checked_options, settings_in, shown
+from pynori.subscriptions.feed import Feed, Totals, Worker
+from pynori.subscriptions.messages import Renderer
+
+EVERY_COMMIT = b""  # in the place of a collection's key
+
+
+class Moved(Unavailable):
+    """Another node serves the subscription."""
+
+    def __init__(self, tag: str) -> None:
+        super().__init__(f"node {tag} serves the subscription" if tag else "no node can serve the subscription now")
+        self.tag = tag
+
+
+class Restarted(SubscriptionClosed):
+    """The subscription was updated. The worker may connect again."""
+
+
+class Subscriptions(Part):
+    """Belongs to the database's event loop."""
+
+    def __init__(self, database: Database, tasks: TaskRunner, store: Store) -> None:
+        self.database = database
+        self.store = store
+        self.host = tasks.host
+        self.on_wait: Callable[[], None] = lambda: None  # called when the first feed opens
+        self._tasks = tasks
+        self._feeds: dict[str, Feed] = {}  # by lower-case name, like the next two
+        self._totals: dict[str, Totals] = {}
+        self._holds: dict[str, _Hold] = {}
+        self._followers: dict[bytes, set[Feed]] = {}  # by the key of the collection
+        self._etags: dict[str, int] = {}  # of the collections, when the feeds were last woken
+        self._last_etag = 0
+        self._worker_count = 0
+        self._is_closed = False
+
+    # ---- following the store
+
+    def follow(self, record: Record) -> None:
+        for name in {*self._feeds, *self._holds, *(each["SubscriptionName"].lower() for each in self.store.all())}:
+            self.changed(name)
+
+    def changed(self, name: str) -> None:
+        """The entry of this lower-case name is new, different or gone."""
+        entry = self.store.get(name)
+        if entry is None:
+            self._totals.pop(name, None)
+        if (feed := self._feeds.get(name)) is not None:
+            self._review(feed, entry)
+        hold = self._holds.get(name)
+        if hold is not None and (entry is None or entry["Version"] != hold.version):
+            self._holds.pop(name).follower.close()
+        if entry is not None and entry["IncludeDeletions"] and name not in self._holds:
+            self._holds[name] = _Hold(entry, self.database)
+        self._assign()
+
+    def _review(self, feed: Feed, entry: Entry | None) -> None:
+        before = feed.entry
+        try:
+            entry = self._served(before["SubscriptionName"], entry)
+            if entry["Version"] != before["Version"]:
+                raise Restarted(f"the subscription '{entry['SubscriptionName']}' has been modified")
+        except PynoriError as reason:
+            self._end(feed, reason)
+            return
+        feed.entry = entry
+        if entry.get("Dropped") != before.get("Dropped"):
+            for worker in (*feed.workers, *feed.waiting):
+                if entry["Dropped"]["WorkerId"] in ("", worker.id):
+                    worker.end(SubscriptionClosed("the worker was dropped by a request"))
+
+    def _assign(self) -> None:
+        self._tasks.assign(self, [_Upkeep(self)] if self._feeds or self._holds else [])
+
+    def end_all(self, reason: PynoriError) -> None:
+        for feed in list(self._feeds.values()):
+            self._end(feed, reason)
+
+    def is_busy(self) -> bool:
+        return bool(self._feeds)
+
+    async def close(self) -> None:
+        self._is_closed = True
+        name = self.database.name
+        self.end_all(DatabaseDoesNotExist(name) if self.store.is_gone() else DatabaseClosed(f"'{name}' was closed"))
+        for hold in self._holds.values():
+            hold.follower.close()
+
+    # ---- workers
+
+    def join(self, name: str) -> Feed:
+        """The feed for a new worker, who calls `admit` at once and `leave` at the end. Raises: PynoriError."""
+        if self._is_closed:
+            raise DatabaseClosed(f"'{self.database.name}' was closed")
+        entry, key = self._served(name, self.store.get(name)), name.lower()
+        if self._worker_count >= limits.SUBSCRIPTION_WORKERS_MAX:
+            raise Overloaded(f"the database has {self._worker_count} subscription workers (SUBSCRIPTION_WORKERS_MAX)")
+        if key not in self._feeds:
+            collection, totals = _collection_key(entry), self._totals.setdefault(key, Totals())
+            if not self._feeds:
+                self.database.listen(self._committed)
+            feed = self._feeds[key] = Feed(entry, self.database, self.host, self.store, totals, self._feeds.__len__)
+            self._followers.setdefault(collection, set()).add(feed)
+            self._assign()
+            self.on_wait()
+        self._worker_count += 1
+        return self._feeds[key]
+
+    def has_workers(self, name: str) -> bool:
+        return name.lower() in self._feeds
+
+    def leave(self, feed: Feed, worker: Worker) -> None:
+        self._worker_count -= 1
+        feed.leave(worker)
+        if not feed.workers and not feed.waiting:
+            self._forget(feed)
+
+    def _served(self, name: str, entry: Entry | None) -> Entry:
+        """Raises: PynoriError unless this node serves the workers now."""
+        if self.store.is_gone():
+            raise DatabaseDoesNotExist(self.database.name)
+        if entry is None:
+            raise _missing("name", name)
+        if entry["Disabled"]:
+            raise SubscriptionClosed(f"the subscription '{name}' is disabled and cannot be used until enabled")
+        if not self.host.has_majority():
+            raise NoLeader("this node can reach no majority of its cluster")
+        if (tag := self.store.responsible(entry)) != self.database.node_tag:
+            raise Moved(tag)
+        return entry
+
+    def _end(self, feed: Feed, reason: PynoriError) -> None:
+        self._forget(feed)
+        for worker in (*feed.workers, *feed.waiting):
+            worker.end(reason)
+
+    def _forget(self, feed: Feed) -> None:
+        key, collection = feed.entry["SubscriptionName"].lower(), _collection_key(feed.entry)
+        if self._feeds.get(key) is feed:
+            del self._feeds[key]
+            self._followers[collection].remove(feed)
+            if not self._followers[collection]:
+                del self._followers[collection]
+            if not self._feeds:
+                self.database.unlisten(self._committed)
+
+    def _committed(self) -> None:
+        if self.database.failure is not None or (last_etag := self.database.last_etag) == self._last_etag:
+            return
+        self._last_etag, changed = last_etag, [EVERY_COMMIT]
+        for name, _, _, etag in self.database.store.collections():
+            if self._etags.get(name) != etag:
+                self._etags[name] = etag
+                changed.append(key_of(name))
+        for key in changed:
+            for feed in self._followers.get(key, ()):
+                feed.wake()
+
+    # ---- administration
+
+    def known(self, name: str = "", id: int = 0) -> Entry:
+        """By its id if one is given. Raises: SubscriptionDoesNotExist."""
+        found = next((e for e in self.store.all() if e["SubscriptionId"] == id), None) if id else self.store.get(name)
+        if found is None:
+            raise _missing("id", id) if id else _missing("name", name)
+        return found
+
+    async def create(self, given: Mapping[str, Any], request: str = "") -> Entry:
+        """given: RavenDB's SubscriptionCreationOptions. request: as in Store. Raises: PynoriError."""
+        options = checked_options(given)
+        entry = {**DEFAULTS, **settings_in(options, self.database)}
+        await self._check(entry, entry)
+        named = {"SubscriptionName": options.get("Name", "").strip() and options["Name"]}
+        fields = {"entry": entry | named | {"SubscriptionId": options.get("Id", 0)}}
+        made: Entry = await self.store.change("create", fields, request)
+        return made
+
+    async def update(self, given: Mapping[str, Any], request: str = "") -> tuple[Entry, bool]:
+        """given: RavenDB's SubscriptionUpdateOptions. Also returns whether anything has changed."""
+        options = checked_options(given)
+        name, id = options.get("Name", ""), options.get("Id", 0)
+        if not name and not id:
+            raise InvalidArgument("an update of a subscription must have 'Name' or 'Id'")
+        await self.host.confirm_majority()
+        try:
+            entry = self.known(name, id)
+        except SubscriptionDoesNotExist:
+            if not options.get("CreateNew"):
+                raise
+            if (existing := self.store.get(name)) is None:
+                return await self.create(options, request), True
+            entry = existing
+        settings = settings_in(options, self.database)
+        if name.strip() and name.lower() != entry["SubscriptionName"].lower():
+            settings["SubscriptionName"] = name
+        if all(entry[field] == value for field, value in settings.items()):
+            return entry, False
+        await self._check({**entry, **settings}, settings)
+        return await self._change(entry, settings, request), True
+
+    async def set_disabled(self, entry: Entry, is_disabled: bool) -> None:
+        await self._change(entry, {"Disabled": is_disabled})
+
+    async def drop(self, entry: Entry, worker_id: str = "") -> None:
+        """Disconnect a worker, or all of them, on whichever node they are."""
+        await self.store.change("drop", {"name": entry["SubscriptionName"], "worker": worker_id})
+
+    async def delete(self, name: str) -> None:
+        await self.store.change("delete", {"name": name})
+
+    async def preview(self, given: Mapping[str, Any], count: int) -> Batch:
+        """The first batch of a subscription with these options. Raises: PynoriError."""
+        entry = {**DEFAULTS, **settings_in(checked_options(given), self.database)}
+        await self._check(entry, {})
+        etag, seen = Position.of(entry, self.database)
+        clock, batch = self.host.clock, Batch(left=[Range(etag, STREAM_END, seen)], is_complete=False)
+        job, deadline_ms = Job(self.database.id), clock.monotonic_ms() + limits.SUBSCRIPTION_PREVIEW_MS
+        while not batch.count and not batch.is_complete and clock.monotonic_ms() < deadline_ms:
+            read = partial(read_batch, entry, self.database, clock, batch.left, count, None, True)
+            batch = await asyncio.to_thread(job.step, read)
+        return batch
+
+    async def _change(self, entry: Entry, changes: dict[str, Any], request: str = "") -> Entry:
+        fields = {"name": entry["SubscriptionName"], "changes": changes}
+        changed: Entry = await self.store.change("update", fields, request)
+        return changed
+
+    async def _check(self, entry: Entry, changes: Entry) -> None:
+        if not entry.get("Query", "").strip():
+            raise InvalidArgument("a subscription must have a 'Query', such as: from Orders")
+        if entry["PinToMentorNode"] and not entry["MentorNode"]:
+            raise InvalidArgument("'PinToMentorNode' needs a 'MentorNode'")
+        if changes.get("MentorNode"):
+            self.store.check_mentor(changes["MentorNode"])
+
+        @with_our_errors
+        def check_query() -> None:
+            query = criteria_of(entry["Query"]).query
+            if query.source.revisions and entry["IncludeDeletions"]:
+                raise InvalidArgument("'IncludeDeletions' cannot be used with revisions, which include deletions")
+            with closing(self.database.snapshot()) as snapshot:
+                Renderer(query, self.database, snapshot, self.host.clock.now()).check_scripts()
+
+        await asyncio.to_thread(check_query)
+
+    # ---- what operators see
+
+    @with_our_errors
+    def statuses(self, entries: Sequence[Entry]) -> list[dict[str, Any]]:
+        """The state of each with its lag and its workers. They share one budget for counting."""
+        steps_max = max(1, limits.SUBSCRIPTION_LAG_ITEMS_MAX // max(1, len(entries)))
+        with closing(self.database.snapshot()) as snapshot:
+            return [self._status(each, snapshot, steps_max) for each in entries]
+
+    def _status(self, entry: Entry, snapshot: DocumentSnapshot, steps_max: int) -> dict[str, Any]:
+        key = entry["SubscriptionName"].lower()
+        feed, hold, totals = self._feeds.get(key), self._holds.get(key), self._totals.get(key) or Totals()
+        position = feed.position if feed else Position.of(entry, self.database)
+        lag = backlog_of(entry, self.database, snapshot, position, steps_max, steps_max)
+        lag_ticks = wire_ticks(self.host.clock.now()) - lag.first_ticks if lag.first_ticks else 0
+        return shown(entry) | {
+            "NodeTag": self.store.responsible(entry) or None,
+            "LagDocuments": lag.documents,
+            "LagIsExact": lag.is_complete,
+            "LagSeconds": round(max(0, lag_ticks) / 10**7, 3),
+            "HeldTombstones": hold.tombstones if hold else 0,
+            "AcknowledgedDocuments": totals.acknowledged,
+            "FailedDocuments": totals.failed,
+            "LastFailure": totals.last_failure,
+            "Connections": [each.shown() for each in feed.workers] if feed else [],
+            "CurrentPendingConnections": [each.shown() for each in feed.waiting] if feed else [],
+        }
+
+    async def advance_holds(self) -> None:
+        for name, hold in list(self._holds.items()):
+            if (entry := self.store.get(name)) is not None and entry["Version"] == hold.version:
+                await hold.advance(entry)
+
+
+class _Upkeep(Task):
+    """Releases tombstones on every instance, and sends the workers elsewhere when the majority is lost."""
+
+    key = title = "subscriptions"
+    interval_ms = limits.SUBSCRIPTION_STORE_MS
+    is_local = True
+
+    def __init__(self, subscriptions: Subscriptions) -> None:
+        self._subscriptions = subscriptions
+
+    async def run(self) -> None:
+        await self._subscriptions.advance_holds()
+
+    def pause(self, reason: str) -> None:
+        if reason:
+            self._subscriptions.end_all(NoLeader(reason))
+
+
+class _Hold:
+    """Keeps the tombstones that a subscription with deletions would need if this instance served it."""
+
+    def __init__(self, entry: Entry, database: Database) -> None:
+        self.version = entry["Version"]
+        self.tombstones = 0  # as last counted
+        self._database = database
+        name = f"subscription/{entry['SubscriptionId']}/{self.version}"
+        self.follower = Follower(database, name, Position.of(entry, database).etag, in_thread=True)
+
+    async def advance(self, entry: Entry) -> None:
+        """Move up to the first version that is not acknowledged, and count the tombstones from there on."""
+        database, steps_max = self._database, limits.SUBSCRIPTION_READ_ITEMS_MAX
+        stored = Position.of(entry, database)
+
+        def read(snapshot: DocumentSnapshot, etag: int) -> tuple[int | None, int]:
+            start = Position(max(etag, stored.etag), stored.seen)
+            first = backlog_of(entry, database, snapshot, start, 1, steps_max)
+            if not first.documents:
+                return None, first.reached
+            start = start._replace(etag=first.first_etag - 1)
+            return backlog_of(entry, database, snapshot, start, steps_max, steps_max).tombstones, start.etag
+
+        tombstones = None
+        async for tombstones in self.follower.backlog(read):
+            await self.follower.acknowledge()
+            if tombstones is not None:
+                break
+        self.tombstones = tombstones or 0
+
+
+def _collection_key(entry: Entry) -> bytes:
+    criteria = criteria_of(entry["Query"])
+    is_of_one = criteria.collection and not criteria.query.source.revisions
+    return key_of(criteria.collection) if is_of_one else EVERY_COMMIT
+
+
+def _missing(field: str, value: object) -> SubscriptionDoesNotExist:
+    return SubscriptionDoesNotExist(f"Subscription with {field} '{str(value)[:200]}' was not found in server store")
