@@ -77,6 +77,7 @@ set_up() {
             "$venv/bin/python" -m pip install --quiet --no-build-isolation --editable "$root"
             installation_key >"$venv/pynori.installed"
         fi
+        "$venv/bin/python" -m compileall -q -j 0 "$root/pynori" # as pip does for an installed package
         mv "$venv/pynori.building" "$venv/pynori.built"
     ) 9>"$venv/pynori.lock"
 }
