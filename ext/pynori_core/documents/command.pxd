@@ -32,6 +32,7 @@ cdef enum CommandKind:
     COMMAND_KNOWN = 7                  # the source entries are known here from now on; there is no id
     COMMAND_RESOLVE = 8                # end a conflict; an order precedes the body
     COMMAND_EXTEND = 9                 # the body is an ExtensionOrder, and a payload that its kind understands
+    COMMAND_RECEIPT = 10               # keep results under a request id (writer/receipts.pyx); there is no id
 
 cdef enum:
     REFUSAL_NO_DOCUMENT = 1            # ErrorDetail.offset of a COMMAND_EXTEND: a key of pynori.errors.REFUSALS
@@ -101,7 +102,7 @@ cdef struct Command:                   # a record taken apart
     const uint8_t* collection_key
     const uint8_t* body
 
-cdef packed struct ResultHeader:       # 40 bytes
+cdef packed struct ResultHeader:       # 40 bytes; receipts store it, so it and CommandKind are part of the format
     uint32_t size                      # of the whole result
     uint8_t kind                       # CommandKind
     uint8_t deleted                    # DELETE: there was something. VERSION: VersionOutcome

@@ -10,14 +10,13 @@ from libc.stdint cimport uint8_t, uint32_t, uint64_t
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, Output, error_set, load64_be, max64, min64, store64_be
-from pynori_core.documents cimport Batch, Command, CommandFailure, CommandHeader, ResultHeader
+from pynori_core.documents cimport COMMAND_RECEIPT, Batch, Command, CommandFailure, CommandHeader, ResultHeader
 from pynori_core.trees cimport (
     PUT_INSERT, PUT_UPSERT, Cursor, Tree, Value, cursor_init, cursor_seek, cursor_value, tree_delete, tree_get,
     tree_put, tree_reserve,
 )
 
 cdef enum:
-    COMMAND_RECEIPT = 32               # a CommandKind that only this module knows
     RECEIPT_NAME_SIZE = 24             # the etag at which the request id was made (big endian), and 16 random bytes
     RECEIPT_KEY_SIZE = 32              # "receipt/" and the name
     RECEIPT_ORDER_KEY_SIZE = 41        # "receipts/", the last etag when it was stored (big endian), and the name

@@ -10,10 +10,10 @@ from pynori_core.base cimport (
 )
 from pynori_core.documents cimport (
     COMMAND_CHECK, COMMAND_DELETE, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT,
-    COMMAND_RESOLVE, COMMAND_VERSION, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE,
-    INDEX_ID, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader, VectorEntry,
-    command_decode, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set,
-    vector_compare,
+    COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER,
+    EXPECT_NONE, INDEX_ID, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader,
+    VectorEntry, command_decode, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind,
+    tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
 
