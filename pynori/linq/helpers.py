@@ -19,10 +19,10 @@ from pynori.expr.tree import Assign, Block, Call, Expression, Literal, Variable
 from pynori.linq import ast, functions, library
 from pynori.linq.bodies import BodyLowering, Frame
 from pynori.linq.calls import in_library
-from pynori.linq.scope import Closure, Environment, Option, Value
+from pynori.linq.scope import Environment, Option, Value
 from pynori.linq.sources import Member, Sources
 from pynori.linq.statements import item_type, plain_type
-from pynori.linq.values import class_of, path_of
+from pynori.linq.values import class_of, method_as_lambda, path_of
 
 FIELD: Final = "a field"  # the kind of Option that stands for a field of the helper's own class
 # The classes that can be changed, and their MutableKind in the engine.
@@ -147,8 +147,7 @@ class HelperLowering(BodyLowering):
                 self.fail(f"several classes have a member '{name}'; name the class", place)
             return self.invoke(fields[0], (), place)
         if methods := self.members(name, class_, are_methods=True):
-            called = ast.Access(ast.Name(methods[0].class_, place), name, place)
-            return Closure(ast.Lambda(("$x",), ast.Invocation(called, (ast.Name("$x", place),), place), place), {})
+            return method_as_lambda(ast.Access(ast.Name(methods[0].class_, place), name, place))
         return None
 
     def name(self, node: ast.Name, environment: Environment) -> Value:

@@ -225,6 +225,8 @@ _HELPERS: Final = {
        for declared, passed in (("Func1 key", "key"), ("Func1 key, Func1 value", "key, value"))
        for option, c in (("", ""), (", IgnoreCase c", ", c"))},
     "helper FindAll(items, Func1 holds)": "Native.mutable(items.Where(holds), 0)",
+    "helper ConvertAll(items, Func1 made)": "Native.mutable(items.Select(made), 0)",
+    "helper InsertRange(items, at, more)": "Native.refill(items, items.Take(at).Concat(more).Concat(items.Skip(at)))",
     "helper GetRange(items, start, count)": "Native.mutable(items.Skip(start).Take(count), 0)",
     "helper Add(to, x)":
         "Native.mutable_kind(to) == null && TryConvert<TimeSpan>(x) != null ? to.Add(x) : Native.add(to, x)",

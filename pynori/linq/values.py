@@ -9,7 +9,7 @@ from typing import Final, cast
 from pynori.expr import regex, tree
 from pynori.expr.tree import Expression, Literal, Variable
 from pynori.limits import EXPRESSION_DEPTH_MAX, LINQ_DEPTH_MAX
-from pynori.linq import ast, functions
+from pynori.linq import ast, functions, library
 from pynori.linq.calls import COUNT_FIELD, FIELD_OPTIONS, CallLowering, compare_exchange_value, in_library
 from pynori.linq.clauses import as_methods
 from pynori.linq.scope import Closure, Environment, Known, Option, Value
@@ -18,6 +18,12 @@ __all__ = ["COUNT_FIELD", "Environment", "Known", "Value", "ValueLowering", "com
 
 # The parameters of CreateField, whose arguments may have names, by their positions.
 FIELD_PARAMETERS: Final = {"name": 0, "value": 1, "stored": 2, "options": 2, "analyzed": 3}
+
+
+def method_as_lambda(method: ast.Access) -> Closure:
+    """`int.Parse` in `Select(int.Parse)`."""
+    call = ast.Invocation(method, (ast.Name("$x", method.place),), method.place)
+    return Closure(ast.Lambda(("$x",), call, method.place), {})
 
 
 class ValueLowering(CallLowering):
@@ -69,6 +75,8 @@ class ValueLowering(CallLowering):
             return Option(*functions.OPTIONS[path])
         if node.name in ("Now", "UtcNow", "Today"):
             self.fail(f"Cannot use {path} during a map or reduce phase: entries depend on documents alone", node.place)
+        if path not in functions.CONSTANTS and (path in library.NAMES or path in functions.STATIC):
+            return method_as_lambda(node)
         if path not in functions.CONSTANTS:
             self.fail(f"'{path}' is not supported", node.place)
         return functions.CONSTANTS[path]

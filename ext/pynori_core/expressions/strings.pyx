@@ -131,9 +131,11 @@ cdef int two_texts(Work* work, int function, uint32_t flags, const FieldValue* a
 
 
 cdef void character_at(const FieldValue* source, int64_t position, FieldValue* out) noexcept nogil:
-    """Missing outside the string."""
+    """Missing outside the string. The first half of a surrogate pair is the whole character, the second is empty."""
     cdef size_t at = offset_of(source.text, source.size, position)
-    if position >= 0 and at < source.size:
+    if at >= 4 and source.text[at - 4] >= 0xF0 and units_of(source.text, at) > position:
+        set_text(out, source.text + at, 0)
+    elif position >= 0 and at < source.size:
         take_character(source.text, source.size, &at, out)
     else:
         set_missing(out)
@@ -143,9 +145,9 @@ cdef int character_is(Work* work, const FieldValue* arguments, FieldValue* out) 
     cdef size_t at = 0
     cdef unsigned int c
     cdef int classes
-    if arguments[0].size == 0 or arguments[1].kind != FIELD_INTEGER:
+    if arguments[0].kind != FIELD_STRING or arguments[1].kind != FIELD_INTEGER:
         return work_fail(work, b"the value is not one character")
-    c = next_character(arguments[0].text, arguments[0].size, &at)
+    c = next_character(arguments[0].text, arguments[0].size, &at) if arguments[0].size else 0
     classes = (CLASS_LETTER * <int>is_alphabetic(c) + CLASS_DIGIT * <int>is_digit(c) + CLASS_WHITE * <int>is_white(c)
                + CLASS_UPPER * <int>is_upper(c) + CLASS_LOWER * <int>is_lower(c))
     set_bool(out, classes & arguments[1].integer != 0)

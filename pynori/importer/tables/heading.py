@@ -26,6 +26,11 @@ _SHAPES = tuple(map(re.compile, (
 _USUAL_NAME = re.compile(
     r"(?i:.*name|(.*[\W_])?(id|key|code|type|title|e-?mail|url|city|country|status|category|description|text|value))"
 )
+# Likelier names than values, but not surely so. Some standards have the shape of a code.
+_LIKELY_NAME = re.compile(
+    r"(?i:gender|sex|role|label|message|source|target|item|unit|group|customer|employee|product|question|answer"
+    r"|comment|iso[-_]?(639|3166|4217|8601)|sha[-_]?(224|256|384|512))"
+)
 _CELL_LENGTH_MAX = 300  # of the cells that are compared with these
 _ROWS_BELOW_COMMENT = 10  # enough to tell that the line under a comment is a heading
 # Lines that psql, mysql and Markdown draw around the rows.
@@ -192,4 +197,8 @@ def _evidence_in_text(records: Sequence[Record]) -> set[str]:
             found.add("header")
         elif top in values and len(set(values)) > 1 and (len(top) > 1 or top.isupper()):
             found.add("row")  # a survey may repeat the name of a column in it, but as its only value
+    if found == {"row"} and any(
+        _LIKELY_NAME.fullmatch(top) and top not in cells for top, *cells in zip(tops, *rows, strict=True)
+    ):
+        found.add("header")
     return found
