@@ -14,6 +14,12 @@ FILE_LINES_MAX = {".py": 1000, ".pyx": 1500, ".pxd": 500, ".md": 1500}
 UNFINISHED = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|for now\b|\bsimplified\b|NotImplementedError", re.IGNORECASE)
 # Words of the workshop, not of the product.
 WORKSHOP = re.compile(r"\b(issue|session) #?\d+\b|/work/|\bregistry\.|pypi\.org|npmjs", re.IGNORECASE)
+# The words from the column "not" of STYLE.md's glossary that have no other use in a manual.
+PRIVATE_WORDS = re.compile(
+    r"\b(anew|answer(s|ed)?|letter case|likeness|mend(s|ed)?|passed over|processor time|short cuts?|spans? of time"
+    r"|time rules|under way|verbs?|whole numbers?)\b",
+    re.IGNORECASE,
+)
 
 
 def tracked(*suffixes: str) -> list[Path]:
@@ -81,3 +87,14 @@ def test_no_module_reads_the_clock_or_dice_on_its_own() -> None:
             if re.match(r"\s*(import|from)\s+(time|random|secrets)\b", line):
                 wrong.append(f"{relative}:{number}: {line.strip()}")
     assert not wrong, "\n".join(wrong)
+
+
+def test_what_users_read_has_standard_words() -> None:
+    """The README and the manual use the words of STYLE.md's glossary. So does `--help`, which generates docs/cli.md."""
+    hits = [
+        f"{path.relative_to(ROOT)}:{number}: {found[0]}"
+        for path in (ROOT / "README.md", *sorted((ROOT / "docs").glob("*.md")))
+        for number, line in enumerate(path.read_text(encoding="utf-8").splitlines(), 1)
+        if (found := PRIVATE_WORDS.search(line))
+    ]
+    assert not hits, "\n".join(hits)

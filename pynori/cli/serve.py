@@ -107,7 +107,7 @@ async def _serve(loaded: Loaded) -> None:
     server = await Server.start(settings, on_demand=True)
     server.tasks.start("memory budget", memory.run())
     server.tasks.start("garbage collection", FullCollections(server.clock).run())
-    server.tasks.start("watch over pressure", server.pressure.watch())
+    server.tasks.start("pressure monitor", server.pressure.watch())
     server.metrics.add_source(memory.families)
     server.turns.on_shared = share_disk
     server.want_stop = stopping.set
@@ -121,7 +121,7 @@ async def _serve(loaded: Loaded) -> None:
             tcp_url = await _listen_for_workers(listener, settings.tcp_url, listeners)
             server.announce(str(listener.address), tcp_url)
             if settings.parent_process_id is not None:
-                server.tasks.start("watch of the parent", _watch_parent(settings.parent_process_id, stopping))
+                server.tasks.start("parent process monitor", _watch_parent(settings.parent_process_id, stopping))
             async with _probes(listener, settings.health_url) as probe_url:
                 _greet(settings, server.url, server.node_tag, server.databases.names(), probe_url)
                 await stopping.wait()

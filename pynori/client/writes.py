@@ -77,7 +77,7 @@ def write(router: Router, database: str, given: Sequence[Command | dict[str, Any
             lost = error
         if (results := _recovered(router, database, commands, known, lost)) is not None:
             return results
-    raise NodesNotReachable(f"the write is not stored, for no attempt reached a node: {lost.reason}")
+    raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
 
 
 def _recovered(

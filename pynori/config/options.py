@@ -319,7 +319,7 @@ OPTIONS: tuple[Option, ...] = (
         "shutdown_grace_seconds",
         _integer(0, 3_600),
         ("shutdown-grace",),
-        "How long running requests may take to finish after SIGTERM or SIGINT.",
+        "How long requests in progress may take to finish after SIGTERM or SIGINT.",
         "seconds",
     ),
     Option(

@@ -2,8 +2,8 @@
 
 The command line takes `--name value`, `--name=value` and, for switches, `--name`, in any case. A variable of the
 environment is `PYNORI_` and a name with underscores for dots and dashes (`PYNORI_SERVERURL`, `PYNORI_DATA_DIR`), or
-`RAVEN_` and RavenDB's name. The file is TOML or JSON, nested or with dots. `PYNORI_SETTINGS` names the file, or holds
-such an object itself.
+`RAVEN_` and RavenDB's name. The file is TOML, or JSON with the comments and trailing commas that RavenDB allows,
+nested or with dots. `PYNORI_SETTINGS` names the file, or holds such an object itself.
 
 A wrong value or an unknown name is a `BadSetting`: one line with the key, the value, the source and what is allowed.
 RavenDB's own settings that have no meaning here are noted and passed over, so its drivers and files work unchanged. A
@@ -14,7 +14,10 @@ Those about certificates and keys are refused, for a server that only seems to b
 from __future__ import annotations
 
 import difflib
+import json
 import os
+import re
+import tomllib
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -22,11 +25,14 @@ from typing import Any
 
 import msgspec
 
-from pynori.config.file import read_settings_file
 from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
+from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
 from pynori.runtime.net.address import Address, is_loopback
 
+_STRING = r'("(?:[^"\\\n]|\\.)*")'
+_COMMENT = re.compile(_STRING + r"|//[^\n]*|/\*.*?\*/", re.DOTALL)
+_TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*[}\]])")
 # Names under which the command line and the environment name the settings file.
 FILE_NAMES = ("settings", "config", "config-path", "c")
 SEARCHED_FILES = (
@@ -272,3 +278,44 @@ def _flattened(tree: Mapping[str, Any], source: str, prefix: str) -> Iterator[_G
             yield _Given(key, "true" if value else "false", source)
         elif value is not None:
             yield _Given(key, str(value), source)
+
+
+def read_settings_file(path: Path) -> dict[str, Any]:
+    """The object of settings in a file. Raises: BadSetting, with the line of what is wrong."""
+    try:
+        text = _decode(path.read_bytes())
+        tree = tomllib.loads(text) if path.suffix.lower() == ".toml" else _parse_json(text)
+    except OSError as error:
+        raise BadSetting(f"settings: '{path}' cannot be read: {error.strerror}. Give the path of a file.") from None
+    except (ValueError, RecursionError) as error:
+        raise BadSetting(f"settings: '{path}' must be JSON, or TOML if it is named *.toml: {error}") from None
+    if not isinstance(tree, dict):
+        raise BadSetting(f"settings: '{path}' must contain an object of settings")
+    return tree
+
+
+def _decode(content: bytes) -> str:
+    encoding = evident_encoding(content) or "utf-8"
+    try:
+        text = content.decode(encoding)
+    except UnicodeDecodeError as error:
+        line = content.count(b"\n", 0, error.start) + 1
+        raise ValueError(f"line {line} is not {encoding.upper()}. Save the file as UTF-8") from None
+    return re.sub(r"\r\n?", "\n", text.lstrip(BYTE_ORDER_MARK))
+
+
+def _parse_json(text: str) -> Any:
+    for extra in (_COMMENT, _TRAILING_COMMA):
+        # Spaces take its place, so that an error still has its line and column.
+        text = extra.sub(lambda match: match[1] or re.sub(r".", " ", match[0]), text)
+    return json.loads(text, object_pairs_hook=_merge_sections)
+
+
+def _merge_sections(members: list[tuple[str, Any]]) -> dict[str, Any]:
+    """An object in which a repeated section keeps the settings of both places. Of two values the later one wins."""
+    merged: dict[str, Any] = {}
+    for name, value in members:
+        if isinstance(value, dict) and isinstance(merged.get(name), dict):
+            value = _merge_sections([*merged[name].items(), *value.items()])
+        merged[name] = value
+    return merged

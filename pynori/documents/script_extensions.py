@@ -1,6 +1,7 @@
-"""What scripts ask and order about the things that documents carry: two tables, by the topics that `pynori/js` notes.
+"""The reads and writes of scripts on attachments, counters and time series: two tables, by the topics of `pynori/js`.
 
 A script can bend the functions that note these, so values of a wrong form are its error.
+The times of a script are milliseconds since 1970.
 """
 
 from __future__ import annotations
@@ -15,9 +16,44 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.attachments import copy_attachment, delete_attachment, find_attachment
 from pynori.documents.counters import CounterAction, counter_command, counter_value, find_counter
 from pynori.documents.kinds import ExtensionCommand
-from pynori.documents.series.scripts import SERIES_ANSWERS, SERIES_ORDERS
-from pynori.errors import JavaScriptError, with_our_errors
+from pynori.documents.series.commands import Entry, SeriesChange
+from pynori.documents.series.reads import Series
+from pynori.documents.series.times import TIME_MAX, UNIX_EPOCH
+from pynori.errors import JavaScriptError, LimitExceeded, with_our_errors
 from pynori.js.bridge import QUESTION, Write
+from pynori.limits import SERIES_SCRIPT_ENTRIES_MAX
+
+
+def _time(unix_ms: int) -> int:
+    return min(max(int(unix_ms) + UNIX_EPOCH, 0), TIME_MAX)
+
+
+def _entries(snapshot: DocumentSnapshot, id: str, name: str, low: int, high: int) -> list[Any]:
+    found: list[Any] = []
+    for chunk in Series(snapshot, id, name).chunks(_time(low), _time(high)):
+        found += zip([time - UNIX_EPOCH for time in chunk.times], chunk.values(), chunk.tags, strict=True)
+        if len(found) > SERIES_SCRIPT_ENTRIES_MAX:
+            limit = f"SERIES_SCRIPT_ENTRIES_MAX ({SERIES_SCRIPT_ENTRIES_MAX})"
+            raise LimitExceeded(f"a script reads more entries of time series '{name}' of '{id}' than {limit}")
+    return found
+
+
+def _extent(snapshot: DocumentSnapshot, id: str, name: str) -> tuple[int, int, int]:
+    count, first, last = Series(snapshot, id, name).extent()
+    return count, first - UNIX_EPOCH, last - UNIX_EPOCH
+
+
+def _append(id: str, name: str, time: int, values: list[float], tag: str | None) -> ExtensionCommand:
+    return SeriesChange(id, name).append([Entry(_time(time), tuple(values), tag)]).command()
+
+
+def _increment(id: str, name: str, time: int, values: list[float]) -> ExtensionCommand:
+    return SeriesChange(id, name).increment([Entry(_time(time), tuple(values))]).command()
+
+
+def _delete(id: str, name: str, low: int, high: int) -> ExtensionCommand:
+    return SeriesChange(id, name).delete(_time(low), _time(high)).command()
+
 
 Answers = dict[str, Callable[..., Any]]
 
@@ -26,7 +62,8 @@ ANSWERS: Answers = {
     "counter": counter_value,
     "counterRaw": lambda snapshot, id, name: (found := find_counter(snapshot, id, name)) and found.shares,
     "hasAttachment": lambda snapshot, id, name: find_attachment(snapshot, id, name) is not None,
-    **SERIES_ANSWERS,
+    "seriesEntries": _entries,
+    "seriesExtent": _extent,
 }
 # Each takes the id of the document and the values of the order.
 ORDERS: dict[str, Callable[..., ExtensionCommand]] = {
@@ -34,7 +71,9 @@ ORDERS: dict[str, Callable[..., ExtensionCommand]] = {
     "deleteCounter": lambda id, name: counter_command(id, [(CounterAction.DELETE, name, 0)]),
     "deleteAttachment": delete_attachment,
     "copyAttachment": lambda id, name, source_id, source: copy_attachment(source_id, source, id, name, if_there=True),
-    **SERIES_ORDERS,
+    "appendSeries": _append,
+    "incrementSeries": _increment,
+    "deleteSeries": _delete,
 }
 
 

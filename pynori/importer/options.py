@@ -128,7 +128,7 @@ OPTIONS = (
            _one_of({"point": ".", "comma": ",", ".": ".", ",": ","})),
     Option("date-format", "date_formats", "FORMAT",
            "Store columns of this format, such as %d.%m.%Y or iso, as ISO dates.", _date_format, True),
-    Option("null", "nulls", "WORD", "A word that stands for a missing value, such as NA or NaN.", str, True),
+    Option("null", "nulls", "WORD", "A word that means a missing value, such as NA or NaN.", str, True),
     Option("rows-at", "rows_at", "PATH", "The array of rows within a JSON object, such as data.items; '.' for none."),
     Option("plain-json", "plain_json", "", "Keep MongoDB's wrappers, such as $oid and $date, as they are.", _switch),
     Option("start-over", "start_over", "", "Ignore earlier runs of this import instead of resuming.", _switch),

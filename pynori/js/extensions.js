@@ -73,12 +73,12 @@ function attachments(document, name) {
 // ---- archiving
 
 const archived = Object.freeze({
-  archiveAt(document, moment) {
-    if (typeof moment !== 'string' && !(moment instanceof Date && !isNaN(moment)))
-      throw new TypeError("archived.archiveAt(doc, moment): 'moment' must be a string or a valid Date");
+  archiveAt(document, time) {
+    if (typeof time !== 'string' && !(time instanceof Date && !isNaN(time)))
+      throw new TypeError("archived.archiveAt(doc, timestamp): 'timestamp' must be a string or a valid Date");
     const metadata = getMetadata(document);
     const isArchived = metadata['@archived'] === true && metadata['@flags']?.includes('Archived');
-    if (!isArchived) metadata['@archive-at'] = moment;
+    if (!isArchived) metadata['@archive-at'] = time;
   },
   unarchive(document) {
     delete getMetadata(document)['@archived'];

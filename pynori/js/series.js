@@ -1,4 +1,4 @@
-// `timeseries(doc, name)` of patches and projections. documents/series/scripts.py answers and carries out what it notes.
+// `timeseries(doc, name)` of patches and projections. documents/script_extensions.py runs its reads and writes.
 // Times are milliseconds since 1970 here.
 (function (prelude) {
 'use strict';

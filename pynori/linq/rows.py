@@ -65,7 +65,9 @@ class MapReduce:
         except ExpressionError as error:
             return error
         if len(made) != 1:
-            return ExpressionError(f"the reduce makes {len(made)} entries of one group: does it keep the key's fields?")
+            return ExpressionError(
+                f"the reduce must return one entry per group, got {len(made)}. Keep the fields of the key."
+            )
         return made[0]
 
     def entry(self, row: bytes) -> dict[str, Any]:

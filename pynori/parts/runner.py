@@ -23,7 +23,7 @@ from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
 
 NO_MAJORITY = (
-    "paused: this node can reach no majority of its cluster, so another node may have taken the task over; "
+    "paused: this node cannot reach a majority of its cluster, so another node may have taken the task over; "
     "it resumes when there is a majority"
 )
 

@@ -54,7 +54,7 @@ class QueryThreads:
         try:
             return await asyncio.shield(step)
         except asyncio.CancelledError:
-            job.cancel(OperationCanceled("the query was cancelled because its client has gone"))
+            job.cancel(OperationCanceled("the query was cancelled because its client disconnected"))
             step.add_done_callback(lambda _: _abandon(step, job))
             raise
         except EngineError as error:

@@ -68,7 +68,7 @@ class Resolver:
                 await self._work()
             except PynoriError as error:
                 # The database closes, or its disk is full. The next look finds the same conflicts.
-                log.warn("replication", f"conflicts cannot be resolved at the moment: {error}", db=self._database.name)
+                log.warn("replication", f"conflicts cannot be resolved now: {error}", db=self._database.name)
                 self._looks_at_all = True
                 await asyncio.sleep(limits.REPLICATION_RETRY_MS_MAX / 1_000)
                 self._wake.set()

@@ -60,7 +60,7 @@ def parse_text(text: str) -> Query:
     try:
         size_bytes = len(text) if text.isascii() else len(text.encode())
     except UnicodeEncodeError as error:
-        raise InvalidQuery.at(text, error.start, "half a surrogate pair", "characters") from None
+        raise InvalidQuery.at(text, error.start, "an unpaired surrogate", "valid Unicode") from None
     if size_bytes > RQL_SIZE_BYTES_MAX:
         raise InvalidQuery(
             f"a query must have at most {RQL_SIZE_BYTES_MAX} bytes (RQL_SIZE_BYTES_MAX), got {size_bytes}"
@@ -336,7 +336,7 @@ class Parser(ExpressionParser):
                 value.value is None or (isinstance(value.value, int) and value.value >= 0)
             ):
                 return value
-        raise self.failed("a whole number or a parameter", index, InvalidQuery)
+        raise self.failed("an integer or a parameter", index, InvalidQuery)
 
 
 _RULES: Final[dict[str, Callable[[Parser], None]]] = {

@@ -120,7 +120,9 @@ class Metrics(Collector):
         yield durations
 
     def _collect_process(self) -> Iterator[Metric]:
-        info = GaugeMetricFamily("pynori_info", "1, with what is running as labels.", labels=["version", "python"])
+        info = GaugeMetricFamily(
+            "pynori_info", "Always 1; the labels describe the running server.", labels=["version", "python"]
+        )
         info.add_metric([self._version, ".".join(str(part) for part in sys.version_info[:3])], 1)
         yield info
         yield GaugeMetricFamily("pynori_uptime_seconds", "Time since the start.", value=self.uptime_ms() / 1_000.0)

@@ -86,7 +86,7 @@ def find_analyzer(name: str, field_name: str, own: Mapping[str, Analyzer] | None
     found = shipped(short_name(name))
     if found is not None:
         return found
-    reason = "; sorting by the rules of a culture is not there" if "collation" in name.lower() else ""
+    reason = "; culture-specific sorting is not supported" if "collation" in name.lower() else ""
     raise CompilationError(f"Cannot find analyzer type '{name}' for field: {field_name}{reason}", "Fields", name)
 
 

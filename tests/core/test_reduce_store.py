@@ -204,7 +204,7 @@ def test_sums_of_integers_stay_integers() -> None:
         assert group.result is not None
         assert add.unpack(group.result) == (4, [2.0**63, None, 1.5])
         reduced.put("d", [(b"k", b"other")])
-        with pytest.raises(ValueError, match="no row of sums"):
+        with pytest.raises(ValueError, match="not a row of sums"):
             list(reduced.reduce(add))
         writer.abort()
 

@@ -79,7 +79,7 @@ def test_a_late_query_ends_inside_the_index() -> None:
         assert len(job.step(snapshot.all)) == 1
         job.brake_with(snapshot.stop_after)
         job.cancel(OperationCanceled("enough"))
-        with pytest.raises(EngineError, match="time of the snapshot is over"):
+        with pytest.raises(EngineError, match="snapshot of the index has timed out"):
             snapshot.all()
     threads.close()
 

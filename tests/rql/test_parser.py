@@ -341,8 +341,8 @@ ERRORS = {
     "from Users where a between 1": "line 1, column 29: found the end of the query, expected 'and'",
     "from Users where a = 1 where b = 2": "line 1, column 24: found 'where', expected no second 'where'",
     "from Users order by a as number": "line 1, column 26: found 'number', expected 'long'",
-    "from Users limit -1": "line 1, column 18: found '-1', expected a whole number or a parameter",
-    "from Users limit 1.5": "line 1, column 18: found '1.5', expected a whole number or a parameter",
+    "from Users limit -1": "line 1, column 18: found '-1', expected an integer or a parameter",
+    "from Users limit 1.5": "line 1, column 18: found '1.5', expected an integer or a parameter",
     "from Users select { a: 1": "line 1, column 19: found a script whose { is never closed, expected '}'",
     "from Users select { a: (1 }": "line 1, column 27: found '}', expected ')'",
     "from Users select { a: `x${1}": "line 1, column 24: found an unterminated template literal, expected a closing `",
@@ -400,7 +400,7 @@ def test_error(text: str) -> None:
 
 def test_text_that_is_no_text() -> None:
     """Half a surrogate pair, which cannot be written as UTF-8, is refused where it stands."""
-    with pytest.raises(InvalidQuery, match="column 9: found half a surrogate pair"):
+    with pytest.raises(InvalidQuery, match="column 9: found an unpaired surrogate"):
         parse_text("from 'x \ud800'")
 
 

@@ -45,7 +45,7 @@ def test_backups(page: Page, server: ServerProcess, tmp_path: Path) -> None:
     page.goto(server.url)
     click(page, "Sample")
     click(page, "Backups")
-    expect(page.get_by_role("main")).to_contain_text("A replica is no backup")
+    expect(page.get_by_role("main")).to_contain_text("A replica is not a backup")
     expect(page.get_by_role("main")).to_contain_text("pynori backup schedule")
     (folder := tmp_path / "backups").touch()
     task = {"Name": MARKUP, "FullBackupFrequency": "0 0 29 2 *", "LocalSettings": {"FolderPath": str(folder)}}
@@ -88,7 +88,7 @@ def test_browsing(page: Page, server: ServerProcess) -> None:
     expect(page.get_by_text("There is no document with this id")).to_be_visible()
     server.terminate()
     page.get_by_role("button", name="Refresh").click()
-    expect(page.get_by_role("alert")).to_have_text("The server does not answer.")
+    expect(page.get_by_role("alert")).to_have_text("The server does not respond.")
 
 
 def test_querying(page: Page, server: ServerProcess) -> None:

@@ -107,7 +107,7 @@ def test_unknown_names_are_refused() -> None:
     """The error names analyzer and field; own analyzers go before shipped ones."""
     with pytest.raises(CompilationError, match="Cannot find analyzer type 'MyAnalyzer' for field: name"):
         find_analyzer("MyAnalyzer", "name")
-    with pytest.raises(CompilationError, match="rules of a culture"):
+    with pytest.raises(CompilationError, match="culture-specific sorting"):
         find_analyzer("Raven.Server.Collation.Cultures.SvCollationAnalyzer", "name")
     own = Analyzer("MyAnalyzer", STANDARD.tokenizer)
     assert find_analyzer("myanalyzer", "name", {"MyAnalyzer": own}) is own

@@ -75,7 +75,7 @@ cdef int entry_row(DocumentTables* tables, const IndexEntry* entry, Value* row, 
     cdef int code = table_row(&tables.items, entry.row_id, entry.page, cover_offset(<const Cover*>entry.cover), row)
     if code == E_NOT_FOUND:
         error_set(&tables.items.txn.error, E_CORRUPT,
-                  b"index 'items.id' leads to row %llu in page %llu, which is not there",
+                  b"index 'items.id' leads to row %llu in page %llu, which is missing",
                   <unsigned long long>entry.row_id, <unsigned long long>entry.page)
         return E_CORRUPT
     return code if code != OK else item_decode(tables.items.txn, entry.row_id, row, item)

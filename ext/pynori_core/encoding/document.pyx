@@ -272,7 +272,7 @@ cdef int build_value(Builder* builder, object value) except -1:
             build_value(builder, child)
         builder_array_end(builder)
     else:
-        raise TypeError(f"{type(value).__name__} has no JSON form")
+        raise TypeError(f"{type(value).__name__} cannot be serialized as JSON")
     return 0
 
 

@@ -612,7 +612,7 @@ cdef int report(Reader* reader, const uint8_t* text, int code, ErrorDetail* erro
     if reader.expected == NULL:
         error_set(error, code, "%s", reader.reason)
     elif reader.wrong >= reader.end:
-        error_set(error, code, "the text ends where %s was expected", reader.expected)
+        error_set(error, code, "the input ends where %s was expected", reader.expected)
     else:
         found = describe(reader.wrong[0])
         if found == NULL:
@@ -645,7 +645,7 @@ cdef int json_parse(Builder* builder, const uint8_t* text, size_t size, uint32_t
     if here != NULL and not flags & JSON_PREFIX:
         here = skip_space(here, reader.end)
         if here < reader.end:
-            here = refuse(&reader, here, "the end of the text")
+            here = refuse(&reader, here, "the end of the input")
     if here == NULL:
         return report(&reader, text, builder.failure if builder.failure else E_JSON, error)
     if consumed != NULL:

@@ -78,7 +78,7 @@ cdef class Check:
         cdef uint64_t width = 1 if sort == "l" else 2
         cdef uint64_t place
         if node.a < self.header.fields or node.a + width * node.b > self.header.words:
-            self.fail("its list lies outside", index)
+            self.fail("its list is outside", index)
         for place in range(node.b):
             if sort == "p" and self.words[node.a + 2 * place] >= self.header.texts:
                 self.fail("there is no such name", index)
@@ -174,7 +174,7 @@ cdef list read_texts(Program program):
     for index in range(header.texts):
         place = &program.code.texts[index]
         if <uint64_t>place.offset + place.size > header.text_bytes:
-            raise ValueError("invalid program: a text lies outside")
+            raise ValueError("invalid program: a text is outside")
         texts.append(PyUnicode_DecodeUTF8(<const char*>program.code.text_bytes + place.offset, place.size, NULL))
     return texts
 

@@ -98,7 +98,7 @@ cdef int span_of(Work* work, int function, const FieldValue* number, FieldValue*
     if is_number(number):
         return span_scaled(work, ARITHMETIC_MULTIPLY, unit_ticks(function), value_number(number), out)
     if not value_span(number, &ticks):
-        return work_fail_kind(work, b"a length of time must be a number, got %s", number)
+        return work_fail_kind(work, b"a duration must be a number, got %s", number)
     set_ticks(out, VALUE_SPAN, ticks, False)
     return OK
 

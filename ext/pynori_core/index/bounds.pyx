@@ -48,7 +48,7 @@ cdef int bound_prefix(uint32_t flags, str text, Interval* interval) except -1:
     made = term_prefix(<const uint8_t*>data, <size_t>size, flags_lower(flags), prefix, &scratch)
     output_release(&scratch)
     if made == 0:
-        raise ValueError(f"the beginning of a term that is looked for has at most {TERM_TEXT_MAX} bytes")
+        raise ValueError(f"a search prefix must have at most {TERM_TEXT_MAX} bytes")
     interval_prefix(interval, prefix, made)
     return 0
 

@@ -129,7 +129,7 @@ cdef int feed_one(Feed* feed, const Item* item) noexcept nogil:
     if code != OK:
         return code
     if blittable_root(item.body, item.body_size, &document.root) != OK:
-        error_set(&feed.snapshot.txn.error, E_CORRUPT, b"the document with etag %llu is no document",
+        error_set(&feed.snapshot.txn.error, E_CORRUPT, b"the document with etag %llu is malformed",
                   <unsigned long long>item.etag)
         return E_CORRUPT
     sink.context = feed

@@ -26,7 +26,7 @@ cdef int raise_txn(Txn* txn, int code, str directory) except -1:
         if directory and isinstance(error, CorruptError):
             error = CorruptError(f"{directory}/{error}", error.offset)
         raise error
-    return raise_plain(code, b"no memory for an index" if code == E_NO_MEMORY else b"the index cannot do that")
+    return raise_plain(code, b"no memory for an index" if code == E_NO_MEMORY else b"the index operation failed")
 
 
 @cython.final

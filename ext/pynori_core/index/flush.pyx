@@ -180,7 +180,7 @@ cdef int document_old(Flush* flush, BatchDocument* document, const Value* value)
     flush.spare.unsorted = False
     code = entries_decode(value, &flush.spare)
     if code == E_CORRUPT or (code == OK and flush.spare.count == 0):
-        return trees_corrupt(flush.trees, b"X4 violated: the entries of a document are no list of ids", 0)
+        return trees_corrupt(flush.trees, b"X4 violated: the entries of a document are not a list of ids", 0)
     document.old = <uint64_t*>arena_take(&flush.batch.arena, flush.spare.count * 8, 8)
     if code != OK or document.old == NULL:
         return E_NO_MEMORY
@@ -339,7 +339,7 @@ cdef int entry_compare(Flush* flush, uint64_t old_id, BatchEntry* entry) noexcep
     if old_id:
         code = entry_read(flush.trees, &flush.entries, old_id, &old_view)
         if code == E_NOT_FOUND:
-            return trees_corrupt(flush.trees, b"X4 violated: an entry of a document is not there", old_id)
+            return trees_corrupt(flush.trees, b"X4 violated: an entry of a document is missing", old_id)
         if code != OK:
             return code
         old_here = old_view.fields
@@ -393,7 +393,7 @@ cdef int field_compare(Flush* flush, uint64_t id, const FieldView* old, const Fi
     cdef int order
     cdef int code = OK
     if number >= flush.presence_count:
-        return trees_corrupt(flush.trees, b"X3 violated: an entry has a field that is not there", id)
+        return trees_corrupt(flush.trees, b"X3 violated: an entry has a field that is missing", id)
     with_payload = flush.trees.fields.records[number].flags & FIELD_TEXT
     if old == NULL or new == NULL:
         code = presence_note(flush, number, id, new == NULL)

@@ -548,7 +548,7 @@ cdef int make_range(IndexSnapshot snapshot, uint32_t field, object low, object h
 
 cdef size_t text_term(IndexSnapshot snapshot, uint32_t field, str token, uint8_t* term) except 0:
     if not snapshot.field_flags(field) & FIELD_TEXT:
-        raise ValueError(f"the field {field} is no text field")
+        raise ValueError(f"the field {field} is not a full-text field")
     return make_term(snapshot, field, token, term)
 
 
@@ -737,7 +737,7 @@ cdef Matches text_search(IndexSnapshot snapshot, uint32_t field, int kind, str t
     cdef Py_ssize_t size
     cdef const char* data = PyUnicode_AsUTF8AndSize(text, &size)
     if size > PATTERN_SIZE_MAX:
-        raise ValueError(f"a text to look for in terms has at most {PATTERN_SIZE_MAX} bytes")
+        raise ValueError(f"a search pattern must have at most {PATTERN_SIZE_MAX} bytes")
     test_begin(&test, field)
     bound_beginning(snapshot.field_flags(field), start, &test)
     test.text_test = kind
@@ -824,7 +824,7 @@ cdef int documents_collect(IndexTrees* trees, const uint8_t* low, size_t low_siz
     while code == OK and compare_bytes(cursor.key, cursor.key_size, high, high_size) < 0:
         code = trees_step(trees) or cursor_value(&cursor, &value)
         if code == OK and entries_decode(&value, found) == E_CORRUPT:
-            return trees_corrupt(trees, b"X4 violated: the entries of a document are no list of ids", 0)
+            return trees_corrupt(trees, b"X4 violated: the entries of a document are not a list of ids", 0)
         if code == OK:
             code = cursor_next(&cursor)
     return OK if code == E_NOT_FOUND else code

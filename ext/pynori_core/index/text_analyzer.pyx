@@ -31,7 +31,7 @@ cdef class NativeAnalyzer(TextAnalyzer):
 
     def __cinit__(self, uint32_t analyzer):
         if analyzer > ANALYZER_MAX or analyzer & TOKENIZE_MASK == TOKENIZE_MASK:
-            raise ValueError(f"{analyzer} is no analyzer")
+            raise ValueError(f"{analyzer} is not an analyzer")
         self.analyzer = analyzer
         # The number is all that there is to say: it stands where a pointer to more would.
         self.state = <void*><uintptr_t>analyzer

@@ -144,7 +144,7 @@ cdef void trees_bind(const IndexTrees* known, Txn* txn, IndexTrees* trees) noexc
 cdef int trees_in_time(IndexTrees* trees) noexcept nogil:
     if trees.deadline_ns == NULL or monotonic_ns() < atomic_load64(trees.deadline_ns):
         return OK
-    error_set(&trees.txn.error, E_CLOSED, b"the time of the snapshot is over")
+    error_set(&trees.txn.error, E_CLOSED, b"the snapshot of the index has timed out")
     return E_CLOSED
 
 
@@ -244,7 +244,7 @@ cdef int document_entries(IndexTrees* trees, const uint8_t* key, size_t key_size
         return code
     code = entries_decode(&value, ids)
     if code == E_CORRUPT:
-        return trees_corrupt(trees, b"X4 violated: the entries of a document are no list of ids", 0)
+        return trees_corrupt(trees, b"X4 violated: the entries of a document are not a list of ids", 0)
     return code
 
 

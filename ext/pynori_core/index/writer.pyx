@@ -79,7 +79,7 @@ cdef class IndexWriter:
         if name in self.numbers:
             number = self.numbers[name]
             if self.trees.fields.records[number].flags & FIELD_OPTIONS != flags:
-                raise ValueError(f"the field {name!r} is there with other options")
+                raise ValueError(f"the field {name!r} already exists with other options")
         else:
             if typed:
                 flags |= FIELD_TYPED
@@ -146,7 +146,7 @@ cdef class IndexWriter:
         cdef uint32_t number
         self.live()
         if blittable_root(<const uint8_t*>PyBytes_AS_STRING(row), <size_t>PyBytes_GET_SIZE(row), &root) != OK:
-            raise ValueError("these bytes are no document")
+            raise ValueError("these bytes are not a document")
         for name, number in fields:
             if not 1 <= number <= self.trees.state.fields:
                 raise ValueError(f"there is no field {number}")

@@ -185,7 +185,7 @@ cdef int rows_map(GroupFeed* feed, const Item* item) noexcept nogil:
     cdef int code
     document.item = item
     if blittable_root(item.body, item.body_size, &document.root) != OK:
-        return reduce_corrupt(feed.state, b"a document is no document")
+        return reduce_corrupt(feed.state, b"a stored document is malformed")
     arena_reset(&work.arena)
     set_blittable(&root, &document.root)
     memset(sums.each, 0, (<GroupPaths>feed.program).sum_count * sizeof(Sum))
@@ -220,7 +220,7 @@ cdef int row_map(GroupFeed* feed, const FeedDocument* document, size_t row, Sums
     key_size = out.size - start
     if row == REDUCE_ROWS_MAX or out.size - feed.state.first_byte > REDUCE_KEY_SIZE_MAX:
         error_set(&work_of(feed).error, E_EXPRESSION,
-                  b"a document gives at most %d rows to groups, with at most %d bytes together",
+                  b"a document can add at most %d rows to groups, with at most %d bytes together",
                   <int>REDUCE_ROWS_MAX, <int>REDUCE_KEY_SIZE_MAX)
         return E_EXPRESSION
     for index in range(sum_count):

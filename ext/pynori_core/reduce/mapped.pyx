@@ -154,7 +154,7 @@ cdef int document_match(ReduceState* state, const SortItem* id) noexcept nogil:
     if code != OK and code != E_NOT_FOUND:
         return code
     if code == OK and value.size % sizeof(RowReference):
-        return reduce_corrupt(state, b"X11 violated: the rows of a document are no list")
+        return reduce_corrupt(state, b"X11 violated: the rows of a document are not a list")
     if document.count > 1:
         qsort(state.mapped + place, document.count, sizeof(MappedRow), mapped_compare)
     old = <const RowReference*>value.data
@@ -220,7 +220,7 @@ cdef int counted_leave(ReduceState* state, const Value* old) noexcept nogil:
     cdef MappedRow* row
     cdef size_t index
     if old.size % GROUP_NUMBER_SIZE:
-        return reduce_corrupt(state, b"X16 violated: the groups of a document are no list")
+        return reduce_corrupt(state, b"X16 violated: the groups of a document are not a list")
     for index in range(old.size // GROUP_NUMBER_SIZE):
         row = mapped_add(state)
         if row == NULL:
@@ -255,14 +255,14 @@ cdef int group_apply(ReduceState* state, const SortItem* rows, size_t count, bin
         if code != E_NOT_FOUND:
             return code
         if load64_be(first.number) != UINT64_MAX:
-            return reduce_corrupt(state, b"X11 violated: a document has a row in a group that is not there")
+            return reduce_corrupt(state, b"X11 violated: a document has a row in a group that is missing")
         memset(&record, 0, sizeof(GroupRecord))
     before = record
     for index in range(count):
         row = &state.mapped[rows[index].index]
         code = counted_row(row, &record) if state.only_counts else row_apply(state, row, &record, changed)
         if code == E_NOT_FOUND:
-            return reduce_corrupt(state, b"X11 violated: a row of a document is not there")
+            return reduce_corrupt(state, b"X11 violated: a row of a document is missing")
         if code != OK:
             return code
     if state.only_counts and record.rows != before.rows:

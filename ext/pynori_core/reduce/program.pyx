@@ -72,7 +72,7 @@ cdef int program_rows(GroupFeed* feed, const Item* item) noexcept nogil:
     cdef size_t index
     cdef int code
     if blittable_root(item.body, item.body_size, &root) != OK:
-        return reduce_corrupt(feed.state, b"a document is no document")
+        return reduce_corrupt(feed.state, b"a stored document is malformed")
     document_input(&given, &root, item.id, item.header.id_size, item.header.last_modified)
     for index in range((<ProgramRows>feed.program).map_count):
         evaluation = &(<ProgramRows>feed.program).maps[index]
@@ -123,7 +123,7 @@ cdef int row_of(GroupFeed* feed, const Item* item, const uint8_t* data, size_t s
     cdef FieldValue value
     cdef int code
     if blittable_root(data, size, &root) != OK:
-        return reduce_corrupt(feed.state, b"a row is no document")
+        return reduce_corrupt(feed.state, b"a stored row is malformed")
     document_input(&given, &root, NULL, 0, 0)
     code = program_value(evaluation, &given, NULL, NULL, &value)
     if code == E_EXPRESSION:
@@ -138,7 +138,7 @@ cdef int row_of(GroupFeed* feed, const Item* item, const uint8_t* data, size_t s
     key_size = out.size - start
     if (key_size > REDUCE_KEY_SIZE_MAX or size > REDUCE_ROW_SIZE_MAX
             or feed.state.mapped_count - feed.state.first_row >= REDUCE_ROWS_MAX):
-        error_set(&error, E_EXPRESSION, b"a key has up to %d bytes, a row up to %d, a document up to %d rows",
+        error_set(&error, E_EXPRESSION, b"a key can have at most %d bytes, a row %d, and a document %d rows",
                   <int>REDUCE_KEY_SIZE_MAX, <int>REDUCE_ROW_SIZE_MAX, <int>REDUCE_ROWS_MAX)
         return refuse(feed.program, item, b"Reduce", &error)
     output_append(out, data, size)
@@ -289,7 +289,7 @@ cdef class ProgramReduce(RowReduce):
         cdef int code
         for index in range(reduction.row_count):
             if blittable_root(reduction.rows[index].data, reduction.rows[index].size, &root) != OK:
-                return reduce_corrupt(reduction.state, b"a row is no document")
+                return reduce_corrupt(reduction.state, b"a stored row is malformed")
             if index == self.capacity and not grow(<void**>&self.items, &self.capacity, sizeof(FieldValue)):
                 return reduce_no_memory(reduction.state)
             set_blittable(&self.items[index], &root)

@@ -87,7 +87,7 @@ cdef int results_reduce(Results results, object function) except -1:
         if code == OK and native is not None:
             code = reduction_run(reduction, native) or reduction_end(reduction)
     if code == E_INVALID:
-        raise ValueError("a row of the group is no row of sums")
+        raise ValueError("a row of the group is not a row of sums")
     if code == OK and native is None:
         for level in range(1, LEVEL_WHOLE + 1):
             level_by_python(results, level, function)

@@ -69,7 +69,7 @@ cdef class ReduceStore:
         cdef const char* id = PyUnicode_AsUTF8AndSize(document_id, &size)
         cdef bint changed = False
         if not 1 <= size <= ID_SIZE_MAX:
-            raise ValueError(f"a document id has 1 to {ID_SIZE_MAX} bytes")
+            raise ValueError(f"a document id must have 1 to {ID_SIZE_MAX} bytes")
         self.writer.checked(mapped_document(&self.state, <const uint8_t*>id, <size_t>size)
                             or mapped_apply(&self.state, &changed, &emptied))
         return changed

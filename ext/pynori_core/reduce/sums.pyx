@@ -110,7 +110,7 @@ cdef class SumReduce(RowReduce):
         cdef list found = []
         memset(&sums, 0, sizeof(Sums))
         if not sums_add(&sums, self.fields, <const uint8_t*>PyBytes_AS_STRING(row), <uint64_t>PyBytes_GET_SIZE(row)):
-            raise ValueError("these bytes are no row of sums")
+            raise ValueError("these bytes are not a row of sums")
         for index in range(self.fields):
             if sums.each[index].kind == SUM_NONE:
                 found.append(None)

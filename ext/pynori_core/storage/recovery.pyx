@@ -443,7 +443,7 @@ cdef int misplaced(Recovery* recovery, JournalReader* reader, const RecordHeader
         error_set(error, E_CORRUPT, "%s holds a record of another environment at offset %llu; nothing was changed",
                   reader.file.name, <unsigned long long>offset)
     elif header.journal == reader.number and header.txn_id <= recovery.last_txn:
-        error_set(error, E_CORRUPT, "%s is damaged at offset %llu: the record of transaction %llu lies there; "
+        error_set(error, E_CORRUPT, "%s is damaged at offset %llu: the record of transaction %llu is stored there; "
                   "transactions after %llu may be lost; nothing was changed", reader.file.name,
                   <unsigned long long>offset, <unsigned long long>header.txn_id, <unsigned long long>recovery.last_txn)
     else:
@@ -505,7 +505,7 @@ cdef int judge_tail(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     recovery.tail_clean = False
     if recovery.limit_txn != UINT64_MAX and recovery.last_txn >= recovery.limit_txn:
         return OK                  # the loss was accepted
-    error_set(error, E_CORRUPT, "%s is damaged at offset %llu: the record of transaction %llu is not whole, but "
+    error_set(error, E_CORRUPT, "%s is damaged at offset %llu: the record of transaction %llu is incomplete, but "
               "transaction %llu is in journal.%016llx; nothing was changed",
               recovery.reader.file.name, <unsigned long long>recovery.offset,
               <unsigned long long>(recovery.last_txn + 1), <unsigned long long>found_txn,

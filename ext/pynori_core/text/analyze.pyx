@@ -440,7 +440,7 @@ cdef bytes utf8_of(str text):
 
 cdef int check_analyzer(uint32_t analyzer) except -1:
     if analyzer > ANALYZER_MAX or analyzer & TOKENIZE_MASK == TOKENIZE_MASK:
-        raise ValueError(f"{analyzer} is no analyzer")
+        raise ValueError(f"{analyzer} is not an analyzer")
     return 0
 
 

@@ -204,7 +204,7 @@ cdef class DocumentChecker:
         sums = [0] * ITEM_KINDS
         for number in range(1, self.state.collections + 1):
             if collection_read(&self.tables, number, &record, &name, &name_size) != OK:
-                self.finding(f"D4: collection {number} is not there")
+                self.finding(f"D4: collection {number} is missing")
                 continue
             for kind in range(1, ITEM_KINDS):
                 if KINDS[kind].by_collection:
@@ -220,7 +220,7 @@ cdef class DocumentChecker:
             elif KINDS[kind].listed and set_count(&self.tables.items, tables_set(0, kind)) != told:
                 self.finding(f"D3: the set of {name_of(kind)}s has another size than the collections' count")
         if self.counts:
-            self.finding(f"D4: rows of collections that are not there: {sorted(self.counts)[:5]}")
+            self.finding(f"D4: rows of collections that are missing: {sorted(self.counts)[:5]}")
         if set_count(&self.tables.items, SET_ALL) != self.live:
             self.finding(f"D3: {set_count(&self.tables.items, SET_ALL)} live rows, {self.live} index entries")
         return 0

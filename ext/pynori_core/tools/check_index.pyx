@@ -109,7 +109,7 @@ cdef class IndexChecker:
         self.note_presence(FIELD_ALL, id)
         while code == OK:
             if field.number <= before or field.number > self.trees.state.fields:
-                self.finding(f"X3 violated: entry {id} has field {field.number} behind {before}")
+                self.finding(f"X3 violated: entry {id} has field {field.number} after {before}")
                 return 0
             before = field.number
             self.note_presence(field.number, id)
@@ -216,7 +216,7 @@ cdef class IndexChecker:
         store64_be(encoded, id)
         code = tree_get(&self.trees.entries, encoded, 8, &value)
         if code == E_NOT_FOUND or (code == OK and entry_open(value.data, value.size, &view) != OK):
-            self.finding(f"X4 violated: document {self.text(key, key_size)} leads to entry {id}, which is not there")
+            self.finding(f"X4 violated: document {self.text(key, key_size)} leads to entry {id}, which is missing")
             return 0
         if self.failed(code) or view.id_size > ID_SIZE_MAX:
             return 0
@@ -278,7 +278,7 @@ cdef class IndexChecker:
         cdef uint64_t sum = 0
         cdef uint32_t index
         if field > self.trees.state.fields or (field == FIELD_ALL and not presence):
-            self.finding(f"X6 violated: terms of field {field}, which is not there")
+            self.finding(f"X6 violated: terms of field {field}, which is missing")
             return 0
         with_payload = not presence and self.trees.fields.records[field].flags & FIELD_TEXT != 0
         if with_payload != (block.payload != NULL):
@@ -292,7 +292,7 @@ cdef class IndexChecker:
                     frequencies[index] > block.bounds.frequency_max
                     or length_read(&self.trees, field, ids[index], &group, &lengths)
                     < block.bounds.lengths_min[frequency_class(frequencies[index])]):
-                self.finding(f"X15 violated: entry {ids[index]} lies outside the bounds of a block of field {field}")
+                self.finding(f"X15 violated: entry {ids[index]} is outside the bounds of a block of field {field}")
         sums[2 if presence else 1] += block.count
         sums[3 if presence else 0] = (sums[3 if presence else 0] + sum) & 0xFFFFFFFFFFFFFFFF
         return 0
@@ -381,7 +381,7 @@ cdef class IndexChecker:
         if not (only_counts or any(there)):
             return 0
         if there[0] == only_counts or not all(there[1:]):
-            self.finding("X10 violated: some of the trees of rows are not there")
+            self.finding("X10 violated: some of the trees of rows are missing")
             return 0
         if only_counts:
             if tree_header(&trees[1]).entries or tree_header(&trees[3]).entries:
@@ -415,7 +415,7 @@ cdef class IndexChecker:
                 store64_be(key + GROUP_SIZE, each[index].row)
                 if tree_get(rows, key, sizeof(key), &row) != OK:
                     self.finding(f"X11 violated: row {each[index].row} of document "
-                                 f"{self.text(cursor.key, cursor.key_size)} is not there")
+                                 f"{self.text(cursor.key, cursor.key_size)} is missing")
             code = cursor_next(&cursor)
         self.failed(code)
         return led
@@ -484,7 +484,7 @@ cdef class IndexChecker:
         if not self.failed(row_code) and row_code == OK and not self.findings:
             self.finding("X12 violated: a row belongs to no group")
         if counts and not self.findings:
-            self.finding("X16 violated: a document names a group that is not there")
+            self.finding("X16 violated: a document names a group that is missing")
         return 0
 
     cdef int partials(self, Tree* partials, Tree* groups) except -1:

@@ -77,7 +77,7 @@ cdef class TreeChecker:
         """Note the owner of pages; False, after a finding, when they have one already or lie outside the file."""
         cdef uint64_t index
         if page == 0 or page + pages > <uint64_t>len(self.owned) or page + pages < page:
-            self.report_page("T10", page, f"{pages} pages from here lie outside the file of {len(self.owned)} pages")
+            self.report_page("T10", page, f"{pages} pages from here are outside the file of {len(self.owned)} pages")
             return False
         for index in range(page, page + pages):
             if self.owned[index]:
@@ -184,7 +184,7 @@ cdef class TreeChecker:
         for position in range(<uint32_t>header.count):
             size = entry_size(data, position)
             if size == 0 or slot_offset(data, position) + size > PAGE_SIZE:
-                self.report_page("T2", page, f"entry {position} lies outside the page")
+                self.report_page("T2", page, f"entry {position} is outside the page")
                 return False
             places.append((slot_offset(data, position), size))
             total += size
@@ -194,7 +194,7 @@ cdef class TreeChecker:
                 self.report_page("T2", page, f"entries overlap at offset {places[position][0]}")
                 return False
         if total + header.holes != <uint32_t>(PAGE_SIZE - header.upper):
-            self.report_page("T2", page, f"{total} bytes of entries and {header.holes} of holes behind {header.upper}")
+            self.report_page("T2", page, f"{total} bytes of entries and {header.holes} of holes after {header.upper}")
             return False
         return True
 
@@ -205,7 +205,7 @@ cdef class TreeChecker:
         if last is not None and key <= last:
             self.report_page("T3", page, "keys do not ascend")
         if (low is not None and key < low) or (high is not None and key >= high):
-            self.report_page("T4", page, f"a key at level {level} lies outside its parent's bounds")
+            self.report_page("T4", page, f"a key at level {level} is outside its parent's bounds")
         return key
 
     cdef int branch(self, uint64_t page, const uint8_t* data, int level, bytes low, bytes high,
@@ -289,7 +289,7 @@ cdef class TreeChecker:
         cdef int code = tree_open_id(self.txn, id, tree)
         if code != OK:
             error_clear(&self.txn.error)
-            self.report("T13", f"tree '{self.name}': its table's tree {id} is not there")
+            self.report("T13", f"tree '{self.name}': its table's tree {id} is missing")
         return code == OK
 
     cdef bytes row_group(self, Cursor* rows, int* code, uint64_t group):

@@ -291,7 +291,7 @@ cdef list row_lines(Transaction owner, DocumentTables* tables, uint64_t etag):
     if code == OK:
         code = item_decode(owner.txn, etag, &row, &item)
     if code != OK:
-        error_set(&owner.txn.error, code, b"row %llu is not there", <unsigned long long>etag)
+        error_set(&owner.txn.error, code, b"row %llu is missing", <unsigned long long>etag)
         raise_error(&owner.txn.error)
     timestamp_format(item.header.last_modified, modified)
     count = item_vector(tables, &item, vector)

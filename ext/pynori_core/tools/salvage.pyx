@@ -369,7 +369,7 @@ cdef class Salvage:
         """What is lost, as lines of text: pages, journal records, rows, ids."""
         yield from self.wreck.notes
         for first, last in self.wreck.lost_transactions:
-            yield f"transactions {first} to {last}: their journal records are lost; documents come out as before them"
+            yield f"transactions {first} to {last}: their journal records are lost; documents may be outdated"
         for first, last in ranges(self.lost_pages):
             yield f"page {first} is lost" if first == last else f"pages {first} to {last} are lost"
         for page in self.lost_pages[:LOST_LINES_MAX]:

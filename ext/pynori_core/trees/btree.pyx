@@ -73,7 +73,7 @@ cdef int run_value(Tree* tree, uint64_t leaf_page, const LeafEntry* entry, Value
     header = <const PageHeader*>data
     if unlikely(header.page != reference.page or header.type != PAGE_TYPE_RUN or header.tree != tree.id
                 or header.value_size != reference.size or header.run_pages != run_pages(reference.size)):
-        return tree_corrupt(tree, reference.page, "header is not that of the run the leaf speaks of")
+        return tree_corrupt(tree, reference.page, "header is not that of the run that the leaf refers to")
     value.data = data + sizeof(PageHeader)
     value.size = reference.size
     return OK
@@ -89,7 +89,7 @@ cdef inline int entry_value(Tree* tree, uint64_t page, const uint8_t* leaf, uint
     tree.last_page = page
     value.page = page
     if unlikely(entry == NULL):
-        return tree_corrupt(tree, page, "an entry lies outside the page")
+        return tree_corrupt(tree, page, "an entry is outside the page")
     if unlikely(entry.flags & LEAF_RUN):
         return run_value(tree, page, entry, value)
     value.data = leaf_value(entry)
@@ -204,7 +204,7 @@ cdef int tree_get(Tree* tree, const void* key, size_t key_size, Value* value) no
             return txn_failure(tree.txn)
         position = child_search(tree, parent, position, data, level, key, key_size, &found)
         if unlikely(position == SEARCH_CORRUPT):
-            return tree_corrupt(tree, page, "an entry lies outside the page")
+            return tree_corrupt(tree, page, "an entry is outside the page")
         if level == 0:
             break
         position += found
@@ -309,7 +309,7 @@ cdef int tree_descend(Tree* tree, const void* key, size_t key_size, Path* path, 
             return txn_failure(tree.txn)
         position = child_search(tree, parent, position, data, level, key, key_size, found)
         if unlikely(position == SEARCH_CORRUPT):
-            return tree_corrupt(tree, page, "an entry lies outside the page")
+            return tree_corrupt(tree, page, "an entry is outside the page")
         if level > 0:
             position += found[0]
         path.pages[path.depth] = page
@@ -489,7 +489,7 @@ cdef int leaf_separate(Tree* tree, Path* path, const uint8_t* left, const uint8_
     cdef const LeafEntry* first = leaf_entry(right, 0)
     cdef size_t size
     if unlikely(last == NULL or first == NULL):
-        return tree_corrupt(tree, right_page, "an entry lies outside the page")
+        return tree_corrupt(tree, right_page, "an entry is outside the page")
     size = first.key_size
     if not tree.flags & TREE_INTEGER:
         size = 0
@@ -569,7 +569,7 @@ cdef int branch_split(Tree* tree, uint8_t* left, uint32_t position, const uint8_
         return txn_failure(tree.txn)
     moved = branch_entry(left, middle) if count > 0 else NULL
     if unlikely(moved == NULL or moved.key_size > KEY_SIZE_MAX):
-        return tree_corrupt(tree, left_page, "an entry lies outside the page")
+        return tree_corrupt(tree, left_page, "an entry is outside the page")
     header.branch_pages += 1
     moved_size = moved.key_size
     memcpy(key_up, branch_key(moved), moved_size)
@@ -658,7 +658,7 @@ cdef int append_position(Tree* tree, const void* key, size_t key_size, Path* pat
         return OK
     last = leaf_entry(leaf[0], count - 1)
     if unlikely(last == NULL):
-        return tree_corrupt(tree, tree.last_page, "an entry lies outside the page")
+        return tree_corrupt(tree, tree.last_page, "an entry is outside the page")
     return OK if compare_bytes(leaf_key(last), last.key_size, key, key_size) < 0 else E_INVALID
 
 
@@ -727,7 +727,7 @@ cdef int tree_place(Tree* tree, const void* key, size_t key_size, uint64_t value
     if found:
         old = leaf_entry(leaf, path.slots[path.depth - 1])
         if unlikely(old == NULL):
-            return tree_corrupt(tree, tree.last_page, "an entry lies outside the page")
+            return tree_corrupt(tree, tree.last_page, "an entry is outside the page")
         if old.flags & LEAF_RUN:
             code = run_free(tree, tree.last_page, old)
             if code != OK:
@@ -790,7 +790,7 @@ cdef uint8_t* entry_update(Tree* tree, const Path* path, const uint8_t* leaf, ui
     cdef uint32_t start
     tree.last_page = path.pages[path.depth - 1]
     if unlikely(entry == NULL):
-        tree_corrupt(tree, tree.last_page, "an entry lies outside the page")
+        tree_corrupt(tree, tree.last_page, "an entry is outside the page")
         return NULL
     if unlikely(entry.flags & LEAF_RUN):
         return NULL
@@ -825,7 +825,7 @@ cdef int leaf_delete(Tree* tree, Path* path, const uint8_t* leaf) noexcept nogil
     cdef TreeHeader* header
     cdef int code
     if unlikely(entry == NULL):
-        return tree_corrupt(tree, tree.last_page, "an entry lies outside the page")
+        return tree_corrupt(tree, tree.last_page, "an entry is outside the page")
     if entry.flags & LEAF_RUN:
         code = run_free(tree, tree.last_page, entry)
         if code != OK:
@@ -941,7 +941,7 @@ cdef int merge_pair(Tree* tree, Path* path, int level, uint32_t slot, uint32_t t
     cdef uint32_t size = 0
     cdef int code
     if unlikely(left_old == NULL or separator == NULL):
-        return tree_corrupt(tree, parent_page, "an entry lies outside the page")
+        return tree_corrupt(tree, parent_page, "an entry is outside the page")
     right = tree_page(tree, right_page, page_level)
     if unlikely(right == NULL):
         return txn_failure(tree.txn)
@@ -1046,7 +1046,7 @@ cdef int pack_siblings(Tree* tree, uint8_t* key, size_t* key_size, const void* l
             break
         separator = branch_entry(parent, path.slots[level - 1])
         if unlikely(separator == NULL):
-            return tree_corrupt(tree, path.pages[level - 1], "an entry lies outside the page")
+            return tree_corrupt(tree, path.pages[level - 1], "an entry is outside the page")
         if compare_bytes(branch_key(separator), separator.key_size, last, last_size) > 0:
             return pages_merge(tree, &path, level - 1)
         code = merge_pair(tree, &path, level, path.slots[level - 1], PAGE_ROOM)
@@ -1127,7 +1127,7 @@ cdef const BranchEntry* separator_behind(Tree* tree, Path* path) noexcept nogil:
         if path.slots[level] < page_count(page):
             separator = branch_entry(page, path.slots[level])
             if unlikely(separator == NULL or separator.key_size > KEY_SIZE_MAX):
-                tree_corrupt(tree, path.pages[level], "an entry lies outside the page")
+                tree_corrupt(tree, path.pages[level], "an entry is outside the page")
                 return NULL
             return separator
         level -= 1
@@ -1144,7 +1144,7 @@ cdef int drop_leaf(Tree* tree, uint64_t page, const uint8_t* leaf) noexcept nogi
     for position in range(page_count(leaf)):
         entry = leaf_entry(leaf, position)
         if unlikely(entry == NULL):
-            return tree_corrupt(tree, page, "an entry lies outside the page")
+            return tree_corrupt(tree, page, "an entry is outside the page")
         if entry.flags & LEAF_RUN:
             code = run_free(tree, page, entry)
             if code != OK:

@@ -22,7 +22,7 @@ cdef int cursor_load(Cursor* cursor) noexcept nogil:
     cdef int leaf_level = cursor.path.depth - 1
     cdef const LeafEntry* entry = leaf_entry(cursor.leaf, cursor.path.slots[leaf_level])
     if unlikely(entry == NULL):
-        return tree_corrupt(cursor.tree, cursor.path.pages[leaf_level], "an entry lies outside the page")
+        return tree_corrupt(cursor.tree, cursor.path.pages[leaf_level], "an entry is outside the page")
     cursor.key = leaf_key(entry)
     cursor.key_size = entry.key_size
     cursor.tree.last_page = cursor.path.pages[leaf_level]
@@ -264,7 +264,7 @@ cdef int cursor_find_near(Cursor* cursor, const void* key, size_t key_size) noex
             if not found:
                 position = leaf_search(cursor.leaf, cursor.tree.flags & TREE_INTEGER, key, key_size, &found)
     if code == OK and position == SEARCH_CORRUPT:
-        code = tree_corrupt(cursor.tree, cursor.path.pages[cursor.path.depth - 1], "an entry lies outside the page")
+        code = tree_corrupt(cursor.tree, cursor.path.pages[cursor.path.depth - 1], "an entry is outside the page")
     if code == OK and not found:
         code = E_NOT_FOUND
     if code != OK:

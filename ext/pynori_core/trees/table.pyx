@@ -465,7 +465,7 @@ cdef int scan_next(RowScan* scan) noexcept nogil:
     store64_be(key, scan.row_id)
     code = cursor_find_near(&scan.cursor, key, sizeof(key))
     if unlikely(code == E_NOT_FOUND):
-        return tree_corrupt(&scan.table.rows, scan.table.rows.last_page, "a member of a set is not there")
+        return tree_corrupt(&scan.table.rows, scan.table.rows.last_page, "a member of a set is missing")
     code = code or cursor_value(&scan.cursor, &scan.row)
     if code == OK:
         scan_ask(scan)
@@ -545,11 +545,11 @@ cdef int leaf_clean(Table* table, uint64_t row_id, uint64_t* dead, Homes* homes)
     store64_be(key, row_id)
     code = tree_descend(&table.rows, key, sizeof(key), &path, &leaf, &found)
     if code != OK or not found:
-        return code or tree_corrupt(&table.rows, table.rows.last_page, "a stored row is not there")
+        return code or tree_corrupt(&table.rows, table.rows.last_page, "a stored row is missing")
     for position in range(path.slots[path.depth - 1], page_count(leaf)):
         entry = leaf_entry(leaf, position)
         if unlikely(entry == NULL or entry.key_size != sizeof(key)):
-            return tree_corrupt(&table.rows, table.rows.last_page, "an entry lies outside the page")
+            return tree_corrupt(&table.rows, table.rows.last_page, "an entry is outside the page")
         each = load64_be(leaf_key(entry))
         if count and (each >> SET_GROUP_SHIFT != row_id >> SET_GROUP_SHIFT or not bit_test(<uint8_t*>dead, each)):
             continue

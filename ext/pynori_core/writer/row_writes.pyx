@@ -132,7 +132,7 @@ cdef WriterCollection* collection_slot(Writer* writer, uint32_t number, int* cod
     code[0] = collection_read(&writer.tables, number, &slot.record, &name, &name_size)
     if code[0] != OK:
         if code[0] == E_NOT_FOUND:
-            code[0] = broken(writer, b"a collection is not there")
+            code[0] = broken(writer, b"a collection is missing")
         return NULL
     slot.number = number
     if name_size <= WRITER_NAME_SIZE_MAX:
@@ -220,7 +220,7 @@ cdef int version_row(Writer* writer, uint64_t etag, Item* item) noexcept nogil:
     cdef Value row
     cdef int code = tree_get64(&writer.tables.items.rows, etag, &row)
     if code == E_NOT_FOUND:
-        return broken(writer, b"a conflict lists a row that is not there")
+        return broken(writer, b"a conflict lists a row that is missing")
     return code if code != OK else item_decode(writer_txn(writer), etag, &row, item)
 
 

@@ -102,7 +102,7 @@ class MemoryStorage:
             return
         position = entries[0].index - self._offset - 1
         if position > len(self._entries):
-            raise InvariantBroken(f"entry {entries[0].index} appended behind {self.last_index()}")
+            raise InvariantBroken(f"entry {entries[0].index} was appended after {self.last_index()}")
         self._entries[position:] = entries
 
     def install_snapshot(self, snapshot: RaftSnapshot) -> None:

@@ -27,7 +27,7 @@ class ProposalDropped(RaftError):
     """The proposal was not taken: no leader, a transfer in progress, or too much uncommitted. It may be tried again."""
 
     def __init__(self) -> None:
-        super().__init__("the proposal cannot be accepted at the moment")
+        super().__init__("the proposal cannot be accepted now")
 
 
 class MessageRefused(RaftError):

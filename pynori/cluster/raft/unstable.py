@@ -106,4 +106,4 @@ class Unstable:
             self.entries = [*self.entries[: first - self.offset], *entries]
             self.write_offset = min(self.write_offset, first)
         else:
-            raise InvariantBroken(f"entry {first} appended behind {end - 1}")
+            raise InvariantBroken(f"entry {first} was appended after {end - 1}")

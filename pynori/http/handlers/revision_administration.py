@@ -25,7 +25,7 @@ RECORD_FIELDS = {"revisions": "Revisions", "conflicts": "RevisionsForConflicts",
 
 
 def get_configuration(request: Request) -> Response:
-    """Return this configuration of revisions."""
+    """Return the configuration of revisions, of conflict revisions, or of the bin cleaner."""
     field = record_field(request)
     found = request.open_database().record.get(field)
     if found is None and field == "RevisionsForConflicts":
@@ -34,7 +34,7 @@ def get_configuration(request: Request) -> Response:
 
 
 async def configure(request: Request) -> Response:
-    """Replace this configuration of revisions."""
+    """Replace the configuration of revisions, of conflict revisions, or of the bin cleaner."""
     field = record_field(request)
     change = {field: REVISION_FIELDS[field](request.json_object())}
     index = await request.server.state.records.update(request.database_name, lambda record: record.update(change))

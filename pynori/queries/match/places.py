@@ -90,7 +90,7 @@ class Places:
 
     def _step(self, expression: Expression) -> float:
         """The multiple to which distances are rounded. Clients send null for none."""
-        return 0.0 if self._values.of(expression) is None else self._values.number(expression, "what to round to")
+        return 0.0 if self._values.of(expression) is None else self._values.number(expression, "the rounding step")
 
     def _field(self, expression: Expression) -> IndexField | None:
         return self._names.find_of(self._path(expression))

@@ -68,7 +68,7 @@ class Vectors:
     def _similarity(self, given: Expression) -> float:
         if self._values.of(given) is None:
             return self._defaults[0]
-        return self._values.number(given, f"the least similarity of {SEARCH}()")
+        return self._values.number(given, f"the minimum similarity of {SEARCH}()")
 
     def _count(self, given: Expression) -> int:
         count = self._values.count(given, f"the number of candidates of {SEARCH}()")

@@ -35,7 +35,7 @@ class Incoming:
 
     def on_message_begin(self) -> None:
         if self.status:
-            raise ConnectionError("a second answer")
+            raise ConnectionError("the server sent a second response")
         self.fields = {}
 
     def on_header(self, name: bytes, value: bytes) -> None:

@@ -47,7 +47,7 @@ class Account:
         limit = f"Limits.MaxQueryMemoryInMb ({self.size_bytes_max // MIB})"
         way_on = "or ask an operator to raise the limit."
         if self.held_bytes + size_bytes > self.size_bytes_max:
-            raise LimitExceeded(f"the query needs more memory than {limit}. Narrow it, take a smaller page, {way_on}")
+            raise LimitExceeded(f"the query needs more memory than {limit}. Narrow it, use a smaller page, {way_on}")
         raise Overloaded(f"the running queries of this database hold {limit}. Retry the query later, {way_on}")
 
     def close(self) -> None:

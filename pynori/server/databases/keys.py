@@ -96,7 +96,7 @@ class DatabaseKeys:
         async def answer() -> None:
             answer_with(channel, await self._answer(hello))
 
-        self._tasks.start("a question about a key", answer())
+        self._tasks.start("a request for a key", answer())
         return channel
 
     async def _answer(self, hello: dict[str, Any]) -> dict[str, Any]:

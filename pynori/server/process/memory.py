@@ -58,9 +58,11 @@ class MemoryBudget:
             ("budget", "Memory.BudgetInMb, or its default.", self._size_bytes),
             ("pages_budget", "The part of the budget that changed pages share.", page_budget()),
             ("pages", "Memory that all databases and indexes hold for changed pages.", page_memory()),
-            ("decrypted", "Memory that encrypted databases and indexes hold for read pages.", decrypted_memory()),
-            ("hints", "Memory that all databases hold to find documents by id again.", hints_memory()),
+            ("decrypted", "Memory that encrypted databases and indexes hold for decrypted pages.", decrypted_memory()),
+            ("hints", "Memory of the caches that locate documents by id.", hints_memory()),
             ("private", "Resident memory of the process without mapped files.", resources.private_bytes()),
         ):
             yield GaugeMetricFamily(f"pynori_memory_{name}_bytes", sentence, value=value)
-        yield CounterMetricFamily("pynori_json_cache_hits", "Reads that found a document's JSON ready.", text_hits())
+        yield CounterMetricFamily(
+            "pynori_json_cache_hits", "Reads that found a document's JSON in the cache.", text_hits()
+        )

@@ -56,7 +56,7 @@ class Renewal:
 
     def start(self) -> None:
         self._tasks.start("renewal of certificates", self._run())
-        self._tasks.start("watch over the certificate's file", self._watch_file())
+        self._tasks.start("certificate file monitor", self._watch_file())
 
     # ---------------------------------------------------------------- the cluster's state
 
@@ -201,7 +201,7 @@ class Renewal:
 
     def accept(self, hello: dict[str, Any]) -> Channel:
         """Another node brings a credential."""
-        return Channel(lambda _, pem: self._tasks.start("taking a certificate", self._take(pem)), lambda _: None)
+        return Channel(lambda _, pem: self._tasks.start("installing a certificate", self._take(pem)), lambda _: None)
 
     async def _take(self, pem: bytes) -> None:
         with self._reported("the cluster's new certificate is not used"):

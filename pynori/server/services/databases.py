@@ -36,7 +36,7 @@ _DATABASE_GAUGES = (
 # All since the database was opened.
 _DATABASE_COUNTERS = (
     ("transactions", "User transactions handed to the writer.", "transactions"),
-    ("transactions_failed", "User transactions that failed and left nothing.", "transactions_failed"),
+    ("transactions_failed", "User transactions that failed and were rolled back.", "transactions_failed"),
     ("transactions_refused", "User transactions refused because the writer's queue was full.", "transactions_refused"),
     ("commands", "Commands of user transactions that were committed.", "commands"),
     ("commits", "Commits, each of one or more user transactions.", "commits"),
@@ -82,7 +82,7 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
         "pynori_databases_failed", "Databases that could not be opened.", value=len(databases.failures())
     )
     for name, sentence, value in (
-        ("databases_unloaded", "Databases that their next request loads.", len(databases.unloaded)),
+        ("databases_unloaded", "Databases that are unloaded until their next request.", len(databases.unloaded)),
         ("open_files", "Files and sockets that the process has open.", resources.open_files()),
         ("open_files_max", "The limit of open files.", resources.open_files_max()),
     ):
@@ -98,11 +98,11 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     operations = GaugeMetricFamily("pynori_operations_running", "Long operations in progress.", labels=["database"])
     repeated = CounterMetricFamily(
         "pynori_patches_repeated",
-        "Requests with patches that were prepared again because a document had changed.",
+        "Patch requests that were retried because a document had changed.",
         labels=["database"],
     )
     long = CounterMetricFamily(
-        "pynori_patches_long", "Scripts of patches that took so long that they ran in a process of their own.",
+        "pynori_patches_long", "Patch scripts that ran in a child process because they were slow.",
         labels=["database"],
     )  # fmt: skip
     for each in opened:
@@ -143,15 +143,17 @@ def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
     yield times
     counts = gossip.counts
     probes = CounterMetricFamily(
-        "pynori_swim_probes", "Probes of nodes: answered, answered to another node, or not at all.", labels=["answered"]
+        "pynori_swim_probes",
+        "Probes of nodes by outcome: direct response, indirect response, or none.",
+        labels=["answered"],
     )
     for end, count in (("yes", counts.answered), ("other", counts.answered_to_others), ("no", counts.missed)):
         probes.add_metric([end], count)
     yield probes
     for name, sentence, value in (
-        ("refuted", "Suspicions of this node that it has refuted.", counts.refuted),
-        ("sent", "Messages of probes that were sent.", gossip.sent),
-        ("sent_bytes", "Payload of these messages.", gossip.sent_bytes),
+        ("refuted", "Times that this node has refuted a suspicion that it had failed.", counts.refuted),
+        ("sent", "Probe messages sent.", gossip.sent),
+        ("sent_bytes", "Payload bytes of the probe messages sent.", gossip.sent_bytes),
     ):
         yield CounterMetricFamily(f"pynori_swim_{name}", sentence, value=value)
     yield GaugeMetricFamily(

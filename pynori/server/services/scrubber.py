@@ -168,7 +168,7 @@ class Scrubber(Service):
             if state.damaged
         ]
         if self._met and not found:
-            return [Problem("damaged-pages", f"a read has met a damaged page: {next(iter(self._met.values()))}")]
+            return [Problem("damaged-pages", f"a read found a damaged page: {next(iter(self._met.values()))}")]
         return found
 
     def families(self) -> Iterator[Metric]:

@@ -25,7 +25,7 @@ def _acknowledged_at(status: Status) -> float:
 
 # The name, the sentence, and the field of a status or a function of it.
 _GAUGES: tuple[tuple[str, str, str | Callable[[Status], float]], ...] = (
-    ("lag_documents", "Documents that are not yet acknowledged or passed over.", "LagDocuments"),
+    ("lag_documents", "Documents that are not yet acknowledged or skipped.", "LagDocuments"),
     ("lag_seconds", "The age of the oldest such document.", "LagSeconds"),
     ("workers", "Workers that receive batches.", lambda status: len(status["Connections"])),
     ("last_acknowledgement_timestamp_seconds", "When a batch was last acknowledged; 0: never.", _acknowledged_at),

@@ -66,9 +66,9 @@ export async function ask<Value>({ path, body, alsoAnswers }: Call, abort?: Abor
     status = response.status;
     const value = parse(await response.text());
     if (response.ok || status === alsoAnswers) return { status, value: value as Value };
-    return { status, error: (value as { Message?: string }).Message || `The server answered with status ${status}.` };
+    return { status, error: (value as { Message?: string }).Message || `The server responded with status ${status}.` };
   } catch {
-    const error = status ? `The answer, with status ${status}, cannot be read.` : "The server does not answer.";
+    const error = status ? `The response, with status ${status}, cannot be read.` : "The server does not respond.";
     return { status, error };
   }
 }

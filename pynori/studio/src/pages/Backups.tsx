@@ -27,7 +27,7 @@ const when = (utc?: string) => (utc ? <Moment utc={utc} /> : "none");
 function Card({ database, task }: { database: string; task: Task }) {
   const { NextBackup: next, OnGoingBackup: running } = task;
   const [outcome, setOutcome] = useState<{ node?: string; error?: string }>({});
-  const trouble = task.TaskState !== "Enabled" ? "switched off" : task.Error && "failed";
+  const trouble = task.TaskState !== "Enabled" ? "disabled" : task.Error && "failed";
   const error = outcome.error ?? task.Error;
   async function start(isFull: boolean) {
     const path = databasePath(database, "admin/backup/database", { taskId: task.TaskId, isFullBackup: String(isFull) });
@@ -57,7 +57,7 @@ function Card({ database, task }: { database: string; task: Task }) {
         <span class="quiet" role="status">
           {running
             ? `Running: ${counted(running.Documents.ReadCount, "item")}, ${size(running.SizeInBytes)}`
-            : outcome.node && `Node ${outcome.node} took the request.`}
+            : outcome.node && `Node ${outcome.node} accepted the request.`}
         </span>
       </div>
     </li>
@@ -75,8 +75,8 @@ export function Backups({ database }: { database: string }) {
     <>
       <Heading title="Backups" />
       <p class="quiet">
-        <strong>A replica is no backup.</strong> A document that is deleted or expires goes on every replica, and on a
-        delayed one when its delay is over. A backup keeps the earlier state.
+        <strong>A replica is not a backup.</strong> A deleted or expired document disappears from every replica, and from a
+        delayed one after its delay. A backup keeps the earlier state.
       </p>
       {!tasks ? <Pending answer={answer} /> : tasks.length ? (
         <ul class="cards tasks">{tasks.map((each) => <Card key={each.TaskId} database={database} task={each} />)}</ul>

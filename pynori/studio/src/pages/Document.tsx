@@ -40,7 +40,7 @@ export function Document({ database }: { database: string }) {
       {found ? (
         <div class="document"><JsonView value={found} /><Facts found={found} /></div>
       ) : answer.value || answer.status === 404 ? (
-        <Empty title="There is no document with this id"><p>Choose a collection to see the ids that it has.</p></Empty>
+        <Empty title="There is no document with this id"><p>Choose a collection to see its ids.</p></Empty>
       ) : <Pending answer={answer} />}
     </>
   );

@@ -26,7 +26,7 @@ export function Documents({ database }: { database: string }) {
       {!rows ? <Pending answer={answer} /> : (
         <Results rows={rows} hasMore={rows.length === size && start + size !== total}>
           <Empty title="There are no documents here">
-            <p>Put some from a program, or bring in a CSV, JSON or Excel file with <code>pynori import</code>.</p>
+            <p>Store some from a program, or import a CSV, JSON or Excel file with <code>pynori import</code>.</p>
           </Empty>
         </Results>
       )}

@@ -49,7 +49,7 @@ function Outcome({ call }: { call: Call }) {
         {value.IsStale && <span class="badge warning">The index is still catching up</span>}
       </p>
       <Results rows={value.Results.slice(start, start + size)} hasMore={hasMore} extras={Object.fromEntries(extras)}>
-        <Empty title="Nothing matches"><p>Check the names of the fields: their letter case counts.</p></Empty>
+        <Empty title="Nothing matches"><p>Check the field names: they are case-sensitive.</p></Empty>
       </Results>
     </>
   );
