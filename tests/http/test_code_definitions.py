@@ -88,8 +88,8 @@ def test_an_analyzer_that_goes(open_api: Callable[..., Any], run: Run) -> None:
             await api.json("RESET", f"{DB}/indexes?name=Users/ByName")
             (shown,) = (await api.json("GET", f"{DB}/indexes/errors"))["Results"]
             assert "Cannot find analyzer type 'Folding'" in shown["Errors"][0]["Error"]
-            kind, _ = await refused(api, "DELETE", "/admin/analyzers?name=folding")
-            assert kind == "AnalyzerDoesNotExistException"
+            for gone in ("analyzers?name=folding", "sorters?name=none"):
+                assert (await api.call("DELETE", f"/admin/{gone}")).status == 204
 
     run(steps())
 

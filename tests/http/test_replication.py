@@ -217,7 +217,8 @@ def test_an_included_document_in_conflict_says_so(run, open_api) -> None:
             await done(api, "PUT", "/databases/copy/docs?id=orders/1", order)
             query = {"Query": "from Orders include User"}
             found = await done(api, "POST", "/databases/copy/queries", query)
-            assert found["Includes"] == {"users/1": {"@metadata": {"@id": "users/1", "@conflict": True}}}
+            marked = {"@id": "users/1", "@change-vector": "", "@conflict": True}
+            assert found["Includes"] == {"users/1": {"@metadata": marked}}
 
     run(main())
 

@@ -8,12 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from pynori.errors import (
-    AnalyzerDoesNotExist,
-    DatabaseDoesNotExist,
-    InvalidArgument,
-    SorterDoesNotExist,
-)
+from pynori.errors import DatabaseDoesNotExist, InvalidArgument
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.server.databases import code_checks
@@ -32,18 +27,12 @@ async def put_sorters(request: Request) -> Response:
 
 async def delete_analyzer(request: Request) -> Response:
     """Remove an analyzer. An index that was built with it stays as it is until it is rebuilt."""
-    name = request.required("name")
-    if not await remove(request, "Analyzers", name):
-        raise AnalyzerDoesNotExist(f"There is no analyzer with '{name}' name")
-    return Response(204)
+    return await remove(request, "Analyzers")
 
 
 async def delete_sorter(request: Request) -> Response:
     """Remove a sorter."""
-    name = request.required("name")
-    if not await remove(request, "Sorters", name):
-        raise SorterDoesNotExist(f"There is no sorter with '{name}' name")
-    return Response(204)
+    return await remove(request, "Sorters")
 
 
 def get_analyzers(request: Request) -> Response:
@@ -74,11 +63,13 @@ async def put(request: Request, kind: str, check: Callable[[Request, Definition]
     return Response(201)
 
 
-async def remove(request: Request, kind: str, name: str) -> bool:
+async def remove(request: Request, kind: str) -> Response:
+    """It succeeds also when there is nothing to remove, as in RavenDB."""
+    name = request.required("name")
     _, found = await request.server.state.definitions.unregister(kind, existing_database(request), name)
     if found:
         await follow(request)
-    return found
+    return Response(204)
 
 
 def existing_database(request: Request) -> str | None:

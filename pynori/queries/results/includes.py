@@ -147,7 +147,8 @@ class Includes:
             try:
                 found = snapshot.get(id, conflict_raises=True)
             except ConflictError:
-                included = b'{"@metadata":{"@id":%b,"@conflict":true}}' % quoted(id)
+                # Node's client demands a change vector before it looks at the mark.
+                included = b'{"@metadata":{"@id":%b,"@change-vector":"","@conflict":true}}' % quoted(id)
             else:
                 if found is None:
                     continue
