@@ -370,6 +370,8 @@ forget_codecs = _record_codec.cache_clear
 
 def field_text(shape: Shape, field: FieldShape, value: Any) -> bytes:
     """The JSON of a value for one field. Raises: MISFITS."""
+    if shape.library == "pydantic" and type(value) is not str and shapes.stands_for(type(value)) is str:
+        value = str(value)
     dumper = None if field.is_custom else dumper_of(field.kind, shape if shape.library == "pydantic" else None)
     return to_json(dumper(value) if dumper else value)
 

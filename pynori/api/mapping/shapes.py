@@ -7,6 +7,7 @@ import sys
 import typing
 from collections import abc, deque
 from collections.abc import Callable, Iterator
+from datetime import datetime
 from functools import lru_cache, partial
 from types import NoneType, UnionType
 from typing import Any, Literal, NamedTuple, get_args, get_origin
@@ -129,6 +130,14 @@ def _of_pydantic(model: Any) -> Shape:
         )  # fmt: skip
     has_code = code.validators or code.field_validators or code.root_validators or code.model_validators
     return Shape(model, "pydantic", fields, not (has_code or model.__pydantic_post_init__))
+
+
+def stands_for(kind: Any) -> Any:
+    """The plain type of one that pydantic validates, such as `EmailStr`, a URL or `AwareDatetime`, else the type."""
+    module, name = getattr(kind, "__module__", ""), getattr(kind, "__name__", "")
+    if module in ("pydantic.networks", "ipaddress"):
+        return str
+    return datetime if module == "pydantic.types" and name.endswith(("Date", "Datetime")) else kind
 
 
 def bare(kind: Any) -> Any:

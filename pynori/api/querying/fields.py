@@ -184,13 +184,17 @@ class Field(Fields):
 
     def _condition(self, form: str, value: Any, is_exact: bool = True) -> Condition:
         has_strings = any(to_json(each).startswith(b'"') for each in (value if isinstance(value, list) else [value]))
-        form = f"exact({form})" if is_exact and has_strings and not is_a(shapes.sole(self._kind), date) else form
+        form = (
+            f"exact({form})"
+            if is_exact and has_strings and not is_a(shapes.stands_for(shapes.sole(self._kind)), date)
+            else form
+        )
         return Condition(lambda bind: form.format(path_of(self), bind(value)))
 
     def _string(self, value: object) -> str:
         kind = shapes.sole(self._kind)
         kind = shapes.sole(shapes.item_of(kind)) if shapes.is_sequence(kind) else kind
-        if not isinstance(value, str) or not (kind is Any or is_a(kind, str)):
+        if not isinstance(value, str) or not (kind is Any or is_a(shapes.stands_for(kind), str)):
             raise InvalidArgument(f"expected a string field and a string, got '{self._title}' and {value!r:.60}")
         return value
 
@@ -204,6 +208,8 @@ class Field(Fields):
             raise InvalidArgument(f"queries cannot compare a timedelta, got one for '{self._title}'. Store seconds.")
         if isinstance(value, bytes) and self._parent is not None and (dumper := codec.dumper_of(kind, self._parent)):
             return dumper(value)
+        if self._parent is not None and shapes.stands_for(type(value)) is str:
+            value = str(value)
         if any(shapes.bare(each) is Any for each in options) or _fits(value, options):
             return value
         try:
@@ -219,7 +225,7 @@ class Field(Fields):
 
 def _fits(value: object, options: list[Any]) -> bool:
     """Bounds need not be values that the field could hold: 9.5 for an int, a date for a datetime."""
-    origins = [shapes.origin_of(each) for each in options]
+    origins = [shapes.stands_for(shapes.origin_of(each)) for each in options]
     if isinstance(value, _NUMBERS) and not isinstance(value, bool):
         return any(each in _NUMBERS for each in origins)
     if isinstance(value, date):
