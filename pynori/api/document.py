@@ -21,6 +21,7 @@ METADATA = "@metadata"
 OWN_METADATA = ("@id", "@change-vector", "@last-modified")
 WRITE_ID = "@write-id"  # in the metadata: by it a client knows its write again, when the answer was lost
 OF_ONE_READ = (WRITE_ID, "@projection", "@index-score", "@spatial")  # metadata that is not stored again
+_NOT_IN_METADATA = (*OWN_METADATA, WRITE_ID)
 Members = dict[str, Any]  # the properties of a document, most of them as JSON text
 
 
@@ -55,10 +56,9 @@ class Document(dict[str, Any]):
         """The document that was read."""
         made = cls.__new__(cls)
         made.update(decode(stored.json))
-        made.metadata = made.pop(METADATA, None) or {}
-        for name in OWN_METADATA:
-            made.metadata.pop(name, None)
-        made.metadata.pop(WRITE_ID, None)
+        made.metadata = metadata = made.pop(METADATA, None) or {}
+        for name in _NOT_IN_METADATA:
+            metadata.pop(name, None)
         made.id = stored.id
         made.change_vector = stored.change_vector
         made.collection = stored.collection
@@ -131,7 +131,7 @@ def _without(metadata: Mapping[str, Any], names: tuple[str, ...]) -> dict[str, A
 
 def body_of(members: Members, collection: str) -> bytes:
     """The JSON text of properties, whose metadata is a dict. Raises: InvalidArgument."""
-    metadata = _without(members.get(METADATA, {}), OF_ONE_READ)
+    metadata = _without(members[METADATA], OF_ONE_READ) if METADATA in members else {}
     if collection != "@empty":
         metadata["@collection"] = collection
     try:

@@ -39,6 +39,7 @@ class Documents(Generic[T]):
         self.name = name
         self.model = model
         self.prefix = id_prefix(name)
+        self._short_size_max = limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode(errors="replace")) if name else 0
 
     # ---- ids
 
@@ -53,18 +54,19 @@ class Documents(Generic[T]):
     def ids_for(self, key: Key) -> tuple[str, ...]:
         """The ids that a key may stand for, the first one first."""
         id = self.id_of(key)
-        is_short = "/" not in id and self.name and 0 < len(id.encode(errors="replace")) <= self._short_size_max
-        return (id, self.prefix + id) if is_short else (id,)
+        return (id, self.prefix + id) if "/" not in id and self._is_short(id) else (id,)
 
-    @property
-    def _short_size_max(self) -> int:
-        return limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode())
+    def _is_short(self, id: str) -> bool:
+        return 0 < (len(id) if id.isascii() else len(id.encode(errors="replace"))) <= self._short_size_max
 
     def existing_id(self, key: Key) -> str:
         """The id of the document that a key names, or else the id that a new one gets."""
-        ids = self.ids_for(key)
-        found = self.find_many([key])[0] if len(ids) > 1 else None
-        return ids[0] if found is None or folded(found.id) == folded(ids[0]) else ids[1]
+        id = key if type(key) is str else self.id_of(key)
+        if "/" in id or not self._is_short(id):
+            return id
+        backend = self.database.backend
+        found = self.find(id, backend.read_latest) if backend.is_local else self.find_many([id])[0]
+        return id if found is None or found.id == id or folded(found.id) == folded(id) else self.prefix + id
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored; one that ends with a slash still needs a number."""
@@ -92,14 +94,16 @@ class Documents(Generic[T]):
         return not (b'"@expires"' in (text := stored.json) and is_due(text) and self.database.expires())
 
     def find(self, key: Key, read: Callable[[str], Stored | None]) -> Stored | None:
-        if type(key) is str and "/" in key:
-            stored = read(key)
-            is_usual = stored is None or (stored.collection == self.name and b'"@expires"' not in stored.json)
-            return stored if is_usual or (stored is not None and self.holds(stored)) else None
-        for id in self.ids_for(key):
-            if (stored := read(id)) is not None and self.holds(stored):
-                return stored
-        return None
+        id = key if type(key) is str else self.id_of(key)
+        stored = read(id)
+        # find() is faster than `in`, which first tries to take its operand for an integer.
+        is_usual = stored is not None and stored.collection == self.name and stored.json.find(b'"@expires"') < 0
+        if is_usual or (stored is not None and self.holds(stored)):
+            return stored
+        if "/" in id or not self._is_short(id):
+            return None
+        stored = read(self.prefix + id)
+        return stored if stored is not None and self.holds(stored) else None
 
     def required(self, key: Key) -> Stored:
         stored = self.find(key, self.database.backend.read_latest)

@@ -10,7 +10,7 @@ import contextlib
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime
 from functools import lru_cache
-from typing import TYPE_CHECKING, Any, Generic, TypeVar, cast, get_args
+from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
 from uuid import UUID
 
 import msgspec
@@ -42,7 +42,7 @@ class Model(Generic[T]):
 
     def read(self, stored: Stored) -> T:
         """Raises: DocumentDoesNotFit."""
-        return cast("T", Document.of(stored))
+        return Document.of(stored)  # type: ignore[return-value]  # cast() would be one more call
 
     def dump(self, value: Any) -> Members:
         """The JSON text of each property of a value, unchecked. Raises: InvalidArgument."""
@@ -161,6 +161,8 @@ class ClassModel(Model[T]):
 
     def members(self, value: Any) -> Members:
         """Also raises DocumentDoesNotFit. Of a mapping, or an object of another class, the class makes its own."""
+        if type(value) is self._reads_whole and self._has_good_aliases and (usual := self._usual_members(value)):
+            return usual
         is_own = isinstance(value, self._classes)
         members = super().members(value)
         metadata = {METADATA: members.pop(METADATA)} if METADATA in members else {}
@@ -178,6 +180,16 @@ class ClassModel(Model[T]):
             raise self._lossy(loss)
         members = members if is_own else members | self.dump(made)
         return members | metadata if metadata else members
+
+    def _usual_members(self, value: Any) -> Members | None:
+        """The properties of an object of the class whose text is read back equal; otherwise None."""
+        text = _object_text(value, self._dump, type(value) is self._writes_itself)
+        try:
+            made = self._load(text)
+        except codec.MISFITS:
+            return None
+        members = members_of(text)
+        return None if METADATA in members or loss_of(value, made, self.kind) else members
 
     def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
         after = self.dump(value)
@@ -270,8 +282,10 @@ class ClassModel(Model[T]):
     def note_id(self, value: Any, members: Members, id: str) -> None:
         if self._id is not None and self._id_is_text:
             members[self._id.name] = id
-            with contextlib.suppress(AttributeError, ValueError):  # a frozen object stays as it is
+            try:
                 setattr(value, self._id.attribute, id)
+            except (AttributeError, ValueError):  # a frozen object stays as it is
+                return
 
     def forget_id(self, value: Any) -> None:
         if self._id is not None and self._id_is_text:

@@ -9,7 +9,6 @@ database, the higher of both counts, and a range begins behind the documents tha
 from __future__ import annotations
 
 import asyncio
-from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Any, Protocol
 
@@ -20,6 +19,7 @@ from pynori import limits
 from pynori.documents.numbers import ID_PREFIX, POSITION_PREFIX, NumberedDocuments, free_from
 from pynori.documents.view import can_be_stored
 from pynori.errors import ConcurrencyError, InvalidArgument
+from pynori.lazy import frozen
 from pynori.runtime.clock import Clock, wire_time
 from pynori.text.filters import lower
 
@@ -30,7 +30,7 @@ SHRINK_ABOVE_S = 60.0  # one that comes back later gets half
 NUMBER_MAX = 2**53  # beyond it JavaScript clients count wrong
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class HiloRange:
     """The numbers from `low` to `high`, both included, which now belong to one client."""
 

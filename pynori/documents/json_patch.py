@@ -7,17 +7,17 @@ dicts and lists, so the Python objects of a patch do not grow with the document.
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from pynori_core.base import EngineError
 from pynori_core.encoding import Document, Items, parse_json
 
 from pynori.errors import InvalidArgument, LimitExceeded, from_engine
+from pynori.lazy import frozen
 from pynori.limits import JSON_PATCH_COPIED_SIZE_BYTES_MAX, JSON_PATCH_OPERATIONS_MAX, STREAM_CHUNK_SIZE_BYTES
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PatchOperation:
     """One operation; pointers are taken apart."""
 

@@ -18,6 +18,7 @@ from pynori_core.encoding import FLAGS, Document, JsonCodec
 from pynori.errors import PynoriError, from_engine
 from pynori.js.bridge import Write
 from pynori.js.engine import Program
+from pynori.lazy import frozen
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -33,7 +34,7 @@ CARRIES = re.compile("HasAttachments|HasCounters|HasTimeSeries")  # among the fl
 EMPTY_DOCUMENT = b"{}"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PatchScript:
     """A script and its arguments, a JSON object.
 
@@ -82,7 +83,7 @@ class DocumentPatch(Protocol):
     def apply(self, document: bytes) -> bytes: ...
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class PatchCommand:
     """Patch one document.
 

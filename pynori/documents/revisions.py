@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import struct
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import IntEnum
 from typing import Any
 
@@ -19,6 +19,7 @@ from pynori import limits
 from pynori.documents.kinds import ExtensionCommand, Flag, Kind
 from pynori.documents.series.times import Range
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.lazy import frozen
 
 NO_LIMIT = 2**64 - 1
 NAME_SIZE = 24
@@ -35,7 +36,7 @@ class _Action(IntEnum):
     ENFORCE = 4
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class RevisionRule:
     """Which revisions of a document stay: the newest `keep_count`, and all that are younger than `keep_ticks`."""
 
@@ -46,7 +47,7 @@ class RevisionRule:
     purge_on_delete: bool = False
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class RevisionRules:
     """The rules of a database. Without arguments, those of one that was never configured."""
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
-from dataclasses import dataclass
 from pathlib import Path
 
+from pynori.lazy import frozen
 
-@dataclass(frozen=True, slots=True)
+
+@frozen
 class DatabaseStatistics:
     """Counts, sizes, and counters since the database was opened."""
 

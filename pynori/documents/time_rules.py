@@ -11,7 +11,6 @@ from __future__ import annotations
 import re
 from collections.abc import Awaitable, Callable
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import UTC, datetime
 
 import msgspec
@@ -24,6 +23,7 @@ from pynori.documents.kinds import Flag, Kind, note_command
 from pynori.documents.stream import readers
 from pynori.documents.stream.follower import StoredFollower
 from pynori.errors import Conflict, with_our_errors
+from pynori.lazy import frozen
 from pynori.runtime import log
 from pynori.runtime.clock import wire_ticks
 
@@ -34,7 +34,7 @@ Applied = Callable[[list[StoredDocument]], Awaitable[None]]
 _properties_of = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class TimeRule:
     """One of the three rules."""
 

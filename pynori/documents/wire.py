@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
-import re
 from typing import Literal
 
 import msgspec
+
+from pynori.lazy import regex
 
 QUERY_KEY = "requestid"  # of a batch
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
@@ -13,7 +14,7 @@ TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the ne
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance
-_ENTRY = re.compile(r":(\d+)-([^\s,|]+)")
+_ENTRY = regex(r":(\d+)-([^\s,|]+)")
 
 
 class ChangedDocument(msgspec.Struct, rename="pascal"):

@@ -21,15 +21,15 @@ from pynori import limits
 from pynori.errors import InvalidArgument
 from pynori.indexes.fields import FieldOptions
 from pynori.indexes.vectors import VectorWriter
-from pynori.spatial.options import SpatialOptions, options_from
-from pynori.spatial.shapes import many
-from pynori.spatial.stored import SHAPE, X, Y, is_stored, stored_values
+from pynori.spatial import SHAPE, X, Y
 from pynori.text.analyzers import STANDARD, Analyzer, find_analyzer
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.values import is_created
 
 if TYPE_CHECKING:
     from pynori_core.index import FieldInput, IndexWriter
+
+    from pynori.spatial.options import SpatialOptions
 
 Entry = Mapping[str, Any]
 # (name, value, options that the entry itself gives)
@@ -228,6 +228,10 @@ class EntryWriter:
         self._field(name, value, taken, stored, factor)
 
     def _place(self, name: str, value: Any, options: FieldOptions, taken: dict[int, FieldInput]) -> None:
+        from pynori.spatial.options import options_from
+        from pynori.spatial.shapes import many
+        from pynori.spatial.stored import is_stored, stored_values
+
         spatial = self._spatial.get(name)
         if spatial is None:
             given = None if options.spatial is None else options.spatial.to_json()

@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Protocol
 
 from pynori import limits
 from pynori.indexes.attachment_texts import readable_size_bytes
+from pynori.lazy import frozen
 from pynori.text.filters import lower
 
 if TYPE_CHECKING:
@@ -59,7 +60,7 @@ class FeedResult:
             self.errors.append((document, action, message[: limits.INDEX_ERROR_SIZE_MAX]))
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class MapItem:
     """A counter or a segment. id: under which the index keeps its entries. name: of the counter or the time series."""
 

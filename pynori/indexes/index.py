@@ -11,7 +11,6 @@ import threading
 from collections import deque
 from collections.abc import Callable, Collection
 from contextlib import closing
-from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NoReturn
@@ -32,6 +31,7 @@ from pynori.indexes.progress import IndexingError, IndexProgress, read_errors, w
 from pynori.indexes.references import References
 from pynori.indexes.settings import WorkSettings
 from pynori.indexes.tables import Definition
+from pynori.lazy import frozen
 from pynori.runtime import log
 from pynori.text.filters import lower
 
@@ -41,7 +41,7 @@ if TYPE_CHECKING:
     from pynori.vectors.embedder import Embedder
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class BatchReport:
     """One batch that was committed."""
 

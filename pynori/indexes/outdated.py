@@ -11,11 +11,12 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from pynori.indexes.folders import FORMAT, Owner
+from pynori.lazy import regex
 
-_CHANGED_IN_4: Final = re.compile(
+_CHANGED_IN_4: Final = regex(
     r"LoadDocument|\bload\s*\([^;]*,|\bCompare(?:To)?\s*\(|(?i:CreateSpatialField)|SpatialGenerate|\$spatial"
 )
-_MAKES_LISTS: Final = re.compile(
+_MAKES_LISTS: Final = regex(
     r"\[\s*\]|List\b|ToArray|\.(?:Split|Append|Prepend)\b|\b[Ss]elect\b.*\b[Ss]elect", re.DOTALL
 )
 

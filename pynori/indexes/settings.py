@@ -8,13 +8,12 @@ means nothing here is kept, and the statistics list it in `IgnoredSettings`.
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
 from typing import Final
 
 from pynori import limits
 from pynori.errors import IndexNotCreated, InvalidArgument
+from pynori.lazy import frozen
 
 _CANDIDATES: Final = "indexing.corax.vectorsearch.defaultnumberofcandidatesforquerying"
 _SIMILARITY: Final = "indexing.corax.vectorsearch.defaultminimumsimilarity"
@@ -39,7 +38,7 @@ EXACT_ANALYZER: Final = "indexing.analyzers.exact.default"
 _CONTENT: Final = (MISSING_AS_NULL, EMPTY_ENTRIES, ANALYZER, SEARCH_ANALYZER, EXACT_ANALYZER)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class WorkSettings:
     """How an index works. The database alone sets the times of automatic indexes."""
 
@@ -143,6 +142,8 @@ def check_names(index: str, configuration: Mapping[str, str]) -> None:
     for key, value in configuration.items():
         _check_value(index, key, value)
         if key.lower() not in SETTING_NAMES:
+            import difflib
+
             near = difflib.get_close_matches(key.lower(), SETTING_NAMES, 1, 0.8)
             meant = f"; did you mean {SETTING_NAMES[near[0]]}" if near else ""
             raise IndexNotCreated(

@@ -15,13 +15,14 @@ import re
 import sys
 from collections import OrderedDict
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Protocol, runtime_checkable
 
 import msgspec
 
 from pynori.errors import JavaScriptError, JavaScriptParseError
+from pynori.lazy import frozen
 from pynori.limits import (
     MIB,
     SCRIPT_CONTEXTS_MAX,
@@ -72,7 +73,7 @@ RUN_FETCHING = "run_fetching"  # exact, and gets what it loads at once; only the
 Fetch = Callable[[str, str], bytes]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Program:
     """What is compiled. `kinds` in prelude.js says what the kinds, sources and names mean.
 
@@ -102,7 +103,7 @@ class Program:
             raise JavaScriptError(f"a script is larger than SCRIPT_SIZE_BYTES_MAX ({SCRIPT_SIZE_BYTES_MAX})")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class ScriptLimits:
     """What one call may use."""
 

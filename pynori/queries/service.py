@@ -16,6 +16,7 @@ from pynori_core.base import xxh3_64_of
 
 from pynori.errors import InvalidQuery
 from pynori.js.scripts import Scripts
+from pynori.lazy import regex
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
 from pynori.queries.match.indexed import IndexedQuery, IndexView, is_intersection
@@ -25,14 +26,13 @@ from pynori.queries.request import ProjectionBehavior, QueryRequest
 from pynori.queries.results.by_terms import RawEntries, through_terms
 from pynori.queries.results.execution import Execution, Facts, etag_number
 from pynori.queries.results.filtering import Filter
-from pynori.queries.results.highlights import Highlightings, highlightings_of
 from pynori.queries.results.names import omits_missing
 from pynori.queries.results.projection import Projector, Sources, projector_of
 from pynori.queries.running import RunningQueries, RunningQuery
 from pynori.queries.scripts import QueryScripts
 from pynori.queries.timings import Timings, span, timings_of
 from pynori.queries.values import Values
-from pynori.rql.ast import Path, Query
+from pynori.rql.ast import Path, Query, included
 from pynori.rql.parser import parse
 from pynori.runtime.clock import Clock
 from pynori.runtime.scheduling import gil
@@ -43,10 +43,11 @@ if TYPE_CHECKING:
 
     from pynori.documents.database import Database
     from pynori.indexes.indexes import Indexes
+    from pynori.queries.results.highlights import Highlightings
 
 # What makes an answer another one each time, in RQL and in scripts; and what does so each day.
-_EACH_TIME: Final = re.compile(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
-_EACH_DAY: Final = re.compile(r"\btoday\s*\(", re.IGNORECASE)
+_EACH_TIME: Final = regex(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
+_EACH_DAY: Final = regex(r"\btoday\s*\(", re.IGNORECASE)
 _all_but_parameters = attrgetter(*(each.name for each in fields(QueryRequest) if each.name != "parameters"))
 INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # they would come after all results
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
@@ -160,7 +161,10 @@ class Prepared:
                     found = reading.found(self.plan.matched_page)
             if request.debug == "entries":
                 projector = RawEntries(view.snapshot)
-            highlights = highlightings_of(reading)
+            if included(reading.plan.query, "highlight"):
+                from pynori.queries.results.highlights import highlightings_of
+
+                highlights = highlightings_of(reading)
         facts = Facts(run.index_name, self._database.options.node_tag, self.result_etag)
         facts.is_stale = view is not None and view.is_stale
         if projector is None and "timeseries" in request.text.lower():

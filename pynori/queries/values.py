@@ -9,24 +9,25 @@ from __future__ import annotations
 import calendar
 import re
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import field
 from datetime import UTC, datetime, timedelta
 from typing import Any, Final
 
 import msgspec
 
 from pynori.errors import InvalidQuery
+from pynori.lazy import frozen, regex
 from pynori.rql.ast import Call, Expression, Literal, Parameter, Path
 from pynori.rql.functions import Role, refused
 
 Scalar = None | bool | int | float | str
 _UNITS: Final = ("y|years?", "mo|months?", "d|days?", "h|hours?", "m|min|minutes?", "s|sec|seconds?")
-_OFFSET: Final = re.compile(
+_OFFSET: Final = regex(
     r"\s*+([+-]?)\s*+" + "".join(rf"(?:(\d{{1,10}})\s*+(?:{unit})\s*+)?" for unit in _UNITS), re.IGNORECASE | re.ASCII
 )
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Values:
     """What the values of one query are resolved with.
 

@@ -12,14 +12,16 @@ and Call without operands are values.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass, field, replace
+from dataclasses import field, replace
 from enum import Enum
 from typing import Final, TypeAlias, TypeGuard
+
+from pynori.lazy import frozen
 
 # ---------------------------------------------------------------- expressions
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Path:
     """A field: `name`, `address.city`, `lines[].product`, `Values[0]`, `'quoted name'`.
 
@@ -56,7 +58,7 @@ class Path:
         return Path(self.parts[1:], self.quoted, self.position, self.written[1:] if alias in self.written[:1] else ())
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Literal:
     """A value written in the text: null, true, false, a number or a string (escapes resolved)."""
 
@@ -72,7 +74,7 @@ class Literal:
         return hash((type(self.value), self.value))
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Parameter:
     """`$name`: a value that comes with the query. The name is without the dollar sign."""
 
@@ -80,7 +82,7 @@ class Parameter:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Call:
     """`name(arguments)`. Names with dots (`spatial.within`) are one name. Arguments may be conditions."""
 
@@ -89,7 +91,7 @@ class Call:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Comparison:
     """`left operator right`; operator is one of `= != < <= > >=` (`==` and `<>` are read as `=` and `!=`)."""
 
@@ -99,7 +101,7 @@ class Comparison:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Between:
     """`value between low and high`, both ends included."""
 
@@ -109,7 +111,7 @@ class Between:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class In:
     """`value in (a, b, $list)`: equal to one of them; `all in`: the field's values hold each of them.
 
@@ -122,7 +124,7 @@ class In:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class And:
     """All operands hold. Operands of parentheses stay a tree of their own."""
 
@@ -130,7 +132,7 @@ class And:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Or:
     """At least one operand holds."""
 
@@ -138,7 +140,7 @@ class Or:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Not:
     """The operand does not hold."""
 
@@ -146,7 +148,7 @@ class Not:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Named:
     """An argument that carries a name: `facet(product, sum(total) as turnover)`."""
 
@@ -158,7 +160,7 @@ class Named:
 # ---------------------------------------------------------------- time series
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Duration:
     """`1h`, `7 days`, `'1 month'`. Unit is one of DURATION_UNITS."""
 
@@ -170,7 +172,7 @@ class Duration:
 DURATION_UNITS: Final = ("millisecond", "second", "minute", "hour", "day", "week", "month", "quarter", "year")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class TimeSeriesQuery:
     """What stands inside `timeseries( )` and in the body of `declare timeseries`.
 
@@ -204,7 +206,7 @@ Expression: TypeAlias = (
 # ---------------------------------------------------------------- clauses
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Script:
     """JavaScript kept as text, braces included; nothing but its extent was looked at."""
 
@@ -212,7 +214,7 @@ class Script:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class FunctionDeclaration:
     """`declare function name(parameters) { body }`; body is the text with its braces."""
 
@@ -227,7 +229,7 @@ class FunctionDeclaration:
         return f"function {self.name}({', '.join(self.parameters)}) {self.body}"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class TimeSeriesDeclaration:
     """`declare timeseries name(parameters) { from ... }`."""
 
@@ -248,7 +250,7 @@ class SourceKind(Enum):
     ALL_DOCUMENTS = "all_docs"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Source:
     """`from`: a collection, an index, or everything. revisions: `(Revisions = true)` of subscriptions."""
 
@@ -259,7 +261,7 @@ class Source:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class GroupKey:
     """One key of `group by`: a path, or a call of `array` with a path (the whole array is the key)."""
 
@@ -278,7 +280,7 @@ class OrderKind(Enum):
     ALPHANUMERIC = "alphaNumeric"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Order:
     """One key of `order by`: a path, or a call of random, score, spatial.distance, custom, count, sum, key or id.
 
@@ -292,7 +294,7 @@ class Order:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Load:
     """`load o.customer as c`; array: `as c[]`, an array of documents. A parameter holds the ids itself."""
 
@@ -308,7 +310,7 @@ class Load:
         return path.text if isinstance(path, Path) and path.quoted and "/" in path.text else None
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class SelectField:
     """One expression of `select` with the name that it has in the result, if one was given."""
 
@@ -317,7 +319,7 @@ class SelectField:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Select:
     """`select`: either fields, or a script (an object literal in JavaScript), never both."""
 
@@ -327,7 +329,7 @@ class Select:
     position: int = field(default=0, compare=False)
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Query:
     """One whole query. Clauses that were not written are None or empty.
 

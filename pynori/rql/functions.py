@@ -9,13 +9,12 @@ A function that a query declares hides the one of the language that has the same
 
 from __future__ import annotations
 
-import difflib
 from collections.abc import Iterable
-from dataclasses import dataclass
 from enum import Enum, auto
 from typing import Final
 
 from pynori.errors import InvalidQuery
+from pynori.lazy import frozen
 from pynori.rql.ast import Call
 from pynori.vectors.values import EMBEDDINGS
 
@@ -61,7 +60,7 @@ class Argument(Enum):
     OTHER = auto()  # for whoever answers the function
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Function:
     """One function. takes: its arguments in words, for errors.
 
@@ -199,6 +198,8 @@ def refused(name: str, role: Role, declared: Iterable[str] = ()) -> InvalidQuery
         advice = " The number of matches is TotalResults (count() in Python)." if name == "count" else ""
         return InvalidQuery(f"{name}() in select needs a group by clause.{advice}")
     known = {each.lower(): each for each in (*names_of(role), *declared)}
+    import difflib
+
     near = difflib.get_close_matches(name.lower(), known, 1)
     return InvalidQuery(f"{name}() is not {role.value}" + (f"; did you mean {known[near[0]]}()?" if near else ""))
 

@@ -11,12 +11,12 @@ from __future__ import annotations
 import math
 from collections import deque
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from enum import IntEnum
 from typing import Final, TypeAlias
 
 from pynori_core import spatial as engine
 
+from pynori.lazy import frozen
 from pynori.limits import COVER_CELLS_MAX, QUERY_CELLS_MAX
 from pynori.spatial.distance import haversine_km
 from pynori.spatial.relations import area_covers, bounds_meet, is_box
@@ -40,7 +40,7 @@ class Touch(IntEnum):
     INSIDE = 2
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Cover:
     """Cells that together cover a shape, none within another. inside: those that lie completely in it."""
 

@@ -8,10 +8,10 @@ from __future__ import annotations
 
 import math
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final
 
 from pynori.errors import InvalidArgument
+from pynori.lazy import frozen
 from pynori.spatial import wkt
 from pynori.spatial.distance import Units, units_of
 from pynori.spatial.shapes import WORLD, Bounds, Shape, bounding_box, many, point
@@ -24,7 +24,7 @@ _LATITUDE: Final = ("latitude", "lat")
 _LONGITUDE: Final = ("longitude", "lng", "lon", "long")
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class SpatialOptions:
     """Options of a field. bounds: of the cells; shapes outside are found, too, only more slowly."""
 

@@ -12,11 +12,11 @@ from __future__ import annotations
 import itertools
 import math
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
 from enum import Enum
 from typing import TypeAlias
 
 from pynori.errors import InvalidArgument
+from pynori.lazy import frozen
 from pynori.limits import SHAPE_POINTS_MAX
 from pynori.spatial.distance import DEGREE_KM
 
@@ -34,7 +34,7 @@ class Kind(Enum):
     AREA = "area"  # what lies within its edges by the even-odd rule, edges included
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Figure:
     """A point, a line or an area with straight edges. vertices: of all its rings."""
 
@@ -58,7 +58,7 @@ class Figure:
         )
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Circle:
     """All places no farther than the radius: kilometres on the sphere, units of the plane else."""
 
@@ -69,7 +69,7 @@ class Circle:
     geographic: bool = True
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Many:
     """A collection; empty is nowhere."""
 

@@ -10,13 +10,11 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, TypeAlias
 
+from pynori.spatial import SHAPE, X, Y
 from pynori.spatial.cells import terms_of
 from pynori.spatial.options import SpatialOptions
 from pynori.spatial.shapes import Circle, Figure, Kind, Many, Shape, as_point, many, members
 
-X: Final = "#x"
-Y: Final = "#y"
-SHAPE: Final = "#shape"
 PIECE_SIZE: Final = 480  # characters: a term keeps 512 bytes as they are
 _NUMBER: Final = "%04x"
 

@@ -8,12 +8,12 @@ from __future__ import annotations
 
 import unicodedata
 from collections.abc import Callable, Iterable, Iterator
-from dataclasses import dataclass
 from typing import Final
 
 from pynori_core import text as engine
 
 from pynori.errors import InvalidArgument
+from pynori.lazy import frozen
 from pynori.limits import GRAM_SIZE_MAX
 from pynori.text.stemmer import stemmer
 from pynori.text.tokenizers import Token
@@ -26,7 +26,7 @@ FOLDED: Final[dict[str, str]] = {
 }  # fmt: skip
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Filter:
     """One step. `apply` is called once a text."""
 

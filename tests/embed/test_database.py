@@ -362,8 +362,9 @@ def test_import_is_light() -> None:
 
 
 def test_a_first_query_loads_no_compiler() -> None:
-    """Nor a server, a stemmer or the libraries for tables."""
+    """Nor a server, a stemmer, the libraries for tables, or the code of features that it does not use."""
     heavy = "pynori.expr.tree pynori.linq pynori.server pynori.http quickjs snowballstemmer numpy pyarrow uvloop"
+    heavy += " pynori.spatial.shapes pynori.queries.match.lucene pynori.queries.results.highlights difflib"
     program = (
         "import sys, pynori; db = pynori.open('mem://'); db.put('users/1', {'n': 1}); "
         f"assert db.query('from Users where n > 0')[0]; print([m for m in {heavy.split()} if m in sys.modules])"

@@ -17,9 +17,10 @@ from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values
 from pynori.rql.parser import parse
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.spatial import SHAPE, X, Y
 from pynori.spatial.options import SpatialOptions
 from pynori.spatial.shapes import members
-from pynori.spatial.stored import SHAPE, X, Y, is_stored, stored_values
+from pynori.spatial.stored import is_stored, stored_values
 from pynori.text.analyzers import STANDARD, Analyzer
 
 

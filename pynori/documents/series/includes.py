@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from typing import Any, Final
 
 import msgspec
@@ -12,13 +11,14 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.series.reads import ALL, Series, series_of
 from pynori.documents.series.times import MILLISECONDS, MONTHS, Period, Range
 from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.lazy import frozen
 from pynori.limits import SERIES_RESULTS_MAX
 from pynori.text.filters import lower
 
 ALL_SERIES: Final = "@all_timeseries"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Include:
     """part: a range, the period up to the last entry, or the number of last entries."""
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Iterator
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import islice
 
 from pynori.documents.series.aggregation import Fold, frames_of
@@ -16,11 +16,12 @@ from pynori.documents.series.commands import ROLLUP_WIDTH, Entry, SeriesChange
 from pynori.documents.series.configuration import Policy
 from pynori.documents.series.reads import Chunk, Series
 from pynori.documents.series.times import TIME_MAX, Period
+from pynori.lazy import frozen
 from pynori.limits import SERIES_CHUNK_ENTRIES, SERIES_VALUES_MAX
 from pynori.text.filters import lower
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Levels:
     """A raw series and its rollups. A level is a position in the chain of policies; the raw series has 0."""
 

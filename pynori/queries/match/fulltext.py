@@ -22,11 +22,11 @@ from pynori_core.text import edits
 
 from pynori.errors import InvalidQuery, LimitExceeded
 from pynori.indexes.entries import BOOST
+from pynori.lazy import regex
 from pynori.limits import SEARCH_MATCHES_MAX, SEARCH_PATTERNS_TOGETHER_MIN, SEARCH_TERMS_MAX, SEARCH_TERMS_STEP
-from pynori.queries.match import lucene
 from pynori.queries.match.entries import NOTHING, Column, Ids, add_scores, as_set, column_of, filled
 from pynori.queries.match.names import IndexNames
-from pynori.queries.match.patterns import RegularExpressions
+from pynori.queries.match.patterns import RegularExpressions, unescape
 from pynori.queries.match.written import checked_part, written_as
 from pynori.queries.values import Scalar, Values
 from pynori.rql.ast import Call, Comparison, Path, as_path, is_call
@@ -37,14 +37,15 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
 
+    from pynori.queries.match import lucene
     from pynori.queries.match.more_like_this import Likeness
     from pynori.text.analyzers import Analyzer
 
 BOOSTS_BY_TERM_MAX: Final = 32  # different ones; more are read entry by entry
-_PIECE: Final = re.compile(r'"((?:\\.|[^"\\])*)"|((?:\\.|[^\s"\\])+)|(["\\])', re.DOTALL)
-_ESCAPED: Final = re.compile(r"\\.")
-_WILDCARD: Final = re.compile(r"\*|\?\w")
-_NUMBER: Final = re.compile(r"[-+]?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?$")
+_PIECE: Final = regex(r'"((?:\\.|[^"\\])*)"|((?:\\.|[^\s"\\])+)|(["\\])', re.DOTALL)
+_ESCAPED: Final = regex(r"\\.")
+_WILDCARD: Final = regex(r"\*|\?\w")
+_NUMBER: Final = regex(r"[-+]?\d+(?:\.\d+)?(?:[eE][-+]?\d+)?$")
 
 
 class FullText:
@@ -189,14 +190,14 @@ class FullText:
     ) -> Matches | None:
         """Entries with one piece of a search; None for a piece without tokens, such as a stop word."""
         if quoted or not _is_pattern(piece):
-            return self._words(field, lucene.unescape(piece), within, noted)
+            return self._words(field, unescape(piece), within, noted)
         bare = _ESCAPED.sub("", piece)
         if not bare.strip("*"):
             return self._add_constant(self._snapshot.exists(field.number, within=within))
-        noted.append(lower(lucene.unescape(piece)))
+        noted.append(lower(unescape(piece)))
         found = self._pattern(field, piece, within)
         # A question mark may also stand for itself, as in an address.
-        words = None if "*" in bare else self._words(field, lucene.unescape(piece), within, noted)
+        words = None if "*" in bare else self._words(field, unescape(piece), within, noted)
         return found if words is None else found.union(words)
 
     def _words(self, field: IndexField, text: str, within: Matches | None, noted: list[str]) -> Matches | None:
@@ -258,7 +259,7 @@ class FullText:
 
     def _pattern_of(self, field: IndexField, piece: str) -> str:
         pattern = self._analyzer(field.name).part(piece) if field.text else piece
-        return checked_part(lucene.unescape(pattern), "a pattern")
+        return checked_part(unescape(pattern), "a pattern")
 
     def _find_together(self, field: IndexField, pieces: Sequence[str]) -> None:
         """Find the entries of patterns ahead, when several of them would each look at many terms."""
@@ -345,11 +346,15 @@ class FullText:
     # ---- Lucene's syntax
 
     def _lucene(self, call: Call, within: Matches | None, exact: bool) -> Matches:
+        from pynori.queries.match import lucene
+
         tree = lucene.parse(self._values.text(call.arguments[1], "the query of lucene()"))
         field = self._names.find_of(call.arguments[0], exact=exact)
         return self._node(tree, field, within, exact)
 
     def _node(self, node: lucene.Node, field: IndexField | None, within: Matches | None, exact: bool) -> Matches:
+        from pynori.queries.match import lucene
+
         if isinstance(node, lucene.Boosted):
             return self.weigh(lambda: self._node(node.node, field, within, exact), node.factor)
         if isinstance(node, lucene.Clauses):
@@ -367,6 +372,8 @@ class FullText:
         return Matches.union_all([found, self._leaf(node, words, within)])
 
     def _leaf(self, node: lucene.Node, field: IndexField, within: Matches | None) -> Matches:
+        from pynori.queries.match import lucene
+
         if isinstance(node, lucene.Term):
             return self.equal_text(field, node.text, within) if field.text else self._equal(field, node.text, within)
         if isinstance(node, lucene.Phrase):
@@ -385,6 +392,8 @@ class FullText:
 
     def _clauses(self, node: lucene.Clauses, field: IndexField | None, within: Matches | None, exact: bool) -> Matches:
         """Entries with every required clause, or with any other when none is required. A refused clause excludes."""
+        from pynori.queries.match import lucene
+
         should = []
         required = False
         if field is not None:

@@ -16,7 +16,6 @@ from pynori.indexes.entries import analyzer_of
 from pynori.limits import QUERY_WAIT_MS_DEFAULT
 from pynori.queries.match.indexed import IndexView
 from pynori.queries.plan.planner import Access, Plan
-from pynori.spatial.options import SpatialOptions, options_from
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
@@ -24,6 +23,7 @@ if TYPE_CHECKING:
 
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
+    from pynori.spatial.options import SpatialOptions
 
 
 class OpenIndex:
@@ -80,6 +80,8 @@ class OpenIndex:
         return analyzer_of(field, self._index.options_of(field)) or STANDARD
 
     def _spatial(self, field: str) -> SpatialOptions:
+        from pynori.spatial.options import options_from
+
         options = self._index.options_of(field).spatial
         return options_from(None if options is None else options.to_json())
 

@@ -7,13 +7,13 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
 from pynori_core.index import Ordered, page_of
 
+from pynori.lazy import frozen
 from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
 from pynori.queries import memory
 from pynori.queries.match.digits import Digits
@@ -23,7 +23,6 @@ from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import Orderer, Sort, keys_of, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
-from pynori.queries.match.places import Places
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.match.simple import conditions_of
 from pynori.queries.match.vectors import Vectors
@@ -31,18 +30,25 @@ from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Order, Query, is_call
-from pynori.spatial.options import SpatialOptions
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
     from pynori_core.index import IndexSnapshot
 
     from pynori.queries.match.more_like_this import Likeness
+    from pynori.queries.match.places import Places
+    from pynori.spatial.options import SpatialOptions
     from pynori.text.analyzers import Analyzer
     from pynori.vectors.embedder import Embedder
 
 
-@dataclass(frozen=True, slots=True)
+def _default_spatial(field: str) -> SpatialOptions:
+    from pynori.spatial.options import SpatialOptions
+
+    return SpatialOptions()
+
+
+@frozen
 class IndexView:
     """One index as of one commit.
 
@@ -56,7 +62,7 @@ class IndexView:
     reduced: bool
     declared: frozenset[str] | None
     analyzer: Callable[[str], Analyzer]
-    spatial: Callable[[str], SpatialOptions] = lambda name: SpatialOptions()
+    spatial: Callable[[str], SpatialOptions] = _default_spatial
     is_stale: bool = False
     embedder: Embedder | None = None
     vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # as in Vectors
@@ -106,9 +112,18 @@ class IndexedQuery:
         return FullText(view.snapshot, self.names, self.values, view.analyzer, alias, self._patterns, self._like)
 
     @cached_property
-    def _places(self) -> Places:
-        view, alias = self.view, self.plan.query.source.alias
-        return Places(view.snapshot, self.names, self.values, view.spatial, alias)
+    def _places(self) -> Callable[[], Places]:
+        view, names, values, alias = self.view, self.names, self.values, self.plan.query.source.alias
+        made: list[Places] = []
+
+        def places() -> Places:
+            if not made:
+                from pynori.queries.match.places import Places
+
+                made.append(Places(view.snapshot, names, values, view.spatial, alias))
+            return made[0]
+
+        return places
 
     @cached_property
     def matcher(self) -> Matcher:
@@ -183,7 +198,7 @@ class IndexedQuery:
     def _distances(self, ids: Ids) -> Column | None:
         """The distance of each entry from the place that the query orders by; None when it orders by none."""
         order = place_order(self.plan.query.order_by)
-        return None if order is None else self._places.distances(order, ids)
+        return None if order is None else self._places().distances(order, ids)
 
     def load(self, id: str) -> dict[str, Any] | None:
         """A document as values."""

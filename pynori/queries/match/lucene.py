@@ -9,12 +9,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable
-from dataclasses import dataclass
 from enum import Enum
 from typing import Final, TypeAlias
 
 from pynori.errors import InvalidQuery
+from pynori.lazy import frozen
 from pynori.limits import SEARCH_DEPTH_MAX, SEARCH_TERMS_MAX
+from pynori.queries.match.patterns import unescape
 
 FUZZY_DEFAULT: Final = 0.5
 
@@ -27,14 +28,14 @@ class Occur(Enum):
     MUST_NOT = "must not"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Term:
     """One word; the analyzer may make several tokens of it."""
 
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Phrase:
     """Words that follow each other, at most `slop` places off."""
 
@@ -42,21 +43,21 @@ class Phrase:
     slop: int = 0
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Pattern:
     """A word with `*` for any text and `?` for any one character."""
 
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Regex:
     """Terms that a regular expression fits."""
 
     text: str
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Fuzzy:
     """Words that are like this one. similarity: a share from 0 to 1, or from 1 on the number of edits."""
 
@@ -64,7 +65,7 @@ class Fuzzy:
     similarity: float = FUZZY_DEFAULT
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Range:
     """Terms between two; None is open."""
 
@@ -74,12 +75,12 @@ class Range:
     include_high: bool
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Everything:
     """All entries; within a field, all that have it."""
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class InField:
     """A condition about another field."""
 
@@ -87,7 +88,7 @@ class InField:
     node: Node
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Boosted:
     """A condition that counts `factor` times in the score."""
 
@@ -95,7 +96,7 @@ class Boosted:
     factor: float
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Clauses:
     """Conditions side by side. One of those that SHOULD match has to, when none MUST."""
 
@@ -121,11 +122,6 @@ def parse(text: str) -> Node:
     if parser.here < len(text):
         raise parser.wrong("the end")
     return found
-
-
-def unescape(text: str) -> str:
-    """The text without the backslashes that escape its characters."""
-    return _ESCAPE.sub(r"\1", text)
 
 
 class _Parser:

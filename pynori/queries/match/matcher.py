@@ -20,7 +20,6 @@ from pynori.queries.match.entries import NOTHING
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.patterns import RegularExpressions
-from pynori.queries.match.places import Places
 from pynori.queries.match.vectors import Vectors, searches_vectors
 from pynori.queries.match.written import checked_part, fitting_part, written_as
 from pynori.queries.values import Scalar, Values
@@ -43,6 +42,8 @@ from pynori.text.filters import lower
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
 
+    from pynori.queries.match.places import Places
+
 # Guesses of how many entries a condition leaves, as a share of all, where counting would cost as much as matching.
 SHARE_OF_OTHERS = 0.5
 ESTIMATE_LIMIT = 4_096  # entries that are counted to compare two conditions; beyond that both are "many"
@@ -55,8 +56,8 @@ class Matcher:
     """Matches the conditions of one query on one snapshot."""
 
     def __init__(
-        self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText, places: Places,
-        patterns: RegularExpressions, vectors: Vectors, digits: Digits | None = None,
+        self, snapshot: IndexSnapshot, names: IndexNames, values: Values, words: FullText,
+        places: Callable[[], Places], patterns: RegularExpressions, vectors: Vectors, digits: Digits | None = None,
     ) -> None:  # fmt: skip
         """digits: None where entries stand for no documents."""
         self._digits = digits
@@ -266,7 +267,7 @@ class Matcher:
             return answer(self, call, within, exact)
         if call.name in fulltext.CONDITIONS:
             return self._words.match(call, within, exact)
-        return self._places.match(call, within)
+        return self._places().match(call, within)
 
     def _exact(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         return self.match(call.arguments[0], within, True)

@@ -30,7 +30,6 @@ from pynori.queries import memory
 from pynori.queries.match.entries import Column, Ids, column_of, filled
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.names import IndexNames
-from pynori.queries.match.places import Places
 from pynori.queries.match.vectors import fused_ranks
 from pynori.queries.plan.grouping import GROUP_FIELDS
 from pynori.queries.values import Scalar, Values
@@ -38,6 +37,8 @@ from pynori.rql.ast import Call, Order, OrderKind, Path, is_call, is_id
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot, SortKey
+
+    from pynori.queries.match.places import Places
 
 # Takes the name of a registered sorter and values; gives the positions of the values in its order.
 Sort = Callable[[str, list[Any]], Sequence[int]]
@@ -57,7 +58,7 @@ class Orderer:
         names: IndexNames,
         values: Values,
         words: FullText,
-        places: Places,
+        places: Callable[[], Places],
         random_seed: Callable[[], str],
         sort: Sort,
     ) -> None:
@@ -113,7 +114,7 @@ class Orderer:
         return fused if order.descending else _best_first(fused)
 
     def _distance(self, call: Call, order: Order, matches: Matches) -> Column:
-        distances = self._places.distances(call, matches)
+        distances = self._places().distances(call, matches)
         # An entry without a place stands where null does.
         nulls = order.nulls or ("last" if order.descending else "first")
         scale_column(distances, -1 if order.descending else 1, -math.inf if nulls == "first" else math.inf)

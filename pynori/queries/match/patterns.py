@@ -7,6 +7,7 @@ what queries use. A pattern may match anywhere within a term, in any letter case
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final
@@ -39,3 +40,8 @@ class RegularExpressions:
     def matching_ids(self, pattern: str, within: Matches) -> Matches:
         """Entries of `within` whose document has an id that the pattern fits."""
         return ids.chosen(self._snapshot, partial(self._find, IGNORE_CASE + pattern), within)
+
+
+def unescape(text: str) -> str:
+    """The text without the backslashes that escape its characters."""
+    return re.sub(r"(?s)\\(.)", r"\1", text) if "\\" in text else text

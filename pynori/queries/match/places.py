@@ -23,13 +23,13 @@ from pynori.queries.match.names import IndexNames
 from pynori.queries.plan.requirements import spatial_name
 from pynori.queries.values import Values
 from pynori.rql.ast import Call, Expression, Path
-from pynori.spatial import shapes
+from pynori.spatial import SHAPE, X, Y, shapes
 from pynori.spatial.cells import BEHIND, Cover, query_cover, ranges
 from pynori.spatial.distance import Units, units_of
 from pynori.spatial.options import SpatialOptions
 from pynori.spatial.relations import Relation, points_within, relates
 from pynori.spatial.shapes import Shape, as_point, center
-from pynori.spatial.stored import SHAPE, X, Y, stored_places
+from pynori.spatial.stored import stored_places
 
 if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot

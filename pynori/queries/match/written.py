@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 
 from pynori.errors import LimitExceeded
 from pynori.indexes.entries import INTEGER_MAX, INTEGER_MIN
+from pynori.lazy import regex
 from pynori.limits import QUERY_TEXT_PART_SIZE_BYTES_MAX
 from pynori.queries.values import Scalar
 from pynori.text.filters import lower
@@ -16,7 +17,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexSnapshot
 
 _DOUBLE_DIGITS: Final = 15  # that every double keeps
-_NUMBER: Final = re.compile(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
+_NUMBER: Final = regex(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
 _TRUTHS: Final[dict[str, bool]] = {"true": True, "false": False}
 
 

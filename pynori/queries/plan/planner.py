@@ -8,11 +8,12 @@ for it. requirements.py says what that one must hold.
 from __future__ import annotations
 
 from collections import OrderedDict
-from dataclasses import dataclass, field
+from dataclasses import field
 from enum import Enum
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import AutoIndexDefinition
+from pynori.lazy import frozen
 from pynori.limits import RQL_CACHED_QUERIES
 from pynori.queries.plan.grouping import with_group_fields
 from pynori.queries.plan.requirements import reasons_of, requirements_of
@@ -35,7 +36,7 @@ class Access(Enum):
     AUTO_INDEX = "auto index"
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Page:
     """Which results the answer gives: from `skip` on, at most `take`. limited: the limit that the text itself sets."""
 
@@ -44,7 +45,7 @@ class Page:
     limited: int | None = None
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Plan:
     """The way to the documents, and what it needs.
 

@@ -24,7 +24,6 @@ from pynori.queries.options import Options
 from pynori.queries.plan.planner import Access
 from pynori.queries.request import PAGE_SIZE_MAX
 from pynori.queries.results.filtering import Filter
-from pynori.queries.results.highlights import Highlightings
 from pynori.queries.results.includes import Includes
 from pynori.queries.results.projection import MetadataOnly, Projector, ScriptResults, WholeDocuments
 from pynori.queries.results.whole import ScannedResults, WholeResults
@@ -39,6 +38,7 @@ if TYPE_CHECKING:
 
     from pynori.queries.match.rows import Row
     from pynori.queries.plan.planner import Plan
+    from pynori.queries.results.highlights import Highlightings
     from pynori.queries.running import RunningQuery
 
 

@@ -9,10 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from typing import Any
 
 from pynori.errors import InvalidQuery
+from pynori.lazy import frozen
 from pynori.limits import QUERY_HIGHLIGHT_FRAGMENTS_MAX, QUERY_HIGHLIGHT_SIZE_MAX
 from pynori.queries import memory
 from pynori.queries.match.indexed import IndexedQuery
@@ -49,7 +49,7 @@ FRAGMENT_LENGTH_MIN = 18  # a mark with its margins
 Analyze = Callable[[str], Iterable[Token]]
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Highlight:
     """One `highlight(field, length, count, $options)`.
 
@@ -121,7 +121,7 @@ class Wanted:
         return number
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class WordMark:
     """A word that the search looks for. start, end: where it stands. number: that of the wanted token."""
 

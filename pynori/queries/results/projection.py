@@ -7,7 +7,6 @@ metadata, beside the metadata of its document. Rows come in batches, since scrip
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
 from itertools import compress
 from typing import Final, Protocol
 
@@ -15,6 +14,7 @@ import msgspec
 
 from pynori.errors import InvalidQuery
 from pynori.indexes.auto import count_field, sum_field
+from pynori.lazy import frozen
 from pynori.queries import values
 from pynori.queries.json_text import (
     METADATA,
@@ -100,7 +100,7 @@ class ScriptRunner(Protocol):
     def run(self, rows: Sequence[Row]) -> list[bytes]: ...
 
 
-@dataclass(frozen=True, slots=True)
+@frozen
 class Sources:
     """What projections read beside the documents.
 
