@@ -32,6 +32,14 @@ if TYPE_CHECKING:
     from pynori.api.results import Results
     from pynori.api.session import Lazy, Session
     from pynori.api.snapshot import Scan, Snapshot
+    from pynori.api.subscriptions import (
+        AsyncSubscription,
+        AsyncSubscriptionBatch,
+        Subscription,
+        SubscriptionBatch,
+        SubscriptionItem,
+        SubscriptionState,
+    )
     from pynori.api.watch import Change, Watch
     from pynori.embed import EmbeddedDatabase
 
@@ -42,9 +50,11 @@ __all__ = [  # noqa: RUF022
     "Database", "Collection", "Results", "Document", "Batch", "WriteResult",
     "Selection", "Fields", "Field", "Condition", "Vector", "Match",
     "Session", "Lazy", "Hooks", "DocumentEvent", "QueryEvent", "Watch", "Change", "Scan", "Snapshot",
+    "Subscription", "SubscriptionBatch", "SubscriptionItem", "SubscriptionState",
     "Attachments", "Attachment", "Counters", "TimeSeries", "Entries", "Revision", "IndexState",
     "AsyncDatabase", "AsyncCollection", "AsyncBatch", "AsyncSession", "AsyncLazy", "AsyncWatch",
     "AsyncSelection", "AsyncAttachments", "AsyncCounters", "AsyncTimeSeries",
+    "AsyncSubscription", "AsyncSubscriptionBatch",
 ]  # fmt: skip
 _MODULES = {
     "aio": "AsyncDatabase", "aio_calls": "AsyncWatch", "aio_collection": "AsyncBatch AsyncCollection",
@@ -54,6 +64,8 @@ _MODULES = {
     "aio_parts": "AsyncAttachments AsyncCounters AsyncSelection AsyncTimeSeries", "mapping.vector": "Vector",
     "extensions": "Attachment Attachments Counters Entries IndexState Revision TimeSeries",
     "querying.fields": "Condition Field Fields", "querying.selection": "Match Selection",
+    "subscriptions": "Subscription SubscriptionBatch SubscriptionItem SubscriptionState "
+    "AsyncSubscription AsyncSubscriptionBatch",
 }  # fmt: skip
 
 

@@ -15,6 +15,7 @@ from pynori.api.collection import Unique, collection_of
 from pynori.api.database import Database
 from pynori.api.document import Document
 from pynori.api.session import Session, pause_ms
+from pynori.api.subscriptions import AsyncSubscription, Strategy
 from pynori.errors import ConcurrencyError
 from pynori.limits import SESSION_REQUESTS_MAX, UPDATE_TRIES_MAX
 
@@ -47,6 +48,8 @@ class AsyncDatabase:
     indexes = awaited(Database.indexes)
     index_state = awaited(Database.index_state)
     reset_index = awaited(Database.reset_index)
+    subscriptions = awaited(Database.subscriptions)
+    delete_subscription = awaited(Database.delete_subscription)
     backup = awaited(Database.backup)
     studio = immediate(Database.studio)
 
@@ -86,6 +89,51 @@ class AsyncDatabase:
         self, collection: str | None = None, *, since: str | None = None, timeout: float | None = None
     ) -> AsyncWatch[Document]:
         return AsyncWatch(self._calls, lambda: self.sync.watch(collection, since=since, timeout=timeout))
+
+    @overload
+    def subscribe(
+        self,
+        name: str,
+        source: type[T] | AsyncCollection[T],
+        condition: str = "",
+        *,
+        deletions: bool = False,
+        start: str = "beginning",
+        batch_size: int = 256,
+        strategy: Strategy = "concurrent",
+        timeout: float | None = None,
+    ) -> AsyncSubscription[T]: ...
+    @overload
+    def subscribe(
+        self,
+        name: str,
+        source: str | UnionType | None = None,
+        condition: str = "",
+        *,
+        deletions: bool = False,
+        start: str = "beginning",
+        batch_size: int = 256,
+        strategy: Strategy = "concurrent",
+        timeout: float | None = None,
+    ) -> AsyncSubscription[Any]: ...
+    @like(Database.subscribe)
+    def subscribe(
+        self,
+        name: str,
+        source: Any = None,
+        condition: str = "",
+        *,
+        deletions: bool = False,
+        start: str = "beginning",
+        batch_size: int = 256,
+        strategy: Strategy = "concurrent",
+        timeout: float | None = None,
+    ) -> AsyncSubscription[Any]:
+        source = source.sync if isinstance(source, AsyncCollection) else source
+        define = partial(self.sync.subscribe, name, source, condition, deletions=deletions, start=start)
+        return AsyncSubscription(
+            self._calls, partial(define, batch_size=batch_size, strategy=strategy, timeout=timeout)
+        )
 
     @like(Database.batch)
     def batch(self) -> AsyncBatch:

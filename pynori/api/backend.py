@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import atexit
 import os
+import socket
 import threading
 import weakref
 from abc import ABC, abstractmethod
@@ -173,6 +174,12 @@ class Operations(Protocol):
         """The first entries of a range, in the form of `append_series`."""
 
     def delete_series(self, id: str, name: str, low: int, high: int) -> None: ...
+    def subscriptions(self, name: str) -> list[dict[str, Any]]:
+        """The statuses as a server gives them. name: of the one that is wanted; "": all."""
+
+    def change_subscription(self, action: str, options: dict[str, Any]) -> None:
+        """action: create, update, drop or delete. options: as a server takes them, with `Name`."""
+
     def back_up_to(self, folder: str, incremental: bool) -> str:
         """Returns the path of the file within the folder."""
 
@@ -301,6 +308,10 @@ class Backend(ABC):
     @abstractmethod
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> ChangePage:
         """As `pynori.documents.watching.changes_after`. Without a change it waits for one, up to `wait_ms`."""
+
+    @abstractmethod
+    def worker_socket(self, turn: int) -> socket.socket:
+        """A new connection for a subscription worker. turn: chooses among the nodes. Also raises OSError."""
 
     @abstractmethod
     def parcel_after(self, etag: int) -> bytes:

@@ -21,6 +21,7 @@ from pynori.api.document import Document
 from pynori.api.documents import Documents
 from pynori.api.models import DICTS
 from pynori.api.options import Options
+from pynori.api.queries import over
 from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.snapshot import Scan, Snapshot, begin_changes
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from pynori.api.hooks import Hooks
     from pynori.api.page import Page
     from pynori.api.session import Session
+    from pynori.api.subscriptions import Strategy, Subscription, SubscriptionState
     from pynori.documents.statistics import DatabaseStatistics
 
 T = TypeVar("T")
@@ -183,6 +185,88 @@ class Database(Closing):
         if collection is not None:
             return self.collection(collection).watch(since=since, timeout=timeout)
         return Watch(self.connected, None, DICTS, since, timeout)
+
+    @overload
+    def subscribe(
+        self,
+        name: str,
+        source: type[T] | Collection[T],
+        condition: str = "",
+        *,
+        deletions: bool = False,
+        start: str = "beginning",
+        batch_size: int = 256,
+        strategy: Strategy = "concurrent",
+        timeout: float | None = None,
+    ) -> Subscription[T]: ...
+    @overload
+    def subscribe(
+        self,
+        name: str,
+        source: str | UnionType | None = None,
+        condition: str = "",
+        *,
+        deletions: bool = False,
+        start: str = "beginning",
+        batch_size: int = 256,
+        strategy: Strategy = "concurrent",
+        timeout: float | None = None,
+    ) -> Subscription[Any]: ...
+    def subscribe(
+        self,
+        name: str,
+        source: Any = None,
+        condition: str = "",
+        *,
+        deletions: bool = False,
+        start: str = "beginning",
+        batch_size: int = 256,
+        strategy: Strategy = "concurrent",
+        timeout: float | None = None,
+    ) -> Subscription[Any]:
+        """Return a worker of a durable subscription: `for batch in db.subscribe("invoices", Order, "total > 100")`.
+
+        Every matching document is delivered at least once, and again after each change. The subscription is created if
+        necessary; if its query differs, the query is replaced and the position is kept.
+
+        Args:
+            name: The name under which the database stores the position.
+            source: A collection, its class or its name. Omit it to use an existing subscription as it is.
+            condition: An RQL `where` condition, followed by any other clauses. Strings compare case-sensitively.
+            deletions: Also deliver the deletions in the collection.
+            start: Where a new subscription begins: `"beginning"`, `"now"` or a change vector.
+            batch_size: The maximum number of documents in a batch.
+            strategy: What to do if there are other workers: `"concurrent"` shares the batches with them, `"wait"` waits
+                until they have gone, `"exclusive"` fails, and `"take_over"` stops them.
+            timeout: Stop after this many seconds without a batch. `0` stops when no documents are left, and `None`
+                waits forever, also for servers that are down.
+
+        Raises:
+            InvalidQuery: The condition is malformed, or not allowed in a subscription.
+            SubscriptionInUse: In the loop: another worker has the subscription.
+            SubscriptionClosed: In the loop: the subscription is disabled, or its workers were dropped.
+            SubscriptionDoesNotExist: In the loop: the subscription does not exist.
+        """
+        from pynori.api.subscriptions import Subscription, define
+
+        if source is None:
+            if condition or deletions or start != "beginning":
+                raise InvalidArgument("condition, deletions and start need a source, such as a collection name")
+            return Subscription(self.connected, name, DICTS, batch_size, strategy, timeout)
+        collection = source if isinstance(source, Collection) else self.collection(source)
+        subscription = Subscription(self.connected, name, collection.model, batch_size, strategy, timeout)
+        define(self.connected, name, over(collection.name, condition).strip(), deletions, start)
+        return subscription
+
+    def subscriptions(self) -> list[SubscriptionState]:
+        """Return the subscriptions with their lag and their workers, ordered by name."""
+        from pynori.api.subscriptions import states
+
+        return states(self.connected)
+
+    def delete_subscription(self, name: str) -> None:
+        """Delete a subscription and stop its workers. Deleting one that does not exist is harmless."""
+        self.backend.operations.change_subscription("delete", {"Name": name})
 
     # ---- writes
 

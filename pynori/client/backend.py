@@ -5,6 +5,7 @@ The documents in which servers count ids, the collection `@hilo`, are left out: 
 
 from __future__ import annotations
 
+import socket
 from collections.abc import Callable, Generator, Iterator, Sequence
 from contextlib import closing
 from itertools import islice
@@ -27,12 +28,12 @@ from pynori.client.cache import Cache
 from pynori.client.discovery import read_addresses
 from pynori.client.http import database_path, with_query
 from pynori.client.ids import ServerIds
-from pynori.client.node import Call, Reply
+from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
 from pynori.documents.wire import ChangePage
 from pynori.errors import ConcurrencyError, InvalidArgument, OperationFailed, PynoriError
-from pynori.runtime.net.address import is_secure
+from pynori.runtime.net.address import Address, is_secure
 
 HILO = "@hilo"
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
@@ -82,6 +83,19 @@ class ServerBackend(Backend):
 
     def server_url(self) -> str:
         return self.router.preferred().url
+
+    def worker_socket(self, turn: int) -> socket.socket:
+        self.router.check_open()
+        nodes, timeout_ms = self.router.nodes, min(self._options.timeout_ms, limits.NODE_CONNECT_MS)
+        node = nodes[turn % len(nodes)]
+        try:
+            reply = self.router.exchange(node, Call("GET", database_path(self.name, "/info/tcp")), {})
+        except NoAnswer as error:
+            raise ConnectionError(str(error)) from error
+        if reply.status != 200:
+            raise reply.error()
+        address = Address.parse(reply.json()["Url"], "tcp")
+        return node.dial(address.host, address.port, timeout_ms)
 
     def is_encrypted(self) -> bool:
         """Only a secured server encrypts, whatever a server of the first release says."""

@@ -124,6 +124,10 @@ class Node:
             self._idle.setdefault(os.getpid(), []).append(connection)
         return reply
 
+    def dial(self, host: str, port: int, timeout_ms: int) -> socket.socket:
+        """A connection to another address of this node, with the same TLS. Raises: OSError."""
+        return dial_blocking(Address(self._address.scheme, host, port), timeout_ms, self._tls)
+
     def _connection(self, timeout_ms: int) -> Connection:
         with contextlib.suppress(LookupError):
             while True:

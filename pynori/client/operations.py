@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Iterator
+from contextlib import suppress
 from datetime import datetime, timedelta
 from pathlib import PurePosixPath
 from typing import Any
@@ -25,6 +26,7 @@ from pynori.errors import (
     InvalidArgument,
     OutcomeNotKnown,
     PynoriError,
+    SubscriptionDoesNotExist,
     code_of_wire_name,
     error_of_code,
 )
@@ -185,6 +187,31 @@ class ServerOperations:
     def delete_series(self, id: str, name: str, low: int, high: int) -> None:
         deletes = [{"From": _time_text(low), "To": _time_text(high)}]
         self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Deletes": deletes}})
+
+    def subscriptions(self, name: str) -> list[dict[str, Any]]:
+        """Only the node that serves a subscription knows its workers."""
+        call = self._call("GET", "/subscriptions", name=name or None)
+        try:
+            reply, first = self._router.send(call)
+        except SubscriptionDoesNotExist:
+            return []
+        found = {each["SubscriptionId"]: each for each in reply.json()["Results"]}
+        others = [node for node in self._router.nodes if node is not first and not node.has_failed]
+        for node in others if found and not name else ():
+            with suppress(NoAnswer):
+                if (reply := self._router.exchange(node, call, {})).status == 200:
+                    found |= {each["SubscriptionId"]: each for each in reply.json()["Results"] if each["IsOnThisNode"]}
+        return list(found.values())
+
+    def change_subscription(self, action: str, options: dict[str, Any]) -> None:
+        if action == "create":
+            self._send("PUT", "/subscriptions", options)
+        elif action == "update":
+            self._send("POST", "/subscriptions/update", options)
+        elif action == "drop":
+            self._send("POST", "/subscriptions/drop", name=options["Name"])
+        else:
+            self._send("DELETE", "/subscriptions", taskName=options["Name"])
 
     def back_up_to(self, folder: str, incremental: bool) -> str:
         order = {"BackupType": "Backup", "Incremental": incremental, "LocalSettings": {"FolderPath": folder}}

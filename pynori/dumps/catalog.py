@@ -19,6 +19,7 @@ class Catalog:
     record: Mapping[str, Any] | None = None
     identities: Mapping[str, int] = field(default_factory=dict)
     values: Iterable[tuple[str, bytes]] = ()
+    subscriptions: Iterable[Mapping[str, Any]] = ()  # their entries
 
 
 class CatalogTarget:
@@ -30,6 +31,10 @@ class CatalogTarget:
     async def put_record_part(self, name: str, value: Any) -> None:
         """name: a field of the record."""
         raise InvalidArgument("only a server has this part of the database record")
+
+    async def put_subscription(self, state: Mapping[str, Any]) -> None:
+        """state: RavenDB's SubscriptionState."""
+        raise InvalidArgument("this target has no subscriptions")
 
     async def put_identity(self, name: str, last: int) -> None:
         raise InvalidArgument("a folder has no identities")

@@ -23,6 +23,7 @@ from pynori.errors import InvalidArgument
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.runtime.zstd import zstd
 from pynori.security.sealed import SealedWriter
+from pynori.subscriptions.definitions import shown
 
 BUILD_VERSION = 72000
 _DELETIONS_LEFT_OUT = {
@@ -79,6 +80,7 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
         "Identities": pairs("Identities", ((name, str(last)) for name, last in catalog.identities.items())),
         "CompareExchange": pairs("CompareExchange", ((key, json.decode()) for key, json in catalog.values)),
         "CounterGroups": items.counters(),
+        "Subscriptions": _subscriptions(catalog, result),
         "TimeSeries": items.series(),
     }
     for name, pieces in sections.items():
@@ -97,6 +99,12 @@ def _text(items: ItemExport, catalog: Catalog, options: DumpOptions, result: Dum
             yield from pieces
             yield b"]"
     yield b"}"
+
+
+def _subscriptions(catalog: Catalog, result: DumpResult) -> Iterator[bytes]:
+    for entry in catalog.subscriptions:
+        result.count("Subscriptions")
+        yield element(shown(entry))
 
 
 def _indexes(catalog: Catalog, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:

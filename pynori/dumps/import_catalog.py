@@ -66,6 +66,11 @@ class CatalogImport:
             put = partial(self._target.put_identity, name, identity.value)
             self._call("Identities", f"identity '{name}'", text, put)
 
+    def add_subscription(self, text: bytes) -> None:
+        state = decoded(text, dict[str, Any])
+        what = f"subscription '{str(state.get('SubscriptionName'))[:200]}'"
+        self._call("Subscriptions", what, text, partial(self._target.put_subscription, state))
+
     def add_value(self, kind: str, text: bytes) -> None:
         value = decoded(text, ExchangeValue)
         if kind == "CompareExchange" and value.value is None:

@@ -59,6 +59,7 @@ class _Import:
             "Counters": extensions.add_share,
             "TimeSeriesDeletedRanges": extensions.add_deleted_range,
             "TimeSeries": lambda text: extensions.add_segment(text, b"".join(reader.raw)),
+            "Subscriptions": catalog.add_subscription,
             "DatabaseRecord": catalog.add_record,
             "Indexes": lambda text: catalog.add_index(text, reader.is_legacy),
             "Identities": lambda text: catalog.add_identity(text, reader.is_legacy),

@@ -17,10 +17,11 @@ from pynori.backup.files import Summary
 from pynori.backup.order import BackupOrder
 from pynori.backup.source import Moment, Source
 from pynori.backup.writing import Backup
+from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.consensus.store import SMALL_TABLES, Store
 from pynori.cluster.model.compare_exchange import POSITION, TRANSACTIONS, VALUES, read_transaction
 from pynori.cluster.model.records import RESTORING_ON, complete, group_id
-from pynori.cluster.state.backed_up_records import backed_up
+from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration
 from pynori.embed.store import INDEXES, NODE_TAG
 from pynori.errors import DatabaseInUse, OperationFailed
@@ -104,7 +105,8 @@ class _StoppedSource(_FolderSource):
             if RESTORING_ON in self._record or any(each.index > applied for each in kept):
                 raise OperationFailed(f"the server has unfinished work on {self.name}. Start it first.")
             identities = {name.decode(): int(last) for name, last in agreed.scan("identities", f"{self.name.lower()}/")}
+            record = with_subscriptions(backed_up(complete(self._record)), agreed.scan(TABLE, key_of(self.name, "")))
             yield Moment(
-                snapshot, SystemClock().now(), backed_up(complete(self._record)), identities,
+                snapshot, SystemClock().now(), record, identities,
                 agreed.scan(VALUES, f"{group}/"), agreed.index, self._tables["cluster_transactions"].get(group, 0),
             )  # fmt: skip

@@ -41,7 +41,7 @@ class Saved(msgspec.Struct, rename="pascal"):
 
 class Configured(msgspec.Struct, rename="pascal"):
     format: int
-    record: Table
+    record: dict[str, dict[str, Any] | list[dict[str, Any]]]
 
 
 Stored = TypeVar("Stored", Saved, Configured)
@@ -135,7 +135,7 @@ def read_configuration(directory: Path | None, key: Key | None) -> dict[str, Any
     return _read(directory / CONFIGURATION, key, Configured, "configure the database").record
 
 
-def save_configuration(directory: Path, record: Table, key: Key | None) -> None:
+def save_configuration(directory: Path, record: dict[str, Any], key: Key | None) -> None:
     _write(directory / CONFIGURATION, Configured(FORMAT, record), key)
 
 

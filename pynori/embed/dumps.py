@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import AsyncExitStack, closing, contextmanager
+from dataclasses import replace
 from pathlib import Path
 from typing import IO, Any, TypeVar
 
 from pynori_core.base import EngineError
 
+from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.dumps.catalog import Catalog, CatalogTarget, option_of
 from pynori.dumps.exporting import export_pieces
@@ -19,13 +21,17 @@ from pynori.dumps.result import DumpResult
 from pynori.dumps.writes import Writes
 from pynori.embed.definitions import FolderDefinitions, data_directory_of, read_configuration, save_configuration
 from pynori.embed.store import open_store
+from pynori.embed.subscriptions import FolderStore
 from pynori.errors import DatabaseInUse, from_engine
 from pynori.indexes.indexes import Indexes
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import CONFIGURATIONS
+from pynori.parts.runner import Host, TaskRunner
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.clock_watch import ClockWatch
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.security.keys import Key
+from pynori.subscriptions.part import Subscriptions
 
 Result = TypeVar("Result")
 
@@ -65,7 +71,7 @@ class OpenFolder:
 
     def import_dump(self, file: IO[bytes], options: DumpOptions, result: DumpResult) -> None:
         """Once for each opening."""
-        target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database.options.key)
+        target = _FolderTarget(self.on_loop(self._open_indexes), self._directory, self.database)
         run_import(file, target, Writes(self.database, self.on_loop, options, result), lambda: None)
 
     def export_dump(self, options: DumpOptions, result: DumpResult) -> Iterator[bytes]:
@@ -75,21 +81,36 @@ class OpenFolder:
                 "DatabaseRecord", what, "they are stored by this folder's server; export through the server"
             )
         configured = read_configuration(self._directory, self.database.options.key)
+        subscriptions = configured.pop(RECORD_FIELD, ())
         wanted = configured.items() if "DatabaseRecord" in options.types else ()
         record = {field: value for field, value in wanted if value and options.has_record_part(option_of(field))}
         static, automatic = self._definitions.index_tables(self.database.name)
         catalog = Catalog(static, automatic, {"DatabaseName": self.database.name, **record} if record else None)
         with closing(self.database.snapshot()) as snapshot:
-            yield from export_pieces(self.database, snapshot, catalog, options, result)
+            yield from export_pieces(
+                self.database, snapshot, replace(catalog, subscriptions=subscriptions), options, result
+            )
 
 
 class _FolderTarget(CatalogTarget):
     """A folder also keeps the configuration of revisions, expiration and time series, unless a server does that."""
 
-    def __init__(self, indexes: Indexes, directory: Path, key: Key | None) -> None:
+    def __init__(self, indexes: Indexes, directory: Path, database: Database) -> None:
         super().__init__(indexes)
         self._directory = directory
-        self._key = key
+        self._key = database.options.key
+        store = FolderStore(read_configuration(directory, self._key).get(RECORD_FIELD, ()), self._save_subscriptions)
+        tasks = TaskRunner(Host(SystemClock(), ClockWatch(SystemClock())))
+        self._subscriptions = Subscriptions(database, tasks, store)
+
+    async def put_subscription(self, state: Mapping[str, Any]) -> None:
+        if data_directory_of(self._directory) is not None:
+            await super().put_subscription(state)
+        await self._subscriptions.put_imported(state)
+
+    def _save_subscriptions(self, entries: Any) -> None:
+        record = read_configuration(self._directory, self._key) | {RECORD_FIELD: entries}
+        save_configuration(self._directory, record, self._key)
 
     async def put_record_part(self, name: str, value: Any) -> None:
         if name in CONFIGURATIONS and isinstance(value, dict) and data_directory_of(self._directory) is None:

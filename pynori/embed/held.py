@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import socket
 import threading
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -208,6 +209,16 @@ class Held(Backend):
             return changes_after(self, page.position, collection)
         finally:
             self._sleepers.discard(committed.set)
+
+    def worker_socket(self, turn: int) -> socket.socket:
+        parts = self.parts()
+        own, served = socket.socketpair()
+        try:
+            parts.serve_worker(served)
+        except BaseException:
+            own.close()
+            raise
+        return own
 
     def parcel_after(self, etag: int) -> bytes:
         from pynori.documents.transfer import parcel_after

@@ -38,9 +38,11 @@ OF_BACKEND = frozenset((
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
     "delete_counter", "delete_series", "index_state", "read_attachment", "read_series", "reset_index", "revisions",
+    "subscriptions", "change_subscription",
 ))  # fmt: skip
 OF_GUEST = frozenset((
     "ask", "begin_scan", "begin_snapshot", "changes_after", "end_abandoned", "of_snapshot", "put_attachment", "scan_on",
+    "become_worker",
 ))  # fmt: skip
 _asking: dict[Channel, Cancellation] = {}  # the queries that run for other processes
 
@@ -171,6 +173,14 @@ class Guest:
 
     def changes_after(self, position: str | None, collection: str | None, wait_ms: int) -> bytes:
         return msgspec.json.encode(self._held.changes_after(position, collection, wait_ms))
+
+    def become_worker(self) -> None:
+        """After the response, the connection speaks the protocol of subscriptions."""
+        parts = self._held.parts()
+        self._held.operations.subscriptions(" ")  # raises where there can be none
+        self._channel.send(None, None)
+        parts.serve_worker(socket.socket(fileno=self._channel.connection.detach()))
+        raise ConnectionAbortedError
 
     def begin_snapshot(self) -> None:
         self._snapshot = self._held.snapshot()

@@ -315,6 +315,13 @@ class Joined(Backend):
             wait_ms,
         )
 
+    def worker_socket(self, turn: int) -> socket.socket:
+        def there(channel: Channel) -> socket.socket:
+            channel.call("become_worker")
+            return socket.socket(fileno=channel.connection.detach())
+
+        return self._run(lambda held: held.worker_socket(turn), there)
+
     def database_id(self) -> str:
         return self._id
 

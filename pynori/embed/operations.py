@@ -89,6 +89,16 @@ class HeldOperations:
         command.add(batch := Batch() if batch is None else batch)
         return self._held.execute(batch)[-1]
 
+    # ---- subscriptions
+
+    def subscriptions(self, name: str) -> list[dict[str, Any]]:
+        parts = self._held.parts()
+        return parts.on_loop(lambda: parts.workers().statuses(name))
+
+    def change_subscription(self, action: str, options: dict[str, Any]) -> None:
+        parts = self._held.parts()
+        parts.on_loop(lambda: parts.workers().change(action, options))
+
     # ---- indexes
 
     def index_state(self, name: str) -> dict[str, Any]:

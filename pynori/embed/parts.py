@@ -9,11 +9,12 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import copy
+import socket
 import threading
 from collections.abc import Awaitable, Callable, Mapping
 from concurrent.futures import CancelledError, Future
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from pynori_core.documents import DocumentStore
 from pynori_core.writer import DocumentWriter
@@ -31,6 +32,9 @@ from pynori.runtime.clock_watch import ClockWatch
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.loop_thread import LoopThread
 from pynori.vectors.embedder import Embedder
+
+if TYPE_CHECKING:
+    from pynori.embed.subscriptions import FolderWorkers
 
 T = TypeVar("T")
 CLOSED = "the database is closed"
@@ -55,6 +59,7 @@ class EmbeddedParts:
         self._told_etag = store.last_etag
         self._record = read_configuration(directory, options.database_key)
         self._entering = threading.Lock()  # no call reaches the loop after `close` has begun
+        self._workers: FolderWorkers | None = None
         self._calls: set[asyncio.Task[Any]] = set()
         self.thread = LoopThread("parts", asyncio.SelectorEventLoop())
         try:
@@ -170,6 +175,40 @@ class EmbeddedParts:
         for part in self.parts:
             part.follow(record)
 
+    # ---- subscriptions
+
+    def workers(self) -> FolderWorkers:
+        """On the loop. The first call adds the subscriptions to the parts; a folder keeps all tombstones anyway."""
+        if self._workers is None:
+            from pynori.cluster.commands.subscriptions import RECORD_FIELD
+            from pynori.embed.subscriptions import FolderStore, FolderWorkers
+            from pynori.subscriptions.part import Subscriptions
+
+            directory = self.database.directory
+            if directory is not None and data_directory_of(directory) is not None:
+                raise OperationFailed("this folder belongs to a server, which stores its subscriptions. Use its URL.")
+
+            def save(entries: object) -> None:
+                record = {**self._record, RECORD_FIELD: entries}
+                if directory is not None:
+                    save_configuration(directory, record, self.database.options.key)
+                self._record = record
+
+            store = FolderStore(self._record.get(RECORD_FIELD, ()), save)
+            subscriptions = Subscriptions(self.database, self.parts.tasks, store)
+            store.on_change = subscriptions.changed
+            self._workers = self.parts.add(FolderWorkers(subscriptions))
+            self.parts.add(subscriptions).follow(self._record)
+        return self._workers
+
+    def serve_worker(self, connected: socket.socket) -> None:
+        """Take over the server's end of a worker's connection."""
+        try:
+            self.on_loop(lambda: self.workers().serve(connected))
+        except BaseException:
+            connected.close()
+            raise
+
     # ---- commits, in both directions
 
     def _tell_parts(self) -> None:
@@ -180,8 +219,10 @@ class EmbeddedParts:
 
     def _tell_parts_soon(self) -> None:
         loop = self.thread.loop
+        has_workers = self._workers is not None and self._workers.subscriptions.is_busy()
+        delay_ms = limits.SUBSCRIPTION_PAUSE_MS if has_workers else limits.EMBEDDED_INDEX_WAKE_MS
         with contextlib.suppress(RuntimeError):  # it has been closed
-            loop.call_soon_threadsafe(loop.call_later, limits.EMBEDDED_INDEX_WAKE_MS / 1_000, self._tell_parts)
+            loop.call_soon_threadsafe(loop.call_later, delay_ms / 1_000, self._tell_parts)
 
     def _tell_program(self) -> None:
         """Wake its watches, for a part may have written."""

@@ -13,6 +13,7 @@ from pynori.backup.files import Piece
 from pynori.backup.names import BackupFile
 from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
+from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.records import DEFAULTS
 from pynori.embed.definitions import data_directory_of, save_configuration, save_definitions
 from pynori.embed.store import INDEXES, make_store
@@ -22,7 +23,7 @@ from pynori.runtime.folders import sync_directory
 from pynori.runtime.net.local_sockets import FileLock
 
 # Fields of a record that a folder keeps in its own way, or does not miss.
-_KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", *CONFIGURATIONS)
+_KEPT = ("DatabaseName", "Indexes", "AutoIndexes", "IndexesHistory", RECORD_FIELD, *CONFIGURATIONS)
 
 
 @with_our_errors
@@ -44,7 +45,7 @@ def restore_folder(order: RestoreOrder, directory: Path) -> dict[str, Any]:
         with closing(make_store(hidden, restoration.key)) as store:
             restoration.fill(store, hidden / INDEXES)
         save_definitions(hidden, record.get("Indexes", {}), record.get("AutoIndexes", {}), restoration.key)
-        if configured := {field: record[field] for field in CONFIGURATIONS if record.get(field)}:
+        if configured := {field: record[field] for field in (*CONFIGURATIONS, RECORD_FIELD) if record.get(field)}:
             save_configuration(hidden, configured, restoration.key)
     return {**restoration.result(), "LeftOut": list(_left_out(restoration))}
 

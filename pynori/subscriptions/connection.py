@@ -107,6 +107,12 @@ class WorkerConnection(asyncio.Protocol):
             self._task.cancel()
         self.on_lost()
 
+    async def abort(self) -> None:
+        """Returns when the socket is closed."""
+        self._transport.abort()
+        self._task.cancel()
+        await asyncio.wait([self._task])
+
     def _write(self, *pieces: bytes) -> None:
         if self._is_open and not self._transport.is_closing():
             self._written_at = self._loop.time()

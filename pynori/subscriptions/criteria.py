@@ -19,6 +19,7 @@ from pynori.rql.ast import (
     And,
     Call,
     Expression,
+    FunctionDeclaration,
     Parameter,
     Path,
     Query,
@@ -55,6 +56,7 @@ def criteria_of(text: str) -> Criteria:
     """Raises: InvalidQuery."""
     query = parse(text)
     _refuse_clauses(query)
+    query = _with_call_methods(query)
     conditions = tuple(_without_intersect(each) for each in (query.where, query.filter) if each is not None)
     operands = [part for each in conditions for part in (each.operands if isinstance(each, And) else (each,))]
     query = replace(query, where=None, filter=_all_of(operands))
@@ -85,6 +87,22 @@ def _refuse_clauses(query: Query) -> None:
     for clause, is_there in refused.items():
         if is_there:
             raise InvalidQuery(f"the query of a subscription cannot use {clause}")
+
+
+def _with_call_methods(query: Query) -> Query:
+    """The .NET client writes `where predicate.call(doc)`. Each such method becomes a declared function."""
+    methods = {f"{name}.call": name for name in declared_functions(query)}
+    added: dict[str, FunctionDeclaration] = {}
+
+    def changed(node: Expression) -> Expression:
+        if isinstance(node, Call) and node.name in methods:
+            body = f"{{ return !!{node.name}(self, ...rest); }}"
+            node = replace(node, name=f"__call_{methods[node.name]}")
+            added[node.name] = FunctionDeclaration(node.name, ("self", "...rest"), body)
+        return with_children(node, changed)
+
+    where = None if query.where is None else changed(query.where)
+    return replace(query, where=where, declarations=(*query.declarations, *added.values()))
 
 
 def _without_intersect(node: Expression) -> Expression:

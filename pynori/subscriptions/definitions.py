@@ -20,7 +20,6 @@ from pynori.errors import InvalidArgument
 from pynori.parts.fields import NUMBER, SWITCH, TEXT, typed
 
 Entry = Mapping[str, Any]
-RECORD_FIELD = "Subscriptions"  # holds the entries in a backup, and in the configuration of a folder
 ARCHIVED = ("ExcludeArchived", "IncludeArchived", "ArchivedOnly")  # in the order of the engine's ArchivedRule
 BEGINNING, NOW, UNCHANGED = "BeginningOfTime", "LastDocument", "DoNotChange"
 DEFAULTS: Entry = {
@@ -116,6 +115,12 @@ def settings_in(options: Mapping[str, Any], database: Database) -> dict[str, Any
     if etags.get(database.id, 0) > database.last_etag:
         raise InvalidArgument(f"'ChangeVector' must not be later than the database's last change, got '{start[:80]}'")
     return settings | {"Seen": seen, "Etags": etags}
+
+
+def imported(state: Mapping[str, Any]) -> dict[str, Any]:
+    """The options for a subscription of a dump. Its position and its node mean nothing in another database."""
+    kept = {field: state.get(field) for field in _SETTINGS if "Mentor" not in field}
+    return kept | {"Name": state.get("SubscriptionName")}
 
 
 def shown(entry: Entry) -> dict[str, Any]:

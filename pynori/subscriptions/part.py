@@ -7,7 +7,7 @@ collection has changed.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import closing
 from functools import partial
 from typing import Any
@@ -35,7 +35,16 @@ from pynori.runtime.clock import wire_ticks
 from pynori.runtime.scheduling.jobs import Job
 from pynori.subscriptions.batches import STREAM_END, Batch, Range, backlog_of, read_batch
 from pynori.subscriptions.criteria import criteria_of
-from pynori.subscriptions.definitions import DEFAULTS, Entry, Position, Store, checked_options, settings_in, shown
+from pynori.subscriptions.definitions import (
+    DEFAULTS,
+    Entry,
+    Position,
+    Store,
+    checked_options,
+    imported,
+    settings_in,
+    shown,
+)
 from pynori.subscriptions.feed import Feed, Totals, Worker
 from pynori.subscriptions.messages import Renderer
 
@@ -61,7 +70,6 @@ class Subscriptions(Part):
         self.database = database
         self.store = store
         self.host = tasks.host
-        self.on_wait: Callable[[], None] = lambda: None  # called when the first feed opens
         self._tasks = tasks
         self._feeds: dict[str, Feed] = {}  # by lower-case name, like the next two
         self._totals: dict[str, Totals] = {}
@@ -140,7 +148,6 @@ class Subscriptions(Part):
             feed = self._feeds[key] = Feed(entry, self.database, self.host, self.store, totals, self._feeds.__len__)
             self._followers.setdefault(collection, set()).add(feed)
             self._assign()
-            self.on_wait()
         self._worker_count += 1
         return self._feeds[key]
 
@@ -236,6 +243,13 @@ class Subscriptions(Part):
         await self._check({**entry, **settings}, settings)
         return await self._change(entry, settings, request), True
 
+    async def put_imported(self, state: Mapping[str, Any]) -> None:
+        """Create a subscription of a dump, unless it exists with the same query. Raises: PynoriError."""
+        options = checked_options(imported(state))
+        known = self.store.get(options.get("Name", ""))
+        if known is None or known["Query"] != options.get("Query"):
+            await self.create(options)
+
     async def set_disabled(self, entry: Entry, is_disabled: bool) -> None:
         await self._change(entry, {"Disabled": is_disabled})
 
@@ -298,6 +312,7 @@ class Subscriptions(Part):
         lag_ticks = wire_ticks(self.host.clock.now()) - lag.first_ticks if lag.first_ticks else 0
         return shown(entry) | {
             "NodeTag": self.store.responsible(entry) or None,
+            "IsOnThisNode": self.store.responsible(entry) == self.database.node_tag,
             "LagDocuments": lag.documents,
             "LagIsExact": lag.is_complete,
             "LagSeconds": round(max(0, lag_ticks) / 10**7, 3),

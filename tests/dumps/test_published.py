@@ -26,7 +26,7 @@ def assert_documents(found, name: str) -> None:
 
 @pytest.mark.parametrize("name", sorted(each.name for each in FOLDER.glob("*.ravendb*p") if "minimum" not in each.name))
 def test_dumps(new, name: str) -> None:
-    """Also after a second import. Each index and subscription is there, or is named as left out."""
+    """Also after a second import. Each subscription is there; so is each index, or it is named as left out."""
     db, wanted = new(), json.loads((FOLDER / f"{name}.expected.json").read_bytes())
     result = db.load((FOLDER / name).read_bytes())
     assert {id: len(db.revisions(id)) for id in wanted["revisionsInFile"]} == wanted["revisionsInFile"]
@@ -45,8 +45,8 @@ def test_dumps(new, name: str) -> None:
     assert [record[field] for field in CONFIGURED] == [wanted["databaseRecord"].get(field) for field in CONFIGURED]
     missing = wanted["indexes"].keys() - {*record["Indexes"], *record["AutoIndexes"]}
     assert missing <= {"Growers/Shouted"}, left_out  # it needs a class in C#
-    for each in [*missing, *(each["SubscriptionName"] for each in wanted["subscriptions"])]:
-        assert f"'{each}'" in left_out
+    assert all(f"'{each}'" in left_out for each in missing)
+    assert result["Subscriptions"]["ReadCount"] == len(wanted["subscriptions"]) and "subscription" not in left_out
 
 
 def test_the_least_counter(new) -> None:

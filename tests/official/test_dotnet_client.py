@@ -23,7 +23,7 @@ FOLDER = Path(__file__).parent / "dotnet"
 SUBJECTS = [
     "Sessions", "Queries", "Indexes", "Definitions", "Patches", "Changes", "Vectors", "Carried", "Series", "Backups",
     "Dumps",
-    "Restores",
+    "Restores", "Subscriptions",
 ]  # fmt: skip
 PROGRAM_SECONDS_MAX = 900  # the first run fetches the client
 

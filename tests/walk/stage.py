@@ -6,6 +6,7 @@ short. An observation that is not as expected is noted, and the walkthrough goes
 
 from __future__ import annotations
 
+import contextlib
 import json
 import os
 import shutil
@@ -49,6 +50,7 @@ class Stage:
         self.network = network
         self.failures: list[str] = []
         self.observations = 0
+        self.closers = contextlib.ExitStack()  # of clients, which end before the nodes
         self._quiet = quiet
         self._directory = Path(tempfile.mkdtemp(prefix=f"pynori-walk-{name}-"))
         self.backups = self._directory / "backups"  # a folder that all nodes share
@@ -106,6 +108,7 @@ class Stage:
 
     def end(self) -> None:
         """Stop all nodes, and note whether each stops cleanly and has sound files."""
+        self.closers.close()
         for node, process in sorted(self._processes.items()):
             process.send_signal(signal.SIGCONT)
             process.terminate()

@@ -1,4 +1,4 @@
-"""W14, work that moves, without subscriptions and ETL. W18, the checklist's line about backups."""
+"""W14, work that moves, without ETL. W18, the checklist's line about backups."""
 
 from __future__ import annotations
 
@@ -11,13 +11,14 @@ from typing import Any
 from pynori.backup import names
 from pynori.backup.destinations import Folder
 from tests.walk.stage import Stage
+from tests.walk.subscribers import Subscriber
 
 SPADE = "Spade"
 MINUTE_S = 10  # what the story calls a minute
 
 
 def walk(stage: Stage) -> None:
-    stage.step("1. a group of three with a backup, a replica and a delayed replica")
+    stage.step("1. a group of three with a backup, a replica, a delayed replica and three subscriptions")
     stage.start(1, 2, 3)
     stage.create(1, "First")
     stage.join(1, 2, 3)
@@ -30,8 +31,9 @@ def walk(stage: Stage) -> None:
         stage.ask(1, "PUT", f"/databases/{SPADE}/admin/connection-strings", string)
         watcher = {"Watcher": {"ConnectionStringName": name, "DelayReplicationFor": delay}}
         stage.ask(1, "POST", f"/databases/{SPADE}/admin/tasks/external-replication", watcher)
+    subscribers = [Subscriber(stage, SPADE, name, "from @all_docs") for name in ("one", "two", "three")]
     stage.step("2. the work is spread")
-    stage.see("tasks of each member", Counter("ABC"), workers(stage, 1))
+    stage.see("tasks of each member", Counter("AABBCC"), workers(stage, 1))
     stage.wait("a first backup", lambda: files(stage))
     next_minute(stage, 1)
     stage.step("3. the backup's node is killed just before its minute")
@@ -43,9 +45,11 @@ def walk(stage: Stage) -> None:
     minutes = [int(each.time.timestamp()) // MINUTE_S for each in files(stage)]
     stage.see("minutes from each to the next", [1, 1, 1], [later - earlier for earlier, later in pairwise(minutes)])
     stage.wait("the others have all tasks", lambda: set(workers(stage, 2)) == {"B", "C"})
+    stage.step("4. the workers go on, also the one whose node is dead")
+    stage.wait("each has the last change", lambda: [each.seen["users/1"]["minute"] for each in subscribers] == [3] * 3)
     stage.step("5. the node comes back")
     stage.start(1)
-    stage.wait("the tasks are even again", lambda: workers(stage, 2) == Counter("ABC"), 60)
+    stage.wait("the tasks are even again", lambda: workers(stage, 2) == Counter("AABBCC"), 60)
     stage.wait("it begins with a full backup", lambda: [each.node_tag for each in chains(stage)] == ["A", "B", "A"])
     walk_mistake(stage)
 

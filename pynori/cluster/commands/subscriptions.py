@@ -17,6 +17,7 @@ from pynori.cluster.model.records import group_id
 from pynori.errors import AlreadyExists, DatabaseDoesNotExist, LimitExceeded, RaftConcurrency, SubscriptionDoesNotExist
 
 TABLE = "subscriptions"
+RECORD_FIELD = "Subscriptions"  # holds the entries in a backup, and in the configuration of a folder
 Entry = dict[str, Any]
 # After a change of one of these, what workers have read does not count.
 _VERSIONED = ("SubscriptionName", "Query", "IncludeDeletions", "ArchivedDataProcessingBehavior", "Seen", "Etags")

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import copy
 import itertools
-from collections.abc import Container
+from collections.abc import Container, Iterable
 
+import msgspec
+
+from pynori.cluster.commands import subscriptions
 from pynori.cluster.commands.backups import LIST_NAME, ORIGIN, backup_tasks
 from pynori.cluster.model.records import ENCRYPTED_FILES, RESTORED_AT, RESTORING_ON, Record, all_tasks
 
@@ -18,6 +21,12 @@ def backed_up(record: Record) -> Record:
     """Without its place in the cluster, and without the copies of server-wide tasks."""
     own = {field: value for field, value in record.items() if field not in _OF_CLUSTER}
     return own | {LIST_NAME: [task for task in backup_tasks(record) if not task.get(ORIGIN)]}
+
+
+def with_subscriptions(record: Record, stored: Iterable[tuple[bytes, bytes]]) -> Record:
+    """stored: the database's rows of the table of subscriptions. A restore takes them out of the record again."""
+    entries = [msgspec.json.decode(entry) for _, entry in stored]
+    return record | {subscriptions.RECORD_FIELD: entries} if entries else record
 
 
 def reservation(name: str, tag: str, is_encrypted: bool) -> Record:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import AsyncGenerator, Callable, Iterator
+from collections.abc import AsyncGenerator, Callable, Iterator, Mapping
 from contextlib import closing
 from functools import partial
 from typing import IO, Any
@@ -56,10 +56,14 @@ class _ClusterTarget(CatalogTarget):
     def __init__(self, server: Server, opened: OpenDatabase, options: DumpOptions, result: DumpResult) -> None:
         super().__init__(opened.indexes)
         self._state, self._name, self._database = server.state, opened.name, opened.database
+        self._subscriptions = opened.subscriptions
         self._record = RecordImport(server, opened.name, options, result)
 
     async def put_record_part(self, name: str, value: Any) -> None:
         await self._record.put(name, value)
+
+    async def put_subscription(self, state: Mapping[str, Any]) -> None:
+        await self._subscriptions.put_imported(state)
 
     async def put_identity(self, name: str, last: int) -> None:
         await self._state.identities.seed(self._name, name, last)
@@ -91,7 +95,7 @@ async def export_dump(
         catalog = Catalog(
             record["Indexes"], record["AutoIndexes"],
             dumped_record(record, has_conflicts, options, result) if "DatabaseRecord" in options.types else None,
-            state.identities.last(opened.name), _values(state, opened.name),
+            state.identities.last(opened.name), _values(state, opened.name), opened.subscriptions.store.all(),
         )  # fmt: skip
         pieces = export_pieces(opened.database, snapshot, catalog, options, result)
         while (piece := await server.query_threads.run(lambda: next(pieces, None), job)) is not None:

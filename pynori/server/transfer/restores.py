@@ -22,6 +22,7 @@ from pynori.backup.order import RestoreOrder
 from pynori.backup.restoring import Restoration
 from pynori.backup.source import Origin
 from pynori.backup.working import in_own_thread
+from pynori.cluster.commands.subscriptions import RECORD_FIELD
 from pynori.cluster.model.compare_exchange import read_stored
 from pynori.cluster.model.records import Record, check_name, group_id
 from pynori.cluster.state.backed_up_records import fill_reservation, reservation
@@ -33,6 +34,7 @@ from pynori.server.base.operations import Operation
 from pynori.server.databases.ongoing import check_versions
 from pynori.server.server import Server
 from pynori.server.tasks.backups.definition import RESTORED_AT, RESTORED_FROM
+from pynori.server.tasks.subscriptions import ClusterSubscriptions
 from pynori.server.transfer.restored_tasks import Original, RestoredTask, tasks_in
 
 
@@ -141,8 +143,12 @@ class Restore:
             await self._databases.keys.keep(self._name, key)
 
     async def _put_agreed(self, restoration: Restoration) -> None:
-        """Identities and compare-exchange values."""
+        """Subscriptions, identities and compare-exchange values."""
         state, name = self._state, self._name
+        for entry in restoration.record.pop(RECORD_FIELD, ()):
+            self._check()
+            entry["Disabled"] |= self._order.disable_tasks
+            await ClusterSubscriptions(state, name).change("create", {"entry": entry})
         if count := restoration.cluster_commands:
             state.require_upgraded("the restore of a database with cluster-wide transactions")
             await state.transactions.count_from(name, count)

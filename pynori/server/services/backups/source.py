@@ -10,9 +10,10 @@ from pathlib import Path
 
 from pynori.backup.chains import WITHOUT_MAJORITY
 from pynori.backup.source import Moment, Origin, Source
+from pynori.cluster.commands.subscriptions import TABLE, key_of
 from pynori.cluster.model.compare_exchange import VALUES
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.backed_up_records import backed_up
+from pynori.cluster.state.backed_up_records import backed_up, with_subscriptions
 from pynori.runtime.clock import Clock, SystemClock
 from pynori.server.databases.open_database import OpenDatabase
 
@@ -56,8 +57,9 @@ class _ServedSource(Source):
             urls = state.node_urls(state.url)
             tags = dict.fromkeys((state.node_tag, *opened.record["Topology"]["Members"]))
             origin = Origin(socket.gethostname(), tuple(filter(None, map(urls.get, tags))), opened.group_id)
+            record = with_subscriptions(backed_up(opened.record), agreed.scan(TABLE, key_of(self.name, "")))
             return Moment(
-                stack.enter_context(closing(self.snapshot())), self._clock.now(), backed_up(opened.record),
+                stack.enter_context(closing(self.snapshot())), self._clock.now(), record,
                 state.identities.last(self.name), agreed.scan(VALUES, f"{opened.group_id}/"), agreed.index,
                 state.transactions.command_count(self.name), origin, doubt_about(opened, state),
             )  # fmt: skip

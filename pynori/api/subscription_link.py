@@ -1,0 +1,181 @@
+"""A worker's side of the subscription protocol (`pynori/subscriptions/PROTOCOL.md`), over any backend's socket."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import os
+import socket
+import threading
+from typing import Any
+from weakref import WeakKeyDictionary, WeakSet
+
+import msgspec
+
+from pynori import limits
+from pynori.api.backend import Connected
+from pynori.errors import (
+    DatabaseClosed,
+    DatabaseDoesNotExist,
+    Forbidden,
+    NodesNotReachable,
+    PynoriError,
+    RequestTimeout,
+    SubscriptionClosed,
+    SubscriptionDoesNotExist,
+    SubscriptionInUse,
+    Unavailable,
+    error_of_code,
+)
+from pynori.runtime.clock import SystemClock
+
+VERSION = 51_000
+ENDS: dict[str, type[PynoriError]] = {
+    "InUse": SubscriptionInUse, "NotFound": SubscriptionDoesNotExist, "Closed": SubscriptionClosed,
+}  # fmt: skip
+now_ms = SystemClock().monotonic_ms
+
+
+class Message(msgspec.Struct, rename="pascal", gc=False):
+    type: str = ""
+    status: str | None = None
+    data: msgspec.Raw = msgspec.Raw(b"{}")
+    message: str | None = None
+    exception: str | None = None
+    code: str = ""
+
+
+_decode = msgspec.json.Decoder(Message).decode
+
+
+class _Finished(Exception):
+    """There are no documents left, the time is over, or the link is closed."""
+
+
+class Link:
+    """Connects again whenever that may help. One thread uses it at a time; any may close it."""
+
+    def __init__(self, database: Connected, options: dict[str, Any]) -> None:
+        self._database = database
+        self._options = options
+        self._socket: socket.socket | None = None
+        self._received, self._start = b"", 0
+        self._turn = 0  # chooses the node
+        self._closed = threading.Event()
+        self._process_id = os.getpid()
+        if database not in _links:
+            database.closers.callback(_close_all, _links.setdefault(database, WeakSet()))
+        _links[database].add(self)
+
+    def close(self) -> None:
+        self._closed.set()
+        self._disconnect()
+
+    def _disconnect(self) -> None:
+        connected, self._socket = self._socket, None
+        if connected is not None:
+            if os.getpid() == self._process_id:  # also ends a wait, and the copies that children have inherited
+                with contextlib.suppress(OSError):
+                    socket.socket.shutdown(connected, socket.SHUT_RDWR)
+            connected.close()
+
+    def next_batch(self, quiet_ms: float) -> list[Message] | None:
+        """None: the iteration ends. Raises: PynoriError; NodesNotReachable only if `quiet_ms` is finite."""
+        deadline_ms = now_ms() + quiet_ms if quiet_ms else math.inf
+        patience_ms = now_ms() + max(quiet_ms, self._database.options.timeout_ms)
+        failures = 0
+        while not self._closed.is_set():
+            try:
+                if self._socket is None:
+                    self._connect(deadline_ms)
+                    deadline_ms = now_ms() + quiet_ms if quiet_ms else math.inf
+                return self._read_batch(deadline_ms)
+            except (_Finished, DatabaseClosed):
+                break
+            except (OSError, Unavailable, RequestTimeout) as error:
+                self._disconnect()
+                if isinstance(error, DatabaseDoesNotExist):
+                    raise
+                if now_ms() > patience_ms:
+                    raise NodesNotReachable(f"no node serves the subscription: {error}") from error
+            self._turn, failures = self._turn + 1, failures + 1
+            self._closed.wait(min(failures * failures * 5, limits.NODE_PROBE_MS) / 1_000)
+        return None
+
+    def acknowledge(self) -> bool:
+        """False: the batch may be delivered again."""
+        try:
+            self._send({"Type": "Acknowledge"})
+            if self._next(math.inf).type == "Confirm":
+                return True
+        except (OSError, PynoriError, _Finished) as error:
+            if isinstance(error, SubscriptionInUse | SubscriptionClosed):
+                raise
+        self._disconnect()
+        return False
+
+    def _connect(self, deadline_ms: float) -> None:
+        backend = self._database.backend
+        self._received, self._start = b"", 0
+        self._socket = backend.worker_socket(self._turn)
+        self._send({"DatabaseName": backend.name, "Operation": "Subscription", "OperationVersion": VERSION})
+        if (response := self._next(math.inf)).status != "Ok":
+            raise Forbidden(response.message or "the server has refused the worker")
+        self._send(self._options)
+        self._next(deadline_ms if self._options["Strategy"] == "WaitForFree" else math.inf)
+
+    def _read_batch(self, deadline_ms: float) -> list[Message]:
+        documents: list[Message] = []
+        while (message := self._next(math.inf if documents else deadline_ms)).type != "EndOfBatch":
+            if message.type == "Data":
+                documents.append(message)
+        return documents
+
+    def _send(self, message: dict[str, Any]) -> None:
+        self._connected().sendall(msgspec.json.encode(message))
+
+    def _connected(self) -> socket.socket:
+        if (connected := self._socket) is None or self._closed.is_set():
+            raise _Finished
+        return connected
+
+    def _next(self, deadline_ms: float) -> Message:
+        """Raises: OSError, and the error with which the server ends the connection."""
+        from pynori_core.bulk import object_end
+
+        while (start := self._received.find(b"{", self._start)) < 0 or (end := object_end(self._received, start)) < 0:
+            self._receive(deadline_ms if start < 0 else math.inf)
+        message, self._start = _decode(self._received[start:end]), end
+        if message.type == "Error" or (message.type == "ConnectionStatus" and message.status != "Accepted"):
+            raise _reason_in(message)
+        return message
+
+    def _receive(self, deadline_ms: float) -> None:
+        connected = self._connected()
+        connected.settimeout(max(1, min(limits.SUBSCRIPTION_SILENCE_MS, deadline_ms - now_ms())) / 1_000)
+        try:
+            data = connected.recv(limits.CHUNK_SIZE_BYTES)
+        except TimeoutError:
+            if now_ms() >= deadline_ms:
+                raise _Finished from None
+            raise
+        if not data:
+            raise ConnectionResetError("the server has closed the connection")
+        self._received, self._start = self._received[self._start :] + data, 0
+
+
+_links: WeakKeyDictionary[Connected, WeakSet[Link]] = WeakKeyDictionary()  # they end with their database
+
+
+def _close_all(links: WeakSet[Link]) -> None:
+    for link in list(links):
+        link.close()
+
+
+def _reason_in(message: Message) -> Exception:
+    text, data = message.message or message.exception or "", msgspec.json.decode(message.data) or {}
+    if data.get("NoDocsLeft"):
+        return _Finished()
+    if message.status == "Redirect" or data.get("CanReconnect"):
+        return Unavailable(text)
+    return ENDS[message.status](text) if message.status in ENDS else error_of_code(message.code, text, {})

@@ -1,0 +1,261 @@
+"""Data subscriptions for Python programs: batches of typed documents, acknowledged when the loop goes on."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from datetime import datetime
+from functools import cached_property
+from typing import Any, Generic, Literal, Self, TypeVar
+
+import msgspec
+
+from pynori import limits
+from pynori.api.aio_calls import Calls, like
+from pynori.api.backend import Connected
+from pynori.api.closing import Closing
+from pynori.api.document import Document
+from pynori.api.models import Model
+from pynori.api.records import ReceivedDocument, metadata_of
+from pynori.api.subscription_link import Link, Message
+from pynori.errors import AlreadyExists, InvalidArgument, JavaScriptError
+from pynori.runtime.rand import SystemRand, guid
+
+T = TypeVar("T")
+Strategy = Literal["concurrent", "wait", "exclusive", "take_over"]
+STRATEGIES = {"concurrent": "Concurrent", "wait": "WaitForFree", "exclusive": "OpenIfFree", "take_over": "TakeOver"}
+STARTS = {"beginning": "BeginningOfTime", "now": "LastDocument"}
+
+
+class SubscriptionState(msgspec.Struct, frozen=True):
+    """The definition and the progress of a subscription.
+
+    Attributes:
+        name: Its name.
+        query: Its RQL query.
+        is_disabled: Whether it refuses workers.
+        has_deletions: Whether it delivers deletions.
+        node: The tag of the node that serves it.
+        lag: The documents that are not yet acknowledged or skipped, before the condition is applied.
+        is_lag_exact: `False` if there are more documents than were counted.
+        lag_seconds: The age of the oldest of them.
+        acknowledged_at: When a batch was last acknowledged.
+        workers: The connected workers, each with its `WorkerId`, `ClientUri` and `DocumentsInFlight`.
+        held_tombstones: The tombstones that are kept for it.
+        last_failure: The last error of its query, with the id of the document.
+    """
+
+    name: str = msgspec.field(name="SubscriptionName")
+    query: str = msgspec.field(name="Query")
+    is_disabled: bool = msgspec.field(name="Disabled")
+    has_deletions: bool = msgspec.field(name="IncludeDeletions")
+    node: str | None = msgspec.field(name="NodeTag")
+    lag: int = msgspec.field(name="LagDocuments")
+    is_lag_exact: bool = msgspec.field(name="LagIsExact")
+    lag_seconds: float = msgspec.field(name="LagSeconds")
+    acknowledged_at: datetime | None = msgspec.field(name="LastBatchAckTime")
+    workers: list[dict[str, Any]] = msgspec.field(name="Connections")
+    held_tombstones: int = msgspec.field(name="HeldTombstones")
+    last_failure: str | None = msgspec.field(name="LastFailure")
+
+
+class _Marks(msgspec.Struct, gc=False):
+    is_deleted: Any = msgspec.field(name="@deleted", default=False)
+
+
+class _Marked(msgspec.Struct, gc=False):
+    marks: _Marks = msgspec.field(name="@metadata")
+
+
+class SubscriptionItem(Generic[T]):
+    """One document of a batch.
+
+    Attributes:
+        id: The document id.
+        change_vector: The version that is delivered.
+        error: Why the subscription's query failed on this document, or `None`.
+    """
+
+    def __init__(self, message: Message, model: Model[T]) -> None:
+        self._text, self._model, self._metadata = message.data, model, metadata_of(message.data)
+        self.id = self._metadata.id or ""
+        self.change_vector = self._metadata.change_vector or ""
+        self.error = message.exception
+
+    @cached_property
+    def is_deleted(self) -> bool:
+        """Whether the document was deleted."""
+        is_bare = self._metadata.last_modified is None  # a stored document may have any metadata
+        return is_bare and msgspec.json.decode(self._text, type=_Marked).marks.is_deleted is True
+
+    @cached_property
+    def value(self) -> T | None:
+        """The document, or `None` if it was deleted. A projection is a `Document`.
+
+        Raises:
+            JavaScriptError: The subscription's query failed on this document.
+            DocumentDoesNotFit: The document does not fit the class.
+        """
+        if self.error is not None:
+            raise JavaScriptError(self.error)
+        read: Callable[[ReceivedDocument], Any] = Document.of if self._metadata.is_projection else self._model.read
+        return None if self.is_deleted else read(ReceivedDocument.of(self._text, self._metadata))
+
+    def __repr__(self) -> str:
+        return f"SubscriptionItem({self.id!r})"
+
+
+class _Items(Generic[T]):
+    def __init__(self, messages: Sequence[Message], model: Model[T], link: Link) -> None:
+        self.items = [SubscriptionItem(each, model) for each in messages]
+        self._link = link
+        self._is_acknowledged: bool | None = None
+
+    def __iter__(self) -> Iterator[T]:
+        return (value for each in self.items if (value := each.value) is not None)
+
+    def __len__(self) -> int:
+        return len(self.items) - len(self.deleted)
+
+    def __repr__(self) -> str:
+        return f"{type(self).__name__}({len(self.items)} items)"
+
+    @cached_property
+    def deleted(self) -> list[str]:
+        """The ids of deleted documents, for a subscription with `deletions=True`."""
+        return [each.id for each in self.items if each.is_deleted]
+
+    def _acknowledge(self) -> bool:
+        if self._is_acknowledged is None:
+            self._is_acknowledged = self._link.acknowledge()
+        return self._is_acknowledged
+
+
+class SubscriptionBatch(_Items[T]):
+    """The documents that a worker receives at once. Iterating over it yields those that were not deleted.
+
+    Attributes:
+        items: A `SubscriptionItem` for each document and each deletion, in the order of the changes.
+        deleted: The ids of deleted documents, for a subscription with `deletions=True`.
+    """
+
+    def acknowledge(self) -> bool:
+        """Acknowledge the batch now, for example before `break`. Returns `False` if it may be delivered again."""
+        return self._acknowledge()
+
+
+class AsyncSubscriptionBatch(_Items[T]):
+    """The asyncio form of `SubscriptionBatch`."""
+
+    @like(SubscriptionBatch.acknowledge)
+    async def acknowledge(self) -> bool:
+        return await asyncio.to_thread(self._acknowledge)
+
+
+class Subscription(Closing, Generic[T]):
+    """A worker of a data subscription. Iterating over it connects, and yields a `SubscriptionBatch` at a time.
+
+    A batch is acknowledged when the loop asks for the next one. After an exception or a `break` it is delivered again.
+    The loop ends when the database is closed.
+    """
+
+    def __init__(
+        self, database: Connected, name: str, model: Model[T], batch_size: int, strategy: Strategy,
+        timeout: float | None,
+    ) -> None:  # fmt: skip
+        if strategy not in STRATEGIES:
+            raise InvalidArgument(f"strategy must be one of {', '.join(STRATEGIES)}, got {strategy!r:.40}")
+        if not isinstance(batch_size, int) or not 0 < batch_size <= limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX:
+            raise InvalidArgument(
+                f"batch_size must be between 1 and {limits.SUBSCRIPTION_BATCH_DOCUMENTS_MAX}, got {batch_size!r:.40}"
+            )
+        if timeout is not None and not (isinstance(timeout, int | float) and timeout >= 0):
+            raise InvalidArgument(f"timeout must be a number of seconds or None, got {timeout!r:.40}")
+        if not isinstance(name, str) or not name.strip():
+            raise InvalidArgument(f"the name of a subscription must be a non-empty string, got {name!r:.60}")
+        self.name = name
+        self._database, self._model = database, model
+        self._quiet_ms = math.inf if timeout is None else timeout * 1_000
+        self._options = {
+            "SubscriptionName": name, "Strategy": STRATEGIES[strategy], "MaxDocsPerBatch": batch_size,
+            "CloseWhenNoDocsLeft": timeout == 0,
+        }  # fmt: skip
+        self._links: set[Link] = set()
+        self._is_closed = False
+
+    def __repr__(self) -> str:
+        return f"Subscription({self.name!r})"
+
+    def close(self) -> None:
+        """End the iteration without acknowledging the current batch. Any thread may call this."""
+        self._is_closed = True
+        for link in self._links.copy():
+            link.close()
+
+    def __iter__(self) -> Iterator[SubscriptionBatch[T]]:
+        with self._linked() as link:
+            while (messages := link.next_batch(self._quiet_ms)) is not None:
+                yield (batch := SubscriptionBatch(messages, self._model, link))
+                batch.acknowledge()
+
+    @contextlib.contextmanager
+    def _linked(self) -> Iterator[Link]:
+        """Under its own id, a worker replaces a connection whose end the server has not noticed."""
+        self._links.add(link := Link(self._database, {**self._options, "WorkerId": guid(SystemRand())}))
+        try:
+            if self._is_closed:
+                link.close()
+            yield link
+        finally:
+            self._links.discard(link)
+            link.close()
+
+
+class AsyncSubscription(Generic[T]):
+    """The asyncio form of `Subscription`: use `async for`. A cancelled loop does not acknowledge its batch."""
+
+    def __init__(self, calls: Calls, begin: Callable[[], Subscription[T]]) -> None:
+        self._begun = calls.begin(begin)
+
+    def __repr__(self) -> str:
+        return "AsyncSubscription()"
+
+    async def _subscription(self) -> Subscription[T]:
+        return await asyncio.shield(asyncio.wrap_future(self._begun))
+
+    async def __aiter__(self) -> AsyncIterator[AsyncSubscriptionBatch[T]]:
+        subscription = await self._subscription()
+        # Its waits take no thread from other calls.
+        with contextlib.closing(Calls()) as calls, subscription._linked() as link:
+            while (messages := await calls(link.next_batch, subscription._quiet_ms)) is not None:
+                yield (batch := AsyncSubscriptionBatch(messages, subscription._model, link))
+                await calls(batch._acknowledge)
+
+    async def close(self) -> None:
+        """End the iteration without acknowledging the current batch."""
+        (await self._subscription()).close()
+
+    async def __aenter__(self) -> Self:
+        await self._subscription()
+        return self
+
+    async def __aexit__(self, *exception: object) -> None:
+        await self.close()
+
+
+def states(database: Connected, name: str = "") -> list[SubscriptionState]:
+    return msgspec.convert(database.backend.operations.subscriptions(name), list[SubscriptionState])
+
+
+def define(database: Connected, name: str, query: str, deletions: bool, start: str) -> None:
+    """Create the subscription, or change it and keep its position. Many workers may do so at once."""
+    operations = database.backend.operations
+    definition = {"Name": name, "Query": query, "IncludeDeletions": deletions}
+    if not (known := states(database, name)):
+        with contextlib.suppress(AlreadyExists):
+            return operations.change_subscription("create", definition | {"ChangeVector": STARTS.get(start, start)})
+    if not known or (known[0].query, known[0].has_deletions) != (query, deletions):
+        operations.change_subscription("update", definition)
+    return None

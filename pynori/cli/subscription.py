@@ -1,0 +1,125 @@
+"""`pynori subscription`: show, define, pause and delete the data subscriptions of a database."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import click
+import msgspec
+
+from pynori.api.subscriptions import STARTS, SubscriptionState
+from pynori.cli import exit_codes
+from pynori.cli.place import database_at
+from pynori.cli.server import with_tls
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+
+DATABASE = click.argument("database")
+NAME = click.argument("name")
+START_HELP = "`beginning`, `now` or a change vector."
+
+
+@click.group
+def command() -> None:
+    """Show and change data subscriptions. DATABASE is a folder, or a URL such as http://127.0.0.1:8080/Shop.
+
+    \b
+    pynori subscription create shop invoices "from Orders where total > 100"
+    pynori subscription list shop
+    pynori subscription update shop invoices --start beginning      delivers everything again
+    """
+
+
+@command.command("list")
+@DATABASE
+@AS_JSON
+@with_tls
+def list_all(database: str, as_json: bool) -> None:
+    """Show each subscription with its lag, last acknowledgement, workers and held tombstones."""
+    with database_at(database) as db:
+        states = db.subscriptions()
+    if as_json:
+        print_json(subscriptions=[msgspec.structs.asdict(each) for each in states])
+        return
+    rows = [("NAME", "STATE", "NODE", "WORKERS", "LAG", "ACKNOWLEDGED", "TOMBSTONES", "QUERY"), *map(_row, states)]
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    show(*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows))
+    show(*(f"{each.name}: {each.last_failure}" for each in states if each.last_failure))
+
+
+def _row(state: SubscriptionState) -> tuple[str, ...]:
+    lag = f"{state.lag:,}{'' if state.is_lag_exact else '+'}" + (f" ({state.lag_seconds:,.0f} s)" if state.lag else "")
+    acknowledged = f"{state.acknowledged_at:%Y-%m-%d %H:%M:%SZ}" if state.acknowledged_at else "never"
+    return (
+        state.name, "disabled" if state.is_disabled else "active" if state.workers else "idle", state.node or "-",
+        str(len(state.workers)), lag, acknowledged, f"{state.held_tombstones:,}", " ".join(state.query.split()),
+    )  # fmt: skip
+
+
+@command.command()
+@DATABASE
+@NAME
+@click.argument("query")
+@click.option("--start", default="beginning", show_default=True, help=f"Where it begins: {START_HELP}")
+@click.option("--deletions", is_flag=True, help="Also deliver deletions.")
+@click.option("--node", help="The node that serves it while that node is available.")
+@with_tls
+def create(database: str, name: str, query: str, start: str, deletions: bool, node: str | None) -> None:
+    """Create the subscription NAME for the documents that QUERY selects."""
+    start = STARTS.get(start, start)
+    _change(database, "create", name, Query=query, ChangeVector=start, IncludeDeletions=deletions, MentorNode=node)
+    say(f"created {name}")
+
+
+@command.command()
+@DATABASE
+@NAME
+@click.option("--query", help="A new query. The position is kept.")
+@click.option("--start", help=f"A new position: {START_HELP}")
+@click.option("--node", help="The node that serves it while that node is available.")
+@with_tls
+def update(database: str, name: str, query: str | None, start: str | None, node: str | None) -> None:
+    """Change a subscription. Its workers reconnect."""
+    _change(database, "update", name, Query=query, ChangeVector=STARTS.get(start or "", start), MentorNode=node)
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def disable(database: str, name: str) -> None:
+    """Stop the workers and refuse new ones. The position is kept."""
+    _change(database, "update", name, Disabled=True)
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def enable(database: str, name: str) -> None:
+    """Accept workers again."""
+    _change(database, "update", name, Disabled=False)
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def drop(database: str, name: str) -> None:
+    """Stop the workers that are connected now."""
+    _change(database, "drop", name)
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def delete(database: str, name: str) -> None:
+    """Delete a subscription and its position."""
+    _change(database, "delete", name)
+
+
+def _change(database: str, action: str, name: str, **options: Any) -> None:
+    with database_at(database) as db:
+        if action != "create" and not (name and db.backend.operations.subscriptions(name)):
+            end(exit_codes.NOT_FOUND, f"there is no subscription '{name}'")
+        db.backend.operations.change_subscription(action, {"Name": name, **options})
