@@ -72,12 +72,18 @@ function is_free(value, number) {
   return (literals ??= literals_of(texts)).get(value)?.includes(number.name) ?? true;
 }
 
+// Many programs print the double 19.99 as 19.989999999999998. That is the same number, so it may share the double.
+function is_printed_double({ nearest, name }) {
+  return Math.abs(nearest) < GREAT && decimal(nearest.toPrecision(17)).name === name;
+}
+
 // Gives new numbers their doubles. Those that lie below the number which has their nearest double go down from there.
 function give_doubles(numbers) {
   const rising = [], falling = [];
   for (const number of numbers.sort(order)) {
     const { nearest } = number;
     if (is_free(nearest, number) && literals.has(nearest)) take(number, nearest);
+    else if (!is_free(nearest, number) && !exact.digits.get(nearest) && is_printed_double(number)) number.value = nearest;
     else if (Math.abs(nearest) > 1e308) (nearest > 0 ? falling : rising).push(number);
     else (is_free(nearest, number) || order(number, decimal(String(nearest))) > 0 ? rising : falling).push(number);
   }

@@ -55,6 +55,14 @@ def test_neighbours_stay_apart(a: str, b: str) -> None:
     assert patched("this.C = [typeof this.A, this.A < this.B]", both).endswith('["number",true]}')
 
 
+def test_a_double_with_17_digits_equals_its_short_form() -> None:
+    """As a literal and as an argument; it keeps its digits where it stays, and where nothing else has its double."""
+    document = '{"P":19.989999999999998}'
+    assert patched("this.C = this.P === 19.99", document) == '{"P":19.989999999999998,"C":true}'
+    assert patched("this.C = this.P >= $n", document, '{"n":19.99}') == '{"P":19.989999999999998,"C":true}'
+    assert patched("this.C = this.P", document) == '{"P":19.989999999999998,"C":19.989999999999998}'
+
+
 def test_a_literal_is_not_taken_for_a_number_of_the_document() -> None:
     """What the script writes is written, and a literal equals the number with its digits."""
     document = '{"A":10000000000000001}'
