@@ -65,12 +65,13 @@ class HeldOperations:
         from pynori.queries.threads import QueryThreads
 
         queries, parts = self._held.loaded_queries(), self._held.parts()
-        request = replace(from_body(msgspec.json.decode(query)), patches=patches)
+        request = replace(from_body(msgspec.json.decode(query), query), patches=patches)
 
         async def change() -> int:
             with closing(QueryThreads()) as threads:
                 work = (
-                    by_query.patching(parts.database, parsed(request), request.parameters, threads, False) if patches
+                    by_query.patching(parts.database, parsed(request), request.exact_parameters, threads, False)
+                    if patches
                     else by_query.deletion(parts.database)
                 )  # fmt: skip
                 prepared, options = await queries.prepare(request), by_query.ByQueryOptions()

@@ -88,7 +88,7 @@ class EmbeddedQueries(Part):
         """A small query that has come before gets its answer at once."""
         if (ready := self._ready.answer(body)) is not None:
             return ready[0]
-        return await self.prepare(from_body(msgspec.json.decode(body)))
+        return await self.prepare(from_body(msgspec.json.decode(body), body))
 
     async def prepare(self, request: QueryRequest) -> Prepared:
         database = self._database

@@ -254,3 +254,9 @@ def test_timestamps_beyond_nanoseconds_do_not_wrap_around(memory: pynori.Databas
     table = memory.query("from Rows").to_arrow()
     assert table["six"].to_pylist()[:2] == [datetime.min, datetime(2300, 1, 1, microsecond=1)]
     assert table["seven"].to_pylist() == times
+
+
+def test_a_long_decimal_parameter_keeps_its_digits(db: pynori.Database) -> None:
+    db.put("users/1", {"n": 1})
+    results = db.query("from Users as u select { exact: $p }", p=Decimal("12345678901234567890.12"))
+    assert EXACT in b"".join(results.texts())
