@@ -35,9 +35,9 @@ from pynori.runtime.net.channel import Channel
 Ids = Mapping[str, int]  # by each id of an instance, the etag up to which its present files share that id's history
 
 _FORMER = "former id/"  # position: the etag at which an id was given up
-_RECOVERING = "recovering"  # position: 1 until the instance has been fed again
+_RECOVERING = "recovering"  # position: 1 until the instance has caught up
 _POSITION = b"position/"  # before the name of a position in the tree `database`
-_SET_BACK = "a receiver has changes of this instance that the instance lacks: its files were set back to an old copy"
+_SET_BACK = "a receiver has changes of this instance that the instance lacks: its files were rolled back to an old copy"
 _ALL_ALIVE = b"\xff" * (ETAGS_PER_BITMAP // 8)
 
 

@@ -46,7 +46,7 @@ class Sender:
         if start.position > last_etag:
             raise SetBack(
                 f"the receiver has accepted up to etag {start.position} of this instance, which is at {last_etag}: "
-                "its files were set back to an old copy"
+                "its files were rolled back to an old copy"
             )
         self.position = start.position  # the receiver was sent everything up to here that it lacked
         self.accepted = start.position

@@ -51,7 +51,7 @@ def _class(name: str, kind: type, blocking: type | None) -> Iterator[str]:
             link = f"[`{attribute}`](#{blocking.__name__.lower()}{attribute})"
             shared[inspect.iscoroutinefunction(member)].append(link)
         elif is_method or isinstance(member, property | cached_property):
-            yield f"### {name}.{attribute}\n"
+            yield f"### {name}.{attribute}"
             if is_method:
                 yield _signature(attribute, member)
             yield _described(f"{name}.{attribute}", member)
@@ -64,7 +64,7 @@ def _signature(name: str, function: Any) -> str:
     signature = inspect.signature(function)
     plain = [each.replace(annotation=each.empty) for each in signature.parameters.values() if each.name != "self"]
     call = f"{'await ' if inspect.iscoroutinefunction(function) else ''}{name}{inspect.Signature(plain)}"
-    return f"`{call} -> {signature.return_annotation}`\n"
+    return f"`{call} -> {signature.return_annotation}`\n".replace("Written", "WriteResult")  # its public name
 
 
 def _described(name: str, member: object) -> str:

@@ -280,7 +280,9 @@ class ClusterState(Replica):
     def _doubt_changed(self) -> None:
         guard = self.driver.guard
         if guard.is_active:
-            log.warn("cluster", "this node's files were set back to an old copy; it does not vote until it catches up")
+            log.warn(
+                "cluster", "this node's files were rolled back to an old copy; it does not vote until it catches up"
+            )
         elif guard.floor is None:
             log.warn(
                 "cluster", "this node votes again, although the others could not confirm that its files are recent"
@@ -305,7 +307,9 @@ class ClusterState(Replica):
             return [Problem("old-copy", text, advice)]
         if not driver.guard.is_active:
             return []
-        cause = "was set back to a copy of its files" if driver.guard.is_certain else "may have booted from a snapshot"
+        cause = (
+            "was rolled back to a copy of its files" if driver.guard.is_certain else "may have booted from a snapshot"
+        )
         return [
             Problem(
                 "old-copy",

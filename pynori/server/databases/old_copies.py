@@ -121,7 +121,7 @@ class OldCopies:
                 database = await self._renewed(database, path, indexes, shared)
                 log.warn(
                     "databases",
-                    f"database {database.name} {reason}. It has the new id {database.id}, and is fed again",
+                    f"database {database.name} {reason}. It has the new id {database.id}, and is catching up",
                     db=database.name,
                 )
             self.shared.pop(group, None)
@@ -136,7 +136,7 @@ class OldCopies:
         """Why the instance needs a new id; "": it does not."""
         group, mark = group_id(record), await _in_thread(read_mark, path)
         if group in self.shared:
-            return "was set back to an old copy while it was being served"
+            return "was rolled back to an old copy while it was being served"
         if (is_new and mark.group != group) or (mark.origin is Origin.SAME and group in self._marked):
             return ""
         self._asking[group] = database
@@ -226,7 +226,7 @@ async def begin_recovery(database: Database) -> None:
     """Have a new instance fed as one that was set back."""
     await Lineage(database).set_recovering(True)
     log.warn(
-        "databases", f"database {database.name} is newer than this node's files, and is fed again", db=database.name
+        "databases", f"database {database.name} is newer than this node's files, and is catching up", db=database.name
     )
 
 

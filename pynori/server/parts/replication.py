@@ -93,17 +93,15 @@ class DatabaseReplication(Replication, Part):
     def problems(self) -> list[Problem]:
         found = super().problems()
         if self.lineage.is_set_back:
-            text = "a receiver has changes of this instance that it lacks: its files were set back to an old copy"
+            text = "a receiver has changes of this instance that it lacks: its files were rolled back to an old copy"
             found.append(Problem("old-copy", text, "It is about to get a new id."))
         elif self.lineage.is_renewed:
-            text = f"this instance may have been set back to an old copy, and has the new id {self._database.id}"
+            text = f"this instance may have been rolled back to an old copy, and has the new id {self._database.id}"
             if self.lineage.is_recovering:
                 advice = "It lacks recent changes until another member has fed it. Make sure that one can reach it."
                 found.append(Problem("old-copy", text, advice))
             else:
-                advice = (
-                    f"It has been fed again. To compare the members, run: pynori database verify {self._database.name}"
-                )
+                advice = f"It has caught up. To compare the members, run: pynori database verify {self._database.name}"
                 found.append(Problem("old-copy", text, advice, severity=Severity.HINT))
         return found
 
@@ -151,7 +149,7 @@ class DatabaseReplication(Replication, Part):
     async def _note_recovery(self) -> None:
         try:
             await self.lineage.set_recovering(False)
-            log.info("replication", "this instance has been fed again", db=self._database.name)
+            log.info("replication", "this instance has caught up", db=self._database.name)
         except PynoriError:
             self._has_recovered = False  # the next batch tries again
 
