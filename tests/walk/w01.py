@@ -117,7 +117,9 @@ def walk_two(stage: Stage) -> None:
     stage.see("no rule", False, record["ConflictSolverConfig"]["ResolveToLatest"])
     stage.see("no connection string", {}, record["RavenConnectionStrings"])
     stage.see("no backup schedule", [], record["PeriodicBackups"])
-    stage.restore(2, stage.backups, "Restored")
+    stage.restore(
+        2, next(stage.backups.rglob("*.pynori-full-backup")), "Restored"
+    )  # one made without a majority must be named
     stage.see("the backup that B made alone has users/3", "Jim", stage.field(2, "Restored", "users/3", "FirstName"))
     for what in ("an index", "a conflict rule", "a backup schedule", "an external replication", "a new database"):
         try:
