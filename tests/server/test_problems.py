@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import json
 import shutil
+import time
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -221,6 +222,21 @@ def test_a_member_recovers_after_a_full_disk(tmp_path: Path, monkeypatch: pytest
         full.clear()
         await until(lambda: not told(third) and database(third).value_of("lock"))
         await third.state.compare_exchange.put("db", "own", 0, b'{"Object":1}')
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_a_channel_opened_during_a_recovery_reaches_the_new_driver(tmp_path: Path, monkeypatch) -> None:
+    """The leader reconnects while the store is being reopened. Its messages must reach the new driver."""
+    reopen = Store.reopen
+    monkeypatch.setattr(Store, "reopen", lambda store: (time.sleep(1), reopen(store)))
+
+    async def steps(cluster: Cluster) -> None:
+        first, _, third = await cluster.of(3)
+        await first.server.databases.create(GROUP, 3)
+        await third.state.recover()
+        await first.state.compare_exchange.put("db", "lock", 0, b'{"Object":1}')
+        await until(lambda: third.state.compare_exchange.get("db", "lock"))
 
     run(tmp_path, steps, **QUICK)
 

@@ -14,7 +14,7 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.consensus.wire import decode_message, encode_message
 from pynori.cluster.raft.types import Message, MessageKind
-from pynori.errors import Forbidden
+from pynori.errors import Forbidden, Unavailable
 from pynori.runtime import log
 from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import ClientTls, only_nodes
@@ -105,13 +105,15 @@ class Transport:
             peer.channel.close("the node has left the cluster, or has moved")
 
     def accept(self, hello: dict[str, Any], is_removed: bool) -> Channel:
-        """A channel on which another node sends. Raises: Forbidden when it is not of this cluster.
+        """A channel on which another node sends. Raises: Forbidden when it is not of this cluster, Unavailable.
 
         is_removed: it was of it; then the channel says so, and ends.
         """
         self.check(hello)
         if is_removed:
             return _Farewell()
+        if self._closed:  # the channel would stay open, and the next driver would never hear this node
+            raise Unavailable("this node is reopening its cluster state. Try again.")
         node_id, url = hello.get("id"), hello.get("url")
         if isinstance(node_id, int) and isinstance(url, str) and url:
             self._meet(node_id, url)
