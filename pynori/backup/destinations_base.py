@@ -20,6 +20,8 @@ UNFINISHED_SUFFIX: Final = ".in-progress"
 class Archived(StorageFailed):
     """A bucket has moved the file to an archive tier, from which it cannot be read directly."""
 
+    code = "backup_archived"
+
 
 class Entry(NamedTuple):
     """A file or a folder of a listing. `name` is the last part of its path."""

@@ -61,6 +61,8 @@ class Message(msgspec.Struct, rename="pascal"):
 class NothingLeft(SubscriptionClosed):
     """The worker has asked to end when it has all documents."""
 
+    code = "subscription_exhausted"
+
 
 class WorkerConnection(asyncio.Protocol):
     """admit: raises Forbidden unless the client may read a database. find: gives that database's subscriptions."""

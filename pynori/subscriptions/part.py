@@ -54,6 +54,8 @@ EVERY_COMMIT = b""  # in the place of a collection's key
 class Moved(Unavailable):
     """Another node serves the subscription."""
 
+    code = "subscription_moved"
+
     def __init__(self, tag: str) -> None:
         super().__init__(f"node {tag} serves the subscription" if tag else "no node can serve the subscription now")
         self.tag = tag
@@ -61,6 +63,8 @@ class Moved(Unavailable):
 
 class Restarted(SubscriptionClosed):
     """The subscription was updated. The worker may connect again."""
+
+    code = "subscription_restarted"
 
 
 class Subscriptions(Part):

@@ -38,13 +38,19 @@ _PLAIN_TEXT = "This is a test."
 class CallFailed(OperationFailed):
     """The service has failed, and one of the texts may be the cause."""
 
+    code = "embedding_failed"
+
 
 class CallTimedOut(CallFailed):
     """The service may be too slow for so many texts."""
 
+    code = "embedding_timed_out"
+
 
 class RetryLater(OperationFailed):
     """The service asks for a pause."""
+
+    code = "embedding_paused"
 
     wait_ms = 0.0
 
