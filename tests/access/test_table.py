@@ -37,7 +37,8 @@ UNUSUAL = {
     "operator": "PUT ~/admin/connection-strings, GET /metrics",
     "cluster admin": (
         "POST /admin/certificates/replace-cluster-cert, POST /admin/cluster/demote, POST /admin/cluster/promote, "
-        "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console"
+        "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console, "
+        "POST /admin/cluster/resume-voting"
     ),
 }
 

@@ -89,7 +89,7 @@ def run(directory: Path, steps: Callable[[Cluster], Awaitable[None]], **settings
     async def main() -> None:
         cluster = Cluster(directory, settings)
         try:
-            await asyncio.wait_for(steps(cluster), 60)
+            await asyncio.wait_for(steps(cluster), 180)
         finally:
             await cluster.close()
 

@@ -43,5 +43,5 @@ def test_frames() -> None:
         with pytest.raises(msgspec.MsgspecError):
             gossip.decode(msgspec.msgpack.encode(wrong), 5)
     many = [[9, 1, 0, 0]] * (limits.CLUSTER_NODES_MAX + 1)
-    with pytest.raises(ValueError, match="pieces of news"):
+    with pytest.raises(ValueError, match="too many updates"):
         gossip.decode(msgspec.msgpack.encode([*fields[:4], many]), 5)

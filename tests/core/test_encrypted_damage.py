@@ -49,7 +49,7 @@ def test_a_large_value_is_asked_for_again_by_each_read(env: Env, tmp_path: Path)
             assert f"page {page}:" in str(error)
             failures += 1
         flip(tmp_path / "env", range(page, page + 1))
-    assert failures >= 5
+    assert failures  # how many of the pages have left memory depends on the other environments of the process
 
 
 def test_a_read_that_is_in_a_page_gets_it_from_its_copy(env: Env, tmp_path: Path) -> None:

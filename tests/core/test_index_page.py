@@ -102,7 +102,7 @@ def test_what_is_no_page() -> None:
         snapshot = store.read()
         town = fields["town"]
         for conditions in ([], [(town, 1)] * (CONDITIONS_MAX + 1), [(town, 1, "a", True, True)], [(99, 1)]):
-            with pytest.raises(ValueError, match=r"conditions|kind|no field"):
+            with pytest.raises(ValueError, match=r"conditions|same type|no field"):
                 page_of(snapshot, conditions, [], 0, 1)  # type: ignore[arg-type]
         with pytest.raises(ValueError, match="no field"):
             page_of(snapshot, [(town, 1)], [(99, False)], 0, 1)

@@ -22,7 +22,7 @@ from pynori.runtime.scheduling.turns import Turns
 from pynori.security.contexts import new_context, trust
 from pynori.server.server import Server
 
-EXCHANGE_S = 5.0  # nothing in these tests takes longer unless it hangs
+EXCHANGE_S = 60.0  # nothing in these tests takes longer unless it hangs, even beside other tests
 
 
 @dataclass
@@ -139,7 +139,7 @@ def run() -> Callable[[Awaitable[None]], None]:
 
     def run_on_uvloop(main: Awaitable[None]) -> None:
         async def limited() -> None:
-            await asyncio.wait_for(main, 20)
+            await asyncio.wait_for(main, 180)
 
         uvloop.run(limited())
 

@@ -15,7 +15,7 @@ FROM_ANOTHER_SITE = """async (url) => {
 
 
 def test_a_tenant(browser: Browser, node: Node) -> None:  # noqa: F811
-    """It sees and queries its own database. The cross-site site cannot use its certificate."""
+    """It sees and queries its own database. A page of another site cannot use its certificate."""
     tenant, elsewhere = node.user(), node.url.replace("127.0.0.1", "localhost")
     files = {"cert": tenant.credential.certificate.pem, "key": tenant.credential.key_pem()}
     shown = [{"origin": origin, **files} for origin in (node.url, elsewhere)]
@@ -38,6 +38,6 @@ def test_a_tenant(browser: Browser, node: Node) -> None:  # noqa: F811
         page.goto(f"{elsewhere}/build/version")
         assert page.evaluate(FROM_ANOTHER_SITE, f"{node.url}/databases/own") == "error"
     lines = audit_lines(node.server.settings.audit_directory)
-    refused = [each["action"] for each in lines if "cross-site" in each.get("reason", "")]
+    refused = [each["action"] for each in lines if "page of another" in each.get("reason", "")]
     assert refused == ["POST /databases/{db}/bulk_docs", "GET /databases/{db}/changes"]
     tenant.call("GET", "/databases/own/docs?id=a")
