@@ -131,11 +131,12 @@ class NodeLoop(asyncio.BaseEventLoop):
 
     @contextmanager
     def running(self) -> Iterator[None]:
+        outer = events._get_running_loop()  # a fault may end one node within the turn of another
         events._set_running_loop(self)
         try:
             yield
         finally:
-            events._set_running_loop(None)
+            events._set_running_loop(outer)
 
     def is_running(self) -> bool:
         return not self.is_dead

@@ -177,6 +177,8 @@ class World:
         node = next(node for node in self.nodes if node.is_member)
         server = node.server
         assert server is not None
+        if not server.state.records.has(DB):  # clients at two nodes have each deleted one of its instances
+            return
         task = node.run(
             "verify",
             verify_members(server.state, DB, lambda: server.databases.find(DB).replication.side(), False, None),
