@@ -163,5 +163,5 @@ def test_bytes_that_are_no_text_are_separators() -> None:
 def test_numbers_that_are_no_analyzer_are_refused() -> None:
     """An unknown tokenizer or flag is an error, not an empty answer."""
     for number in (3, 7, 32, 1 << 20):
-        with pytest.raises(ValueError, match="no analyzer"):
+        with pytest.raises(ValueError, match="not an analyzer"):
             engine.terms("a", number)

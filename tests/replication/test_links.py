@@ -279,7 +279,7 @@ def test_external_replication_pauses_without_a_majority(tmp_path: Path) -> None:
         for node in nodes[1:]:
             await node.stop()
         await until(lambda: link().is_paused and not link().is_connected)
-        assert "no majority" in link().failure
+        assert "cannot reach a majority" in link().failure
         await put(nodes[0], "users/2", n=2)
         await database(nodes[0]).delete("users/1")
         await asyncio.sleep(0.3)
