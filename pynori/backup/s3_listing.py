@@ -12,13 +12,14 @@ import ssl
 from collections.abc import Iterator
 from dataclasses import dataclass, field
 from urllib.error import HTTPError
-from urllib.parse import quote, unquote_plus, urlencode, urlsplit
+from urllib.parse import quote, unquote_plus, urlencode
 from urllib.request import HTTPRedirectHandler, HTTPSHandler, Request, build_opener
 from xml.etree import ElementTree
 
 from pynori import limits
 from pynori.backup.destinations_base import Entry
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.net.address import host_and_path
 from pynori.runtime.scheduling import threads
 
 
@@ -66,13 +67,13 @@ class Listing:
             waited_ms += pause_ms
 
     def _signed(self, query: dict[str, str]) -> Request:
-        url, time = urlsplit(self.url), f"{SystemClock().now():%Y%m%dT%H%M%SZ}"
+        (host, path), time = host_and_path(self.url), f"{SystemClock().now():%Y%m%dT%H%M%SZ}"
         query_text, no_body = urlencode(sorted(query.items()), quote_via=quote), hashlib.sha256().hexdigest()
-        headers = {"host": url.netloc, "x-amz-content-sha256": no_body, "x-amz-date": time}
+        headers = {"host": host, "x-amz-content-sha256": no_body, "x-amz-date": time}
         if self.token:
             headers["x-amz-security-token"] = self.token
         lines, signed = "".join(f"{name}:{value}\n" for name, value in headers.items()), ";".join(headers)
-        canonical = "\n".join(("GET", url.path or "/", query_text, lines, signed, no_body))
+        canonical = "\n".join(("GET", path or "/", query_text, lines, signed, no_body))
         scope = f"{time[:8]}/{self.region}/s3/aws4_request"
         text = "\n".join(("AWS4-HMAC-SHA256", time, scope, hashlib.sha256(canonical.encode()).hexdigest()))
         signature = f"AWS4{self.secret_key}".encode()

@@ -179,7 +179,7 @@ class Guest:
         parts = self._held.parts()
         self._held.operations.subscriptions(" ")  # raises where there can be none
         self._channel.send(None, None)
-        parts.serve_worker(socket.socket(fileno=self._channel.connection.detach()))
+        parts.serve_worker(local_sockets.take_over(self._channel.connection))
         raise ConnectionAbortedError
 
     def begin_snapshot(self) -> None:

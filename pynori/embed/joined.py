@@ -318,7 +318,7 @@ class Joined(Backend):
     def worker_socket(self, turn: int) -> socket.socket:
         def there(channel: Channel) -> socket.socket:
             channel.call("become_worker")
-            return socket.socket(fileno=channel.connection.detach())
+            return local_sockets.take_over(channel.connection)
 
         return self._run(lambda held: held.worker_socket(turn), there)
 

@@ -110,3 +110,9 @@ def require_plain(address: Address) -> None:
     """Raises: ValueError, when an address asks for TLS. For whoever has no certificate to serve it with."""
     if address.is_secure:
         raise ValueError(f"{address} asks for TLS, which needs a certificate")
+
+
+def host_and_path(url: str) -> tuple[str, str]:
+    """The `Host` field of a request to this URL, and its path as it is written."""
+    parts = urlsplit(url)
+    return parts.netloc, parts.path

@@ -92,3 +92,8 @@ def _socket_for(path: Path) -> Iterator[tuple[socket.socket, str]]:
             on_error.pop_all()
     finally:
         os.close(folder)
+
+
+def take_over(connection: socket.socket) -> socket.socket:
+    """The same connection as a new object, so that closing the given one leaves it open."""
+    return socket.socket(fileno=connection.detach())
