@@ -30,6 +30,7 @@ UNUSUAL = {
     "read": (
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
+        "POST ~/subscriptions/try, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
     ),
     "write": "GET ~/hilo/next",

@@ -6,6 +6,7 @@ import asyncio
 import re
 import threading
 from collections.abc import Awaitable, Callable
+from functools import partial
 
 import pytest
 
@@ -151,11 +152,11 @@ def test_batches_wait_by_priority() -> None:
 
     async def main() -> None:
         threads, order = IndexThreads(), []
-        gate = asyncio.Event()
+        gate, others = asyncio.Event(), asyncio.Event()  # one thread goes on alone, so the order is its own
         loop = asyncio.get_running_loop()
 
-        def blocked() -> BatchOutcome:
-            asyncio.run_coroutine_threadsafe(gate.wait(), loop).result(10)
+        def blocked(event: asyncio.Event) -> BatchOutcome:
+            asyncio.run_coroutine_threadsafe(event.wait(), loop).result(10)
             return BatchOutcome(IndexProgress(), [], 0)
 
         def noted(name: str) -> Callable[[], BatchOutcome]:
@@ -166,7 +167,8 @@ def test_batches_wait_by_priority() -> None:
             return call
 
         running: list[Awaitable[BatchOutcome]] = [
-            asyncio.ensure_future(threads.run(blocked, "Low")) for _ in range(limits.INDEX_THREADS)
+            asyncio.ensure_future(threads.run(partial(blocked, others if number else gate), "Low"))
+            for number in range(limits.INDEX_THREADS)
         ]
         await asyncio.sleep(0)
         for name, priority in (("a", "Low"), ("b", "Normal"), ("c", "High"), ("d", "Normal"), ("e", "High")):
@@ -176,9 +178,10 @@ def test_batches_wait_by_priority() -> None:
         await asyncio.sleep(0)
         gone.cancel()
         gate.set()
+        await asyncio.gather(*running[limits.INDEX_THREADS :])
+        others.set()
         await asyncio.gather(*running)
-        assert sorted(order[:2]) == ["c", "e"] and sorted(order[2:4]) == ["b", "d"] and order[4] == "a"
-        assert "gone" not in order
+        assert order == ["c", "e", "b", "d", "a"]
         threads.close()
 
     asyncio.run(main())

@@ -73,7 +73,7 @@ def test_groups_that_cannot_be_reduced() -> None:
     assert isinstance(bad, ExpressionError) and "divide by zero" in str(bad)
     other = Document.from_python({"city": "b", "n": 1})
     mixed = index.reduce([(b"a", [rows[0][1], index.rows(map_, other, "sales/2", 0, None)[0][1]])])[0]
-    assert isinstance(mixed, ExpressionError) and "2 entries" in str(mixed)
+    assert isinstance(mixed, ExpressionError) and "got 2" in str(mixed)
 
 
 def test_shapes() -> None:

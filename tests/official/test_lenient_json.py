@@ -9,6 +9,7 @@ import pytest
 import requests
 from pynori_core.encoding import strict_json
 from ravendb import DocumentStore
+from ravendb.json.metadata_as_dictionary import MetadataAsDictionary
 
 
 class Reading:
@@ -32,7 +33,7 @@ def test_documents(store: DocumentStore, padding: str) -> None:
         session.advanced.attachments.store("readings/2", "file", b"bytes", "text/plain")
         session.save_changes()
     with store.bulk_insert() as insert:
-        insert.store_as(value, "readings/3")
+        insert.store_as(value, "readings/3", MetadataAsDictionary())  # the default one is shared by all calls
     url = f"{store.urls[0]}/databases/{store.database}"
     with requests.Session() as http:
         for _ in range(4):  # the later ones meet the fast path

@@ -4,6 +4,7 @@ The client is found in the folder that PYNORI_NODE_MODULES names, or npm install
 node or npm the tests fail and say what is missing; PYNORI_SKIP_NODE=1 leaves them out on purpose.
 """
 
+import fcntl
 import os
 import shutil
 import subprocess
@@ -70,11 +71,13 @@ def node_modules(request: pytest.FixtureRequest) -> Path:
         pytest.fail(f"npm is not installed, and PYNORI_NODE_MODULES names no folder that holds {CLIENT}")
     folder = request.config.cache.mkdir("node-client")
     modules = Path(folder) / "node_modules"
-    if not (modules / "ravendb" / "package.json").is_file():
-        command = ["npm", "install", "--prefix", str(folder), "--no-save", "--silent", CLIENT]
-        done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_SECONDS_MAX)
-        if done.returncode != 0:
-            pytest.fail(f"{' '.join(command)} failed:\n{done.stderr}")
+    with (folder / "lock").open("w") as lock:
+        fcntl.flock(lock, fcntl.LOCK_EX)  # the processes of a parallel run share the folder
+        if not (modules / "ravendb" / "package.json").is_file():
+            command = ["npm", "install", "--prefix", str(folder), "--no-save", "--silent", CLIENT]
+            done = subprocess.run(command, capture_output=True, text=True, timeout=INSTALL_SECONDS_MAX)
+            if done.returncode != 0:
+                pytest.fail(f"{' '.join(command)} failed:\n{done.stderr}")
     return modules
 
 

@@ -5,7 +5,6 @@ python -m tests.subscriptions.soak [MINUTES] [--seed N]
 
 from __future__ import annotations
 
-import argparse
 import contextlib
 import random
 import subprocess
@@ -15,6 +14,7 @@ import time
 from pathlib import Path
 
 import pynori
+from tests.soak_seeds import asked, first_seed, move_on
 from tests.walk import network
 from tests.walk.stage import ROOT, Refused, Stage
 
@@ -129,10 +129,10 @@ class Soak:
 def main() -> None:
     if sys.argv[1:2] == ["--work"]:
         work(sys.argv[2], Path(sys.argv[3]), sys.argv[4:])
-    parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("minutes", nargs="?", type=float, default=5)
-    parser.add_argument("--seed", type=int, default=random.randrange(10**6))
-    options = parser.parse_args()
+    options = asked(__doc__)
+    if options.seed is None:
+        options.seed = first_seed("subscriptions")
+        move_on("subscriptions", options.seed, options.seed + 1)
     print(f"seed {options.seed}", f"no links are cut: {why}" if (why := network.why_not()) else "", flush=True)
     with contextlib.ExitStack() as stack:
         links = None if why else stack.enter_context(contextlib.closing(network.Network(len(NODES))))

@@ -19,7 +19,7 @@ from tests.waiting import until
 NAMES = (f"contract{number}" for number in itertools.count())
 
 
-@pytest.fixture(scope="package")
+@pytest.fixture(scope="module")
 def nodes(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[str]]:
     """The addresses of three nodes."""
     thread = LoopThread("cluster", uvloop.new_event_loop())
