@@ -304,6 +304,7 @@ def test_another_member_stands_in(tmp_path: Path, folder: Path, later: Later) ->
         first.settings["rotate_after_seconds"] = WAIT_S  # so it begins no backup by itself
         cluster.nodes.append(await first.start())
         await until(lambda: first.server.backups.status("db", id).node == "B", WAIT_S)
+        await until(lambda: not first.state.gossip.clock_watch.doubt())  # retention waits for the clocks' comparison
         await ask(first, "POST", DEFINE, task_to(folder, TaskId=id, RetentionPolicy={"MinimumBackupCountToKeep": 2}))
         for kept in (["Af", "Bfi", "Af"], ["Af", "Af"]):
             await ended(first, await ask(first, "POST", f"{ONCE}/database?taskId={id}"))
