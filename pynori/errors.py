@@ -453,6 +453,12 @@ class OperationFailed(PynoriError):
     code = "operation_failed"
 
 
+class SqlFailed(OperationFailed):
+    """A SQL database cannot be reached, or has refused a statement."""
+
+    code = "sql_failed"
+
+
 class NamedDatabaseDoesNotExist(OperationFailed):
     """A request to the server names a database that no node has. `Database-Missing` would send clients on in vain."""
 

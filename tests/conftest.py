@@ -48,6 +48,24 @@ def s3_settings(monkeypatch: pytest.MonkeyPatch) -> dict[str, Any]:
     return new_folder(monkeypatch)
 
 
+@pytest.fixture
+def postgresql() -> Iterator[Any]:
+    """An empty `SqlDatabase` (tests/sql/servers.py) on a real PostgreSQL server."""
+    from tests.sql.servers import shared_postgresql
+
+    with contextlib.closing(shared_postgresql().new_database()) as database:
+        yield database
+
+
+@pytest.fixture
+def mariadb() -> Iterator[Any]:
+    """An empty `SqlDatabase` on a real MariaDB server."""
+    from tests.sql.servers import shared_mariadb
+
+    with contextlib.closing(shared_mariadb().new_database()) as database:
+        yield database
+
+
 @pytest.fixture(scope="session")
 def certificates(tmp_path_factory: pytest.TempPathFactory) -> Any:
     """The `Certificates` of tests/secured.py."""

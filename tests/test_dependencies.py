@@ -36,7 +36,9 @@ def imported(folder: Path) -> set[str]:
     return {PACKAGES.get(name, name) for name in found}
 
 
-@pytest.mark.parametrize(("folder", "extras"), [("pynori", ["cloud", "security", "tables"]), ("bench", ["bench"])])
+@pytest.mark.parametrize(
+    ("folder", "extras"), [("pynori", ["cloud", "mysql", "postgresql", "security", "tables"]), ("bench", ["bench"])]
+)
 def test_what_is_imported_is_installed(folder: str, extras: list[str]) -> None:
     """The requirements of the package, with those of its extras, cover the imports of a folder."""
     wanted = PROJECT["dependencies"] + [each for extra in extras for each in PROJECT["optional-dependencies"][extra]]

@@ -8,6 +8,7 @@ from pynori.errors import BadRequest
 
 # The modules that each extra of pyproject.toml brings.
 EXTRAS = {"security": ("cryptography", "nacl", "OpenSSL"), "cloud": ("obstore",)}
+EXTRAS |= {"postgresql": ("psycopg",), "mysql": ("pymysql",)}
 
 
 def require_extra(extra: str, purpose: str) -> None:

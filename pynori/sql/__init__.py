@@ -1,0 +1,1 @@
+"""What ETL, change data capture and imports share about SQL databases: addresses, drivers and names."""
