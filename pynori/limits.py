@@ -172,6 +172,22 @@ SUBSCRIPTION_VACANCY_MS: Final = 500  # a worker waits so long for one that may 
 SUBSCRIPTION_HEARTBEAT_MS: Final = 2_000
 SUBSCRIPTION_SILENCE_MS: Final = 30_000  # a peer that receives or sends nothing for so long is gone
 
+# ---- ETL
+ETL_TASKS_MAX: Final = 64  # of one kind in one database
+ETL_SCRIPTS_MAX: Final = 64  # of one task; each has a connection to the target
+ETL_FAILURES: Final = 100  # failed documents that a script lists before it stops, unless its task says otherwise
+ETL_FAILURES_MAX: Final = 1_000  # the list is stored with each position
+ETL_ERROR_SIZE_MAX: Final = 300  # characters of the reason for a failure
+ETL_BATCH_ITEMS: Final = 8_192
+ETL_BATCH_SIZE_BYTES: Final = 8 * MIB  # a batch ends with the document that goes beyond it
+ETL_READ_ITEMS_MAX: Final = 262_144  # that one read, or one count of the lag, examines
+ETL_PAUSE_MS: Final = 50  # after a read that reached the end of the stream, so that changes gather
+ETL_TEND_INTERVAL_MS: Final = 10_000  # between measurements of the lag, and stores of a position that only moved
+ETL_TIMEOUT_MS: Final = 60_000  # for a response of a target
+ETL_STOP_MS: Final = 2_000  # a task that has to end waits so long for the batch that it is writing
+ETL_PARQUET_FILE_SIZE_BYTES: Final = 16 * MIB  # of the documents that go into one set of files
+ETL_PARTITIONS_MAX: Final = 8  # levels of folders below a table
+
 # ---- queries
 RQL_SIZE_BYTES_MAX: Final = 64 * KIB
 RQL_DEPTH_MAX: Final = 64  # conditions within conditions

@@ -55,6 +55,7 @@ class Settings:
     databases_loaded_max: int = 256
     backup_root: Path | None = None
     backup_destinations: str = "Local;AmazonS3"
+    etl_root: Path | None = None
     backups_running_max: int = 2
     limit_connections: int = 0
     limit_requests: int = 0
@@ -500,6 +501,13 @@ OPTIONS: tuple[Option, ...] = (
         ("databases-loaded-max",),
         "With more databases loaded, the server unloads the least recently used ones. A database that is in use "
         "stays, and one that replicates does not count.",
+    ),
+    Option(
+        "Etl.LocalRootPath",
+        "etl_root",
+        FOLDER,
+        ("etl-root",),
+        "The folder outside which ETL tasks may use no files: SQLite databases, Parquet files and TLS files.",
     ),
     Option(
         "Backup.LocalRootPath",

@@ -30,6 +30,7 @@ TEXTS = FieldType(list[str], "a list of strings")
 OBJECT = FieldType(dict[str, Any], "an object")
 OBJECTS = FieldType(list[dict[str, Any]], "a list of objects")
 NAMED_TEXTS = FieldType(dict[str, str | None], "an object of strings")
+NAMED_NUMBERS = FieldType(dict[str, int], "an object of integers")
 NAMED_OBJECTS = FieldType(dict[str, dict[str, Any]], "an object of objects")
 
 

@@ -93,6 +93,11 @@ class _Assigned:
     def recover(self) -> None:
         self.failure, self.failed_since = "", None
 
+    def status(self) -> tuple[str, str | None]:
+        if self.pause:
+            return "NotActive", self.pause
+        return ("Reconnect", self.failure) if self.failure else self.task.status()
+
 
 class TaskRunner(Part):
     """The tasks of one database, or of one service. Belongs to one event loop."""
@@ -138,12 +143,12 @@ class TaskRunner(Part):
 
     def status(self, task_id: int) -> tuple[str, str | None] | None:
         """The `TaskConnectionStatus` of an ongoing task, and its error; None: it does not run here."""
-        for each in self._assigned.values():
-            if each.task.id == task_id:
-                if each.pause:
-                    return "NotActive", each.pause
-                return ("Reconnect", each.failure) if each.failure else each.task.status()
-        return None
+        found = [each.status() for each in self._assigned.values() if each.task.id == task_id]
+        return max(found, key=lambda status: status[1] is not None, default=None)  # of several, one that has an error
+
+    def status_of(self, key: str) -> tuple[str, str | None] | None:
+        """As `status`, by a task's key."""
+        return self._assigned[key].status() if key in self._assigned else None
 
     def problems(self) -> list[Problem]:
         failed = (each for each in self._assigned.values() if each.failure)

@@ -23,6 +23,7 @@ from pynori.cluster.state.nodes import Nodes
 from pynori.config import Settings
 from pynori.documents.database import DatabaseOptions
 from pynori.errors import BadRequest, CannotStart, from_engine
+from pynori.etl.folders import Folders
 from pynori.js.scripts import Scripts
 from pynori.queries.threads import QueryThreads
 from pynori.runtime import log
@@ -49,6 +50,7 @@ from pynori.server.services.backups.scheduler import Backups
 from pynori.server.services.cluster import ClusterService
 from pynori.server.services.databases import DatabaseService
 from pynori.server.services.disk_watch import DiskWatch
+from pynori.server.services.etl import EtlService
 from pynori.server.services.imports import Imports
 from pynori.server.services.scrubber import Scrubber
 from pynori.server.services.subscriptions import SubscriptionService
@@ -124,6 +126,7 @@ class Server:
         self.databases = Databases(directory.databases if directory else None, state, options, clock, rand, ring)
         self.nodes.admit = self.databases.keys.admit
         self.databases.tenants.defaults = default_limits(settings)
+        self.databases.etl_folders = Folders(settings.etl_root, None if directory is None else directory.path)
         self.cluster = ClusterService(state, clock, settings.compare_exchange_expiry_seconds)
         self.channels = {
             "raft": self.cluster.accept,
@@ -155,6 +158,7 @@ class Server:
         services = (
             DatabaseService(self.databases, self.state),
             SubscriptionService(self.databases, self.state),
+            EtlService(self.databases, self.state),
             self.scrubber,
             self.backups,
             self.supervision,

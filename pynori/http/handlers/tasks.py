@@ -5,6 +5,7 @@ Every type of tasks is handled by the same code, which asks the table in `server
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
 from pynori.cluster.commands.backups import ORIGIN
@@ -81,7 +82,7 @@ async def delete_connection_string(request: Request) -> Response:
 
     def change(record: Record) -> None:
         for kind in TASK_TYPES:
-            for task in record[kind.list_name] if string_type in kind.string_types else ():
+            for task in tasks_of(record, kind) if string_type in kind.string_types else ():
                 if task.get("ConnectionStringName") == name:
                     raise InvalidArgument(f"connection string '{name}' is used by the task '{task['Name']}'")
         record[list_name].pop(name, None)
@@ -119,15 +120,19 @@ async def put_backup(request: Request) -> Response:
     return await define(request, BACKUP, task)
 
 
-async def define(request: Request, kind: TaskType, task: dict[str, Any]) -> Response:
+async def define(
+    request: Request, kind: TaskType, task: dict[str, Any], prepare: Callable[[Record], None] = lambda record: None
+) -> Response:
+    """prepare: checks or completes the task by the record into which it goes."""
     state, task_id = request.server.state, 0
     task.pop(ORIGIN, None)  # with the mark of a server-wide task, not even an operator could end it
 
     def change(record: Record) -> None:
         nonlocal task_id
         check_names(record, kind, task)
+        prepare(record)
         string = record["RavenConnectionStrings"].get(task.get("ConnectionStringName"))
-        if string is not None and not string.get("Database"):
+        if "Raven" in kind.string_types and not string.get("Database"):
             request.require(Permission.OPERATOR, "a task that names the database at the other end")
         task_id = put_task(record, kind, task, state.raft_index + 1)
         check_versions(state, record)

@@ -20,6 +20,7 @@ from pynori.errors import InvalidArgument, LimitExceeded
 from pynori.server.base.bodies import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups import definition, status
+from pynori.server.tasks.etl import kinds as etl
 from pynori.server.tasks.responsible import all_tasks
 
 # By the type that a connection string states, the field of the record that holds those of the type.
@@ -79,7 +80,14 @@ TASK_TYPES = (
         checked=external_replication.checked,
     ),
     BACKUP,
-)
+    *(
+        TaskType(
+            each.name, each.list_name, "", "", (each.string_type,), each.title, True, each.shape, each.checked,
+            each.tasks, "ETL_TASKS_MAX", checked_when_disabled=False,
+        )
+        for each in etl.KINDS
+    ),
+)  # fmt: skip
 
 
 def task_type(name: str) -> TaskType:
@@ -143,6 +151,8 @@ def check_versions(state: ClusterState, record: Record) -> None:
             state.require_upgraded("a delayed or pinned task")
     if any(not task.get("Disabled") for task in tasks_of(record, BACKUP)):
         state.require_upgraded(status.FEATURE)
+    if any(not task.get("Disabled") for _, task in etl.etl_tasks(record)):
+        state.require_upgraded("ETL tasks", etl.LEVEL)
 
 
 def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: int) -> int:

@@ -14,6 +14,7 @@ from pynori.cluster.model.records import Record, group_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database, DatabaseStatistics
 from pynori.errors import DatabaseDoesNotExist, PynoriError
+from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
 from pynori.parts.assembly import Parts
 from pynori.parts.part import Part
@@ -31,6 +32,8 @@ from pynori.server.parts.replication import DatabaseReplication
 from pynori.server.parts.replication_health import ReplicationHealth
 from pynori.server.parts.tenants.part import DatabaseLimits, Tenants
 from pynori.server.tasks.backups.part import DatabaseBackups
+from pynori.server.tasks.etl.part import DatabaseEtl
+from pynori.server.tasks.etl.pipeline import Site
 from pynori.server.tasks.replication_standby import ReplicationStandby
 from pynori.server.tasks.responsible import ClusterHost
 from pynori.server.tasks.subscriptions import ClusterSubscriptions
@@ -55,7 +58,7 @@ class OpenDatabase:
 
     def __init__(
         self, database: Database, record: Record, state: ClusterState, index_path: Path | None, threads: IndexThreads,
-        clock: Clock, tenants: Tenants | None = None,
+        clock: Clock, tenants: Tenants | None = None, etl_folders: Folders | None = None,
     ) -> None:  # fmt: skip
         self.database = database
         self.name: str = record["DatabaseName"]
@@ -77,6 +80,8 @@ class OpenDatabase:
         self.operations = parts.add(Operations(clock, self.changes.operation_changed))
         self.backups = parts.add(DatabaseBackups(database, state))
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, ClusterSubscriptions(state, self.name)))
+        site = Site(database, self.group_id, state, clock, etl_folders or Folders())
+        self.etl = parts.add(DatabaseEtl(site, self.tasks))
 
     async def open(self) -> None:
         """Open the indexes. When that fails the database is closed."""

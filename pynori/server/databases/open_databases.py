@@ -27,6 +27,7 @@ from pynori.errors import (
     from_engine,
     lacks_space,
 )
+from pynori.etl.folders import Folders
 from pynori.indexes.worker import IndexThreads
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
@@ -48,6 +49,7 @@ class OpenDatabases:
         self.unloaded: dict[str, UnloadedDatabase] = {}
         self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
         self.tenants = Tenants()
+        self.etl_folders = Folders()
         self._state = state
         self._clock = clock
         self._open: dict[str, OpenDatabase] = {}  # by lower-case name
@@ -142,7 +144,7 @@ class OpenDatabases:
                 raise DatabaseDoesNotExist(name)
             opened = OpenDatabase(
                 database, record, self._state, self.files.index_path(name), self._index_threads, self._clock,
-                tenants=self.tenants,
+                tenants=self.tenants, etl_folders=self.etl_folders,
             )  # fmt: skip
         except BaseException:
             await database.close()

@@ -1,0 +1,34 @@
+"""Decides which files of the server an ETL task may use."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import NamedTuple
+
+from pynori.errors import InvalidArgument
+
+
+class Folders(NamedTuple):
+    """root: Etl.LocalRootPath. data: the data directory, unless the server runs in memory."""
+
+    root: Path | None = None
+    data: Path | None = None
+
+    def allowed(self, text: str) -> Path:
+        """The path without links; a relative one begins at the root. Looks at the disk. Raises: InvalidArgument."""
+        given = Path(text.strip())
+        if "\0" in text or "://" in text or not text.strip():
+            raise InvalidArgument(f"expected the path of a file or a folder, got {text[:200]!r}")
+        if self.root is None and not given.is_absolute():
+            raise InvalidArgument(f"a path must be absolute unless Etl.LocalRootPath is set, got {text[:200]!r}")
+        path = _real(given if self.root is None else self.root / given)
+        if self.root is not None and not path.is_relative_to(_real(self.root)):
+            raise InvalidArgument(f"the path {text[:200]!r} is outside Etl.LocalRootPath")
+        if self.data is not None and path.is_relative_to(_real(self.data)):
+            raise InvalidArgument(f"the path {text[:200]!r} is in the data directory")
+        return path
+
+
+def _real(path: Path) -> Path:
+    return Path(os.path.realpath(path))

@@ -1,0 +1,134 @@
+"""What all kinds of ETL tasks share: progress that the cluster keeps, failed documents, and statistics.
+
+A task has one or more pipelines, such as one for each script. Every instance makes all of them, for statistics and to
+hold tombstones; the runner of the responsible member runs those that are enabled.
+
+Users steer a pipeline through the definition of its task, so any node can do it and no order is lost in a takeover. A
+reset gives it another generation, which voids its stored progress. A retry raises a counter that its progress follows.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.state import ClusterState
+from pynori.documents.database import Database
+from pynori.errors import Unavailable
+from pynori.etl.folders import Folders
+from pynori.parts.runner import Task
+from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem, Severity
+from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
+
+# Fields of a definition that the server sets: by pipeline, its generation; how often failures were retried, discarded.
+GENERATIONS, RETRIES, DISCARDS = STEERING = ("Generations", "Retries", "Discards")
+FAILURES_MAX: Final = "MaxFailedDocuments"  # a field of a definition
+
+
+class Failure(msgspec.Struct, rename="pascal", frozen=True):
+    """A document that was left out."""
+
+    document_id: str
+    step: str  # "Transformation" or "Load"
+    error: str
+    at: str  # a timestamp
+    origin: Any = None  # what its kind needs to try it again
+
+
+class Progress(msgspec.Struct, rename="pascal", frozen=True):
+    """How far a pipeline has come."""
+
+    generation: int = 0
+    retries: int = 0  # as in the definition, when they were last obeyed
+    discards: int = 0
+    position: dict[str, Any] = {}  # each kind has its own fields
+    failures: list[Failure] = []
+    loaded: int = 0  # documents and deletions that have reached the target
+    succeeded_at: str | None = None  # when the last of them did
+
+
+@dataclass(frozen=True, slots=True)
+class Site:
+    """Where pipelines run."""
+
+    database: Database
+    group_id: str
+    state: ClusterState
+    clock: Clock
+    folders: Folders
+    saving: asyncio.Lock = field(default_factory=asyncio.Lock)  # the pipelines of a task share one status
+
+
+class Pipeline(Task):
+    """Making one must neither fail nor do anything. uses: what else replaces it when it changes."""
+
+    def __init__(self, site: Site, task: Mapping[str, Any], name: str, uses: object = None) -> None:
+        self.site, self.task, self.name = site, task, name
+        self.id, self.key = task["TaskId"], f"etl/{task['TaskId']}/{name}"
+        self.title = f"the ETL task '{task['Name']}'" + (f" (script '{name}')" if name else "")
+        self.definition = (task, uses)
+        self.is_enabled = not task.get("Disabled")
+        self.generation: int = (task.get(GENERATIONS) or {}).get(name, 0)
+        self.retries: int = task.get(RETRIES) or 0
+        self.discards: int = task.get(DISCARDS) or 0
+        self.failures_max: int = task.get(FAILURES_MAX) or limits.ETL_FAILURES
+
+    def stored(self) -> Progress:
+        """The progress that the cluster has."""
+        found = msgspec.convert(self._status().get(self.name, {}), Progress)
+        is_void = found.generation != self.generation
+        return Progress(self.generation, self.retries, self.discards) if is_void else found
+
+    async def save(self, progress: Progress) -> None:
+        """Raises: Unavailable."""
+        site = self.site
+        async with site.saving:
+            names = self.task.get(GENERATIONS)
+            status = {name: each for name, each in self._status().items() if not names or name in names}
+            key = TaskKey(site.database.name, site.group_id, self.id)
+            if not await publish_status(site.state, key, status | {self.name: msgspec.to_builtins(progress)}):
+                raise Unavailable("the cluster cannot store the position of the task")
+
+    def is_stopped(self, progress: Progress) -> bool:
+        """Whether so many documents have failed that it has to wait for a retry."""
+        return len(progress.failures) > self.failures_max
+
+    def status(self) -> tuple[str, str | None]:
+        return ("NotActive", self._why_stopped()) if self.is_stopped(self.stored()) else ("Active", None)
+
+    def problems(self) -> list[Problem]:
+        """Asked on the node that runs it."""
+        progress, key = self.stored(), f"etl-documents/{self.id}/{self.name}"
+        advice = "List them with `pynori etl failures`, fix the cause, and run `pynori etl retry`."
+        if self.is_stopped(progress):
+            return [Problem(key, f"{self.title} has {self._why_stopped()}", advice)]
+        text = f"{self.title} has left out documents that failed: {len(progress.failures)}"
+        return [Problem(key, text, advice, severity=Severity.HINT)] if progress.failures else []
+
+    def backlog(self) -> dict[str, Any]:
+        """As last measured. Known fields: LagDocuments, IsLagExact, LagSeconds, HeldTombstones, HeldWalBytes."""
+        return {}
+
+    async def tend(self) -> None:
+        """Measure the backlog. Called on every instance, now and then and for each request. Raises: PynoriError."""
+
+    def progress_changed(self) -> None:
+        """Some status of the database has changed in the cluster."""
+
+    def begin(self) -> None:
+        """This instance has it from now on, whether or not it runs it."""
+
+    def end(self, is_removed: bool) -> None:
+        """It is replaced, or the database closes, or its task is removed. Called on every instance."""
+
+    def _status(self) -> Mapping[str, Any]:
+        return read_status(self.site.state, self.site.database.name, self.id)
+
+    def _why_stopped(self) -> str:
+        return f"stopped, because more than {self.failures_max} documents have failed ('{FAILURES_MAX}')"
