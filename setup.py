@@ -16,6 +16,7 @@ builds each variant into a directory of its own, so that none disturbs another:
 PYNORI_LINK_LZ4=1 links the engine with the system's liblz4, so that it runs without the package `lz4`.
 """
 
+import gc
 import os
 import sys
 from pathlib import Path
@@ -43,6 +44,7 @@ DEBUG = VARIANT in ("debug", "asan", "fuzz")
 DEBUG_ONLY = {"hooks"}
 ROOT = Path("ext/pynori_core")
 BUILD_DIR = "build/cython-debug" if DEBUG else "build/cython"
+COLD = {"pynori_core.tools"}  # they wait for the disk and for other modules, and are optimised for size
 SHARED = "pynori_core.cython_runtime"
 
 variant_compile_args, variant_link_args = VARIANTS[VARIANT]
@@ -50,6 +52,7 @@ compile_args = [
     "-std=c11",
     "-fno-strict-aliasing",
     "-Wno-unused-function",
+    "-pipe",
     "-fstack-protector-strong",
     "-Wformat",
     "-Werror=format-security",  # as Debian builds: what fails there fails here
@@ -60,12 +63,13 @@ lz4_link_args = ["-Wl,--no-as-needed", "-llz4"] if os.environ.get("PYNORI_LINK_L
 
 
 def extension(name: str, source: str) -> Extension:
+    for_size = ["-Os"] if name in COLD and VARIANT == "release" else []
     return Extension(
         name,
         [source],
         include_dirs=[str(ROOT / "include")],
         depends=[str(each) for each in sorted((ROOT / "include").glob("*.h"))],
-        extra_compile_args=compile_args + variant_compile_args,
+        extra_compile_args=compile_args + variant_compile_args + for_size,
         extra_link_args=link_args + variant_link_args + (lz4_link_args if name == "pynori_core.base" else []),
     )
 
@@ -95,6 +99,7 @@ class BuildInParallel(build_ext):
     def run(self) -> None:
         from Cython.Build import cythonize
 
+        gc.set_threshold(200_000, 50, 1_000)  # Cython spends a fifth of its time on collections that free nothing
         translated = cythonize(
             self.extensions,
             include_path=["ext"],
@@ -109,11 +114,14 @@ class BuildInParallel(build_ext):
                 "initializedcheck": False,
                 "freethreading_compatible": True,
                 "embedsignature": True,
+                "emit_code_comments": VARIANT != "release",
             },
         )
         made = {each.name: each.sources for each in translated}
         for each in self.extensions:
             each.sources = made[each.name]
+            if VARIANT == "release" and "bdist_wheel" in self.distribution.commands:
+                each.extra_link_args.append("-s")  # a build in place keeps its symbols, for profilers
         super().run()
 
 

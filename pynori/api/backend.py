@@ -24,7 +24,7 @@ from pynori.api.names import folded
 from pynori.api.options import Options
 from pynori.api.records import ReceivedDocument, Stored, Written
 from pynori.api.snapshot import Scan, SnapshotSource, begin_scan
-from pynori.documents.wire import ChangePage
+from pynori.documents.wire import ChangePage, SeriesArrays
 from pynori.errors import (
     ConcurrencyError,
     InvalidArgument,
@@ -43,7 +43,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 HANDED_OVER = "the batch is already committed. Start a new batch."
-Rules = dict[str, list[tuple[str, ...]]]  # by lower-case collection, the fields that are unique together
+Rules = dict[str, dict[tuple[str, ...], str]]  # by lower-case collection: fields that are unique together, their index
+Declaration = tuple[str, tuple[str, ...]]  # a collection, and such fields
 Amounts = Sequence[tuple[str, float, float]]  # a property, what is added to it, and its value while it has none
 
 
@@ -64,14 +65,13 @@ class Transaction:
     command as it is added, else when it is written.
     """
 
-    __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "size_bytes", "unique")
+    __slots__ = ("_adding", "_is_closed", "_native", "checks", "commands", "size_bytes")
 
     def __init__(
         self, commands: Iterable[Command] = (), checks: dict[str, str] | None = None, is_native: bool = False
     ) -> None:
         self.commands: list[Command] = []
         self.checks = checks or {}
-        self.unique: Rules = {}
         self.size_bytes = 0
         self._native = self._new_native() if is_native else None
         self._is_closed = False
@@ -145,7 +145,7 @@ Question = Load | Query
 
 
 class Operations(Protocol):
-    """What a database does beside reading and writing whole documents. Times are milliseconds since 1970."""
+    """What a database does beside reading and writing whole documents. Times: milliseconds since the year 1."""
 
     def change_matching(self, query: bytes, patches: bool) -> int:
         """Patch or delete what the body of a query finds; returns how many documents that was."""
@@ -170,8 +170,8 @@ class Operations(Protocol):
     def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
         """times: int64, ascending. values: float64, a row for each time."""
 
-    def read_series(self, id: str, name: str, low: int, high: int) -> tuple[bytes, bytes, list[str | None]]:
-        """The first entries of a range, in the form of `append_series`."""
+    def read_series(self, id: str, name: str, low: int, high: int) -> SeriesArrays:
+        """The first entries of a range."""
 
     def delete_series(self, id: str, name: str, low: int, high: int) -> None: ...
     def subscriptions(self, name: str) -> list[dict[str, Any]]:
@@ -190,6 +190,7 @@ class Backend(ABC):
     name: str
     location: str  # a folder, mem:// or an address
     is_local = False  # reads take microseconds
+    is_remote = False  # a check within a write is cheaper than a read before it
     operations: Operations
 
     def __init__(self) -> None:
@@ -334,6 +335,17 @@ class Backend(ABC):
     @abstractmethod
     def delete_index(self, name: str) -> None: ...
 
+    def unique_fields(self) -> Rules:
+        """Those that are declared now. Every write of the backend keeps their values unique."""
+        from pynori.api.unique import rules_of
+
+        return rules_of(self.indexes())
+
+    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
+        from pynori.api.unique import declare
+
+        declare(self, collection, fields)
+
     # ---- what only files can tell
 
     @abstractmethod
@@ -354,7 +366,8 @@ class Connected:
 
     def __init__(self, backend: Backend, options: Options) -> None:
         self.options = options
-        self.unique: Rules = {}
+        self.unique: dict[Declaration, bool] = {}  # those of this program, and whether each is stored yet
+        self._has_declared = True
         self.reopen: Callable[[], Backend] | None = None  # gives the backend for the child of a fork
         self.users: weakref.WeakSet[Any] = weakref.WeakSet()  # each has an attribute `read` of the backend
         self.closers = ExitStack()
@@ -379,14 +392,36 @@ class Connected:
     def __reduce__(self) -> tuple[Any, ...]:
         if self.backend.location.startswith("mem:"):
             raise TypeError("an in-memory database cannot be passed to another process. Use a folder.")
-        return _reconnected, (self.backend.location, self.options, self.unique)
+        return _reconnected, (self.backend.location, self.options, list(self.unique))
 
     def write(self, transaction: Transaction) -> Sequence[Written]:
-        transaction.unique = dict(self.unique)
+        if not self._has_declared:
+            self.declare()
         return self.backend.write(transaction)
 
     def put(self, command: Command) -> Written:
-        return self.write(Transaction([command]))[0] if self.unique else self.backend.put(command)
+        if not self._has_declared:
+            self.declare()
+        return self.backend.put(command)
+
+    def note_unique(self, declarations: Iterable[Declaration]) -> None:
+        """They are stored by `declare`, at the latest before the next write."""
+        for each in declarations:
+            if not self.unique.setdefault(each, False):
+                self._has_declared = False
+
+    def declare(self) -> None:
+        while waiting := [each for each, is_stored in self.unique.copy().items() if not is_stored]:
+            self.backend.declare_unique(*waiting[0])
+            self.unique[waiting[0]] = True
+        self._has_declared = True
+        if not all(self.unique.copy().values()):  # another thread has just noted one
+            self._has_declared = False
+
+    def unique_fields(self, collection: str) -> list[tuple[str, ...]]:
+        """Those that any program has declared."""
+        self.declare()
+        return list(self.backend.unique_fields().get(folded(collection), ()))
 
     def expires(self) -> bool:
         """Whether documents are deleted when they are due."""
@@ -409,10 +444,10 @@ _in_use: weakref.WeakSet[Connected] = weakref.WeakSet()
 _unpickled: dict[str, Connected] = {}  # a worker of a pool opens each database once
 
 
-def _reconnected(location: str, options: Options, unique: Rules) -> Connected:
+def _reconnected(location: str, options: Options, unique: list[Declaration]) -> Connected:
     if (known := _unpickled.get(location)) not in _in_use or known is None or known.options.key != options.key:
         known = _unpickled[location] = pynori.open(location, **msgspec.structs.asdict(options)).connected
-    known.unique |= unique
+    known.note_unique(unique)
     return known
 
 

@@ -91,7 +91,8 @@ class BulkPut:
         transaction, written = documents.database.backend.transaction(), set()
         for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), first + 1):
             stored = None if key is None else found.get(key)
-            id = next(new_ids) if key is None else documents.ids_for(key)[0 if self._column is None else -1]
+            is_prefixed = self._column is not None and isinstance(key, str)
+            id = next(new_ids) if key is None else documents.ids_for(key)[-1 if is_prefixed else 0]
             id = id if stored is None or folded(stored.id) == folded(id) else stored.id
             if self._table is not None and stored is not None:
                 body = self._table.body_over(stored, value)

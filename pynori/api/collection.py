@@ -213,8 +213,18 @@ class Collection(Generic[T]):
             DuplicateValue: Another document has the value of a unique field.
             ConcurrencyError: The document does not have the expected change vector.
         """
-        members = self.model.members(value) if ttl is None else self._members(value, ttl)
-        return self._put(value, members, self.documents.given_id(value, id), expected_change_vector, batch)
+        members = (ttl is None and self.model.usual_text(value)) or self._members(value, ttl)
+        documents, expected = self.documents, expected_change_vector
+        if (key := documents.given_key(value, id)) is None:
+            return self._put(value, members, documents.prefix, expected, batch)
+        if batch is None and self._database.backend.is_remote and len(ids := documents.ids_for(key)) > 1:
+            command = Command(ids[0], documents.body_for(value, members, ids[0]), expected)
+            try:
+                return self._database.write(Transaction([command], {ids[1]: ""}))[0].id
+            except Conflict as error:  # the key's other id is in use, or the value is: perhaps by that very document
+                if folded(getattr(error, "document_id", "")) != folded(ids[1]):
+                    raise
+        return self._put(value, members, documents.existing_id(key), expected, batch)
 
     def _members(self, value: Any, ttl: timedelta | float | None) -> Members:
         members = self.model.members(value)
@@ -229,7 +239,7 @@ class Collection(Generic[T]):
             members[METADATA] = {**members.get(METADATA, {}), "@expires": wire_time(due)}
         return members
 
-    def _put(self, value: Any, members: Members, id: str, expected: str | None, batch: Batch | None) -> str:
+    def _put(self, value: Any, members: Members | bytes, id: str, expected: str | None, batch: Batch | None) -> str:
         database, is_new = self._database, id.endswith("/")
         tries_left = limits.UPDATE_TRIES_MAX
         while True:
@@ -280,8 +290,8 @@ class Collection(Generic[T]):
         """
         from pynori.api.unique import are_alike
 
-        fields, rules = _stored_names(self.model, on), self._database.unique.get(folded(self.name), ())
-        if fields not in rules:
+        fields, database = _stored_names(self.model, on), self._database
+        if (self.name, fields) not in database.unique and fields not in database.unique_fields(self.name):
             raise InvalidArgument(
                 f"upsert() needs a unique field, got {on!r}. Pass unique=[{on!r}] to db.collection()."
             )
@@ -363,11 +373,12 @@ class Collection(Generic[T]):
                 )
         steps = [(each.name, amounts[name], each.default and each.default()) for name, each in fields.items()]
         if (
-            not self.model.is_passive or self.documents.touches_unique([name for name, _, _ in steps])
+            not self.model.is_passive
             or any(each.is_constrained or shapes.sole(each.kind) is Decimal for each in fields.values())
             or any(isinstance(each, Decimal) for each in amounts.values()) or {"id", "Id"} & {*amounts}
         ):  # fmt: skip
             return self._increment_here(id, amounts)
+        self._database.declare()
         numbers = [(name, amount.real, default or 0) for name, amount, default in steps]
         stored = self._database.backend.increment(self.documents.existing_id(id), self.name, numbers)  # type: ignore[arg-type]
         if stored is None or not self.documents.holds(stored):
@@ -500,9 +511,8 @@ def collection_of(database: Connected, kind: Any, name: str | None = None, uniqu
         model = model_of(kind)
         made = Collection(database, name or model.collection or "", model)
     if unique:
-        rules = [_stored_names(made.model, each) for each in ([unique] if isinstance(unique, str) else unique)]
-        key = folded(made.name)
-        database.unique[key] = list(dict.fromkeys([*database.unique.get(key, ()), *rules]))
+        rules = [unique] if isinstance(unique, str) else unique
+        database.note_unique([(made.name, _stored_names(made.model, each)) for each in rules])
     frameworks.teach(Collection)
     return made
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property
 from types import UnionType
 from typing import TYPE_CHECKING, Any, TypeVar, overload
@@ -26,7 +27,7 @@ from pynori.api.records import Item, Stored, Written
 from pynori.api.results import Results
 from pynori.api.snapshot import Scan, Snapshot, begin_changes
 from pynori.api.watch import Watch
-from pynori.errors import CollectionMismatch, ConcurrencyError, InvalidArgument, with_our_errors
+from pynori.errors import CollectionMismatch, ConcurrencyError, InvalidArgument, PynoriError, with_our_errors
 from pynori.limits import SESSION_REQUESTS_MAX
 
 if TYPE_CHECKING:
@@ -102,16 +103,20 @@ class Database(Closing):
     @overload
     def collection(self, kind: UnionType, name: str | None = None, *, unique: Unique = ()) -> Collection[Any]: ...
     def collection(self, kind: Any, name: str | None = None, *, unique: Unique = ()) -> Collection[Any]:
-        """Return a collection. This performs no I/O; a collection exists as soon as it has a document.
+        """Return a collection. It needs no creating: a collection exists as soon as it has a document.
 
         Args:
             kind: A collection name, for dicts, or a class: a dataclass, a `TypedDict`, or an attrs, msgspec or
                 pydantic model. A union of classes, such as `Cat | Dog`, stores each object with its class.
             name: The collection name for a class. Default: the plural of the class name, such as `Products`.
             unique: Fields whose values must be unique in the collection. A tuple of fields is unique as a
-                combination. This applies to all later writes through this `Database`.
+                combination. The declaration is stored, and applies to all later writes of every Python program.
         """
-        return collection_of(self.connected, kind, name, unique)
+        made = collection_of(self.connected, kind, name, unique)
+        if unique:
+            with suppress(PynoriError):  # a program that only reads may lack the right. A write tries again, and fails.
+                self.connected.declare()
+        return made
 
     # ---- reads
 

@@ -1,18 +1,19 @@
 """The documents of one collection, as all parts of the API reach them: by key, by query, and the one `update`.
 
-A key without a slash is short. It names the document of the collection that has it as its id, with or without the
-collection's prefix.
+A key without a slash is short, be it a string, an integer or a UUID. It names the document of the collection that has
+it as its id, with or without the collection's prefix. Which of the two a new document gets is fixed by the released
+API: a string stays as it is, and everything else gets the prefix.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, Any, Generic, TypeVar
 from uuid import UUID
 
 from pynori import limits
 from pynori.api import queries
-from pynori.api.backend import Command, Connected, Load, Transaction
+from pynori.api.backend import Command, Connected, Load
 from pynori.api.document import METADATA, Document, Members, body_of, is_due, members_of, stored_members
 from pynori.api.mapping.merging import merged_members
 from pynori.api.mapping.shapes import shape_of
@@ -40,6 +41,7 @@ class Documents(Generic[T]):
         self.model = model
         self.prefix = id_prefix(name)
         self._short_size_max = limits.ID_SIZE_BYTES_MAX - len(self.prefix.encode(errors="replace")) if name else 0
+        self._ending = b"," + body_of({}, name)[1:]  # of the text of a document
 
     # ---- ids
 
@@ -53,7 +55,9 @@ class Documents(Generic[T]):
 
     def ids_for(self, key: Key) -> tuple[str, ...]:
         """The ids that a key may stand for, the first one first."""
-        id = self.id_of(key)
+        id = key if type(key) is str else self.id_of(key)
+        if not isinstance(key, str):
+            return id, id[len(self.prefix) :]
         return (id, self.prefix + id) if "/" not in id and self._is_short(id) else (id,)
 
     def _is_short(self, id: str) -> bool:
@@ -61,21 +65,27 @@ class Documents(Generic[T]):
 
     def existing_id(self, key: Key) -> str:
         """The id of the document that a key names, or else the id that a new one gets."""
-        id = key if type(key) is str else self.id_of(key)
-        if "/" in id or not self._is_short(id):
-            return id
-        backend = self.database.backend
-        found = self.find(id, backend.read_latest) if backend.is_local else self.find_many([id])[0]
-        return id if found is None or found.id == id or folded(found.id) == folded(id) else self.prefix + id
+        if len(ids := self.ids_for(key)) == 1:
+            return ids[0]
+        (usual, other), database = ids, self.database
+        if not database.backend.is_local:
+            found = self.find_many([key])[0]
+        else:
+            found = database.read(other) and self.find(key, database.read)
+        return usual if found is None or folded(found.id) == folded(usual) else other
 
     def given_id(self, value: Any, key: Key | None) -> str:
         """The id under which a value is to be stored; one that ends with a slash still needs a number."""
+        key = self.given_key(value, key)
+        return self.prefix if key is None else self.existing_id(key)
+
+    def given_key(self, value: Any, key: Key | None) -> Key | None:
         if key is None:
             key = self.own_key(value)
         elif not isinstance(key, str) and (own := self.model.fixed_key_of(value)) not in (None, key):
             # It would be read with its own id, and its next put would replace that document.
             raise InvalidArgument(f"the id must match the object's own id {own}, got {key}")
-        return self.prefix if key is None or key == "" else self.existing_id(key)
+        return None if key == "" else key
 
     def own_key(self, value: Any) -> Key | None:
         key = self.model.key_of(value, self.name)
@@ -100,9 +110,9 @@ class Documents(Generic[T]):
         is_usual = stored is not None and stored.collection == self.name and stored.json.find(b'"@expires"') < 0
         if is_usual or (stored is not None and self.holds(stored)):
             return stored
-        if "/" in id or not self._is_short(id):
+        if len(ids := self.ids_for(key)) == 1:
             return None
-        stored = read(self.prefix + id)
+        stored = read(ids[1])
         return stored if stored is not None and self.holds(stored) else None
 
     def required(self, key: Key) -> Stored:
@@ -136,12 +146,14 @@ class Documents(Generic[T]):
 
     # ---- writes
 
-    def body_for(self, value: Any, members: Members, id: str) -> bytes:
+    def body_for(self, value: Any, members: Members | bytes, id: str) -> bytes:
+        """members: or the result of `Model.usual_text`."""
+        if isinstance(members, bytes):
+            if (attribute := self.model.id_attribute) is None or getattr(value, attribute) == id:
+                return members[:-1] + self._ending
+            members = members_of(members)
         self.model.note_id(value, members, id)
         return body_of(members, self.name)
-
-    def touches_unique(self, names: Sequence[str]) -> bool:
-        return any(name in fields for fields in self.database.unique.get(folded(self.name), ()) for name in names)
 
     def update(
         self,
@@ -155,23 +167,16 @@ class Documents(Generic[T]):
             fields, change = {**change, **fields}, None
         elif change is not None and not callable(change):
             raise InvalidArgument(f"update() expects a function or a dict of fields, got {change!r:.60}")
+        for name in fields:
+            self.model.field(name)  # a misspelt one fails before any request
 
         def attempt() -> tuple[Written, bytes]:
             stored = self.required(key)
             body = self.changed(stored, change, fields)
             command = Command(stored.id, body, stored.change_vector if expected is None else expected)
-            if not self._claims(stored, body):
-                return self.database.backend.put(command), body
-            return self.database.write(Transaction([command]))[0], body
+            return self.database.put(command), body
 
         return attempt() if expected is not None else self.database.backend.retried(self.id_of(key), attempt)
-
-    def _claims(self, stored: Stored, body: bytes) -> bool:
-        """Whether a new version has another value in a unique field."""
-        if not (rules := self.database.unique.get(folded(stored.collection))):
-            return False
-        before, after = members_of(stored.json), members_of(body)
-        return any(before.get(name) != after.get(name) for fields in rules for name in fields)
 
     def changed(
         self, stored: Stored, change: Change | None, fields: Mapping[str, Any], model: Model[Any] | None = None

@@ -255,17 +255,20 @@ class TimeSeries(_OfDocument):
         import numpy
 
         id, (low, high) = self._id, _range_ms(start, end)
-        times, pages, tags = [numpy.empty(0, "<i8")], [], []
+        pages = []
+        tags: list[str | None] = []
         while low <= high and (page := self._operations.read_series(id, self._name, low, high))[0]:
-            times.append(numpy.frombuffer(page[0], "<i8"))
-            pages.append(numpy.frombuffer(page[1], "<f8").reshape(len(times[-1]), -1))
-            tags += page[2]
-            low = int(times[-1][-1]) + 1
-        values, row = numpy.full((len(tags), max((each.shape[1] for each in pages), default=1)), numpy.nan), 0
-        for each in pages:
-            values[row : row + len(each), : each.shape[1]] = each
-            row += len(each)
-        return Entries(numpy.concatenate(times).view("M8[ms]"), values, tags)
+            pages.append(page)
+            for tag, count in page[2]:
+                tags += [tag] * count
+            low = int.from_bytes(page[0][-8:], "little") + 1
+        values, row = numpy.full((len(tags), max((len(each[1]) for each in pages), default=1)), numpy.nan), 0
+        for times, columns, _ in pages:
+            for at, column in enumerate(columns):
+                values[row : row + len(times) // 8, at] = numpy.frombuffer(column, "<f8")
+            row += len(times) // 8
+        since_1970 = numpy.frombuffer(b"".join(each[0] for each in pages), "<i8") + TIME_MIN_MS
+        return Entries(since_1970.view("M8[ms]"), values, tags)
 
     def delete(self, start: Any = None, end: Any = None) -> None:
         """Delete the entries from `start` to `end`. `None` is an open end."""
@@ -273,11 +276,12 @@ class TimeSeries(_OfDocument):
 
 
 def _range_ms(start: Any, end: Any) -> tuple[int, int]:
-    return TIME_MIN_MS if start is None else int(_times_ms(start)), TIME_MAX_MS if end is None else int(_times_ms(end))
+    high = TIME_MAX_MS - TIME_MIN_MS if end is None else int(_times_ms(end))
+    return 0 if start is None else int(_times_ms(start)), high
 
 
 def _times_ms(times: Any) -> Any:
-    """Milliseconds since 1970, as an array."""
+    """Milliseconds since the year 1, as an array."""
     import numpy
 
     def in_utc(each: Any) -> Any:
@@ -295,4 +299,4 @@ def _times_ms(times: Any) -> Any:
         raise InvalidArgument(f"times must be datetimes: {error}") from error
     if made.ndim > 1 or (made.size and not TIME_MIN_MS <= made.min() <= made.max() <= TIME_MAX_MS):
         raise InvalidArgument("times must be a flat list of datetimes in the years 1 to 9999, without NaT")
-    return made
+    return made - TIME_MIN_MS

@@ -1,11 +1,13 @@
-"""Lets FastAPI, Flask and Django serialize results as JSON arrays.
+"""Lets `json.dumps`, FastAPI, Flask and Django serialize results as JSON arrays.
 
-Results cannot be a `list`, since pyarrow and Polars would then not read them as a table. So each framework that the
-program has imported is told about them, through the hook that it has for types it does not know.
+Results cannot be a `list`, since pyarrow and Polars would then not read them as a table. FastAPI has a table of
+encoders. The module `json` has no protocol for other sequences, only the method `default` that raises TypeError, which
+Django's encoder calls last and Flask replaces with its own. Those two are extended, for our classes alone.
 """
 
 from __future__ import annotations
 
+import json
 import sys
 from collections.abc import Callable, Iterable
 from typing import Any
@@ -27,20 +29,19 @@ def teach(kind: type[Iterable[Any]]) -> None:
         encoders: Any = fastapi
         arrays = {sys.modules["numpy"].ndarray: plain} if hasattr(sys.modules.get("numpy"), "ndarray") else {}
         encoders.ENCODERS_BY_TYPE[kind] = lambda rows: encoders.jsonable_encoder(list(rows), custom_encoder=arrays)
-    flask = getattr(sys.modules.get("flask.json.provider"), "DefaultJSONProvider", None)
-    if flask is not None and flask not in _extended:
-        _extended.add(flask)
-        flask.default = staticmethod(_before(flask.default))
-    django = getattr(sys.modules.get("django.core.serializers.json"), "DjangoJSONEncoder", None)
-    if django is not None and django not in _extended:
-        _extended.add(django)
-        django.default = _before(django.default)
+    _extend(json.JSONEncoder, lambda method: method)
+    _extend(getattr(sys.modules.get("flask.json.provider"), "DefaultJSONProvider", None), staticmethod)
 
 
-def _before(default: Callable[..., Any]) -> Callable[..., Any]:
+def _extend(encoder: Any, bind: Callable[[Callable[..., Any]], object]) -> None:
+    if encoder is None or encoder in _extended:
+        return
+    _extended.add(encoder)
+    default = encoder.default
+
     def extended(*arguments: Any, **keywords: Any) -> Any:
         if arguments and type(arguments[-1]) in _taught:
             return msgspec.to_builtins(list(arguments[-1]), enc_hook=plain, str_keys=True)
         return default(*arguments, **keywords)
 
-    return extended
+    encoder.default = bind(extended)

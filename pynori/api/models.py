@@ -39,6 +39,7 @@ class Model(Generic[T]):
     shapes: tuple[Shape, ...] = ()  # of the class, or of the members of a union
     collection: str | None = None  # where its objects go unless the caller says otherwise
     is_passive = True  # as of a Shape
+    id_attribute: str | None = None  # that receives the id of the document
 
     def read(self, stored: Stored) -> T:
         """Raises: DocumentDoesNotFit."""
@@ -47,6 +48,11 @@ class Model(Generic[T]):
     def dump(self, value: Any) -> Members:
         """The JSON text of each property of a value, unchecked. Raises: InvalidArgument."""
         return members_of(_object_text(value, None))
+
+    def usual_text(self, value: Any) -> bytes | None:
+        """The fast path of `members`: the JSON of a value that has properties and no metadata; otherwise None."""
+        text = _object_text(value, None) if type(value) is dict and METADATA not in value else b"{}"
+        return None if text == b"{}" else text
 
     def members(self, value: Any) -> Members:
         """The properties to store for a value, with its metadata as a dict. Raises: InvalidArgument."""
@@ -69,6 +75,9 @@ class Model(Generic[T]):
     def with_fields(self, stored: Members, fields: Mapping[str, Any], id: str) -> Members:
         """The stored properties with some fields set. Raises: InvalidArgument."""
         return stored | self.dump(fields)
+
+    def check_fields(self, fields: Mapping[str, Any]) -> None:
+        """Refuse new values that no document could take, before one is read. Raises: InvalidArgument."""
 
     def field(self, attribute: str) -> FieldShape:
         """Raises: InvalidArgument."""
@@ -115,6 +124,7 @@ class ClassModel(Model[T]):
         self._id = next((first[each] for each in ID_FIELDS if each in first), None)
         id_kinds = shapes.options_of(self._id.kind) if self._id else []
         self._id_is_text = any(shapes.bare(each) in (str, Any) for each in id_kinds)
+        self.id_attribute = self._id.attribute if self._id and self._id_is_text else None
         config = getattr(kind, "model_config", {})
         # Such a class passes over the metadata by itself.
         self._reads_whole = (
@@ -161,8 +171,8 @@ class ClassModel(Model[T]):
 
     def members(self, value: Any) -> Members:
         """Also raises DocumentDoesNotFit. Of a mapping, or an object of another class, the class makes its own."""
-        if type(value) is self._reads_whole and self._has_good_aliases and (usual := self._usual_members(value)):
-            return usual
+        if (usual := self.usual_text(value)) is not None:
+            return members_of(usual)
         is_own = isinstance(value, self._classes)
         members = super().members(value)
         metadata = {METADATA: members.pop(METADATA)} if METADATA in members else {}
@@ -174,22 +184,22 @@ class ClassModel(Model[T]):
             made = self._made_of(members, "new")  # stands for the id that it will get
         if not is_own and self._classes:
             return self.members(made) | metadata
-        if loss := loss_of(
-            value, made, self.kind, not is_own, self._id.attribute if self._id and self._id_is_text else None
-        ):
+        if loss := loss_of(value, made, self.kind, not is_own, self.id_attribute):
             raise self._lossy(loss)
         members = members if is_own else members | self.dump(made)
         return members | metadata if metadata else members
 
-    def _usual_members(self, value: Any) -> Members | None:
-        """The properties of an object of the class whose text is read back equal; otherwise None."""
+    def usual_text(self, value: Any) -> bytes | None:
+        """Only of an object of the class whose text is read back equal."""
+        if type(value) is not self._reads_whole or not self._has_good_aliases:
+            return None
         text = _object_text(value, self._dump, type(value) is self._writes_itself)
         try:
             made = self._load(text)
         except codec.MISFITS:
             return None
-        members = members_of(text)
-        return None if METADATA in members or loss_of(value, made, self.kind) else members
+        is_usual = len(text) > len(b"{}") and text.find(b'"@metadata"') < 0
+        return text if is_usual and loss_of(value, made, self.kind) is None else None
 
     def with_changes(self, stored: Members, before: Members, value: T, id: str, is_new: bool = False) -> Members:
         after = self.dump(value)
@@ -243,6 +253,17 @@ class ClassModel(Model[T]):
             before = self.dump(self._made_of(stored, id))
             merged |= {name: each for name, each in after.items() if before.get(name) != each == again.get(name)}
         return merged
+
+    def check_fields(self, fields: Mapping[str, Any]) -> None:
+        """Validators and the conversions of pydantic need a whole object, and a subclass may have other types."""
+        shape, *others = (each for declared in self.shapes for each in declared.family())
+        for attribute, value in fields.items():
+            text = self.field_text(field := self.field(attribute), value)
+            if not (others or field.is_custom or shape.library == "pydantic"):
+                try:
+                    _field_loader(field)(bytes(text))
+                except codec.MISFITS as error:
+                    raise DocumentDoesNotFit(f"{self._title}.{attribute} cannot take the value: {error}") from error
 
     def field(self, attribute: str) -> FieldShape:
         for shape in (each for declared in self.shapes for each in declared.family()):

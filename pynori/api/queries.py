@@ -54,6 +54,8 @@ def request(text: str, parameters: Mapping[str, Any], options: Options, page_siz
         body: dict[str, Any] = {"Query": text, "QueryParameters": msgspec.Raw(values)}
         if not options.allow_stale:
             body |= waiting(options.timeout_ms)
+        if any(map(_has_long_decimal, parameters.values())):
+            body["ExactNumbers"] = True
         if page_size is not None:
             body["PageSize"] = page_size
         return Query(to_json(body))
@@ -65,6 +67,12 @@ def waiting(timeout_ms: int) -> dict[str, Any]:
     """The members of a request that waits for its index."""
     minutes, ms = divmod(timeout_ms, 60_000)
     return {"WaitForNonStaleResults": True, "WaitForNonStaleResultsTimeout": f"00:{minutes:02}:{ms / 1_000:06.3f}"}
+
+
+def _has_long_decimal(value: Any) -> bool:
+    if isinstance(value, list | tuple | set | frozenset):
+        return Decimal in map(type, value) and any(map(_has_long_decimal, value))
+    return isinstance(value, Decimal) and len(value.as_tuple().digits) > sys.float_info.dig
 
 
 def _use_of(name: str) -> str:

@@ -1,25 +1,32 @@
-"""Unique fields: the values that a transaction claims, and the query that finds who has them already.
+"""Unique fields: their declarations, the values that a transaction claims, and the query for who has them already.
 
-The documents are the only record, so a value is free again however its document has gone, and documents from before
-the declaration count. A backend must keep other claimants of the same values out between the check and the write.
+A declaration is an index of a fixed form, so it is replicated, backed up and copied like any other. The documents are
+the only record of the values, so a value is free again however its document has gone, and documents from before the
+declaration count. A backend must keep other claimants of the same values out between the check and the write.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+import contextlib
+import re
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from datetime import UTC
 from decimal import Decimal
 from typing import Any, NamedTuple
 
 import msgspec
 
-from pynori.api.backend import Operations, Query, Transaction
+from pynori.api.backend import Backend, Command, Load, Operations, Query, Rules, Transaction
 from pynori.api.document import is_due, members_of
 from pynori.api.names import folded, quoted
 from pynori.api.queries import waiting
 from pynori.api.records import metadata_of
+from pynori.api.results import read_answer, received
 from pynori.api.values import moment_of, to_json
+from pynori.documents.wire import UNIQUE_PREFIX, unique_mark
 from pynori.errors import DuplicateValue, InvalidArgument, RequestTimeout
+
+NAME_LENGTH_MAX = 100  # of the part of an index name that spells the collection and the fields
 
 
 class Value(NamedTuple):
@@ -38,21 +45,82 @@ class _Found(msgspec.Struct, rename="pascal"):
     is_stale: bool = False
 
 
-def claims_of(transaction: Transaction) -> dict[Value, Claim]:
+# ---- declarations
+
+
+def definition_of(collection: str, fields: Sequence[str]) -> dict[str, Any]:
+    """The index that declares fields unique together. Its entries have their values as v0, v1 and so on."""
+    spelt = "/".join([collection, *fields])
+    name = re.sub(r"[^A-Za-z0-9_/-]", "_", spelt)[:NAME_LENGTH_MAX]
+    values = ", ".join(f"v{at} = d[{to_json(each).decode()}]" for at, each in enumerate(fields))
+    return {
+        "Name": UNIQUE_PREFIX + (name if name == spelt else f"{name}-{unique_mark(spelt)}"),
+        "Maps": [f"from d in docs[{to_json(collection).decode()}] select new {{ {values} }}"],
+        "Fields": {f"v{at}": {"Indexing": "Exact"} for at in range(len(fields))},
+    }
+
+
+def rules_of(definitions: Iterable[Mapping[str, Any]]) -> Rules:
+    """What these indexes declare. A similar name alone declares nothing."""
+    rules: Rules = {}
+    for index in (each for each in definitions if each["Name"].startswith(UNIQUE_PREFIX)):
+        with contextlib.suppress(msgspec.DecodeError, ValueError):
+            texts = re.findall(r'"(?:\\.|[^"\\])*"', "".join(index["Maps"]))
+            collection, *fields = map(msgspec.json.decode, texts)
+            own = definition_of(collection, fields)
+            if (own["Name"], own["Maps"]) == (index["Name"], list(index["Maps"])):
+                rules.setdefault(folded(collection), {})[tuple(fields)] = own["Name"]
+    return rules
+
+
+def declare(backend: Backend, collection: str, fields: Sequence[str]) -> str | None:
+    """Returns the name of the index if it is new. Raises: InvalidArgument, and what `put_indexes` raises."""
+    if tuple(fields) in backend.unique_fields().get(folded(collection), ()):
+        return None
+    definition = definition_of(collection, fields)
+    name: str = definition["Name"]
+    rivals = [each for each in backend.indexes() if each["Name"].lower() == name.lower()]
+    if rivals and tuple(fields) not in rules_of(rivals).get(folded(collection), ()):
+        raise InvalidArgument(f"a unique field needs the index name '{name}', which another index has. Rename that.")
+    backend.put_indexes([definition])
+    return name
+
+
+# ---- writes
+
+
+def claims_of(backend: Backend, rules: Rules, transaction: Transaction) -> dict[Value, Claim]:
     """Raises: DuplicateValue, when two documents of the transaction have one value."""
+    last = {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}
+    ruled = [
+        (place, command, collection, members_of(command.body))
+        for place, command in last.items()
+        if command.body is not None and (collection := folded(metadata_of(command.body).collection or "")) in rules
+    ]
+    if not ruled or _keep_values(backend, [(each, rules[name], members) for _, each, name, members in ruled]):
+        return {}
     claims: dict[Value, Claim] = {}
-    for place, command in {folded(each.id) or str(at): each for at, each in enumerate(transaction.commands)}.items():
-        if command.body is None:
-            continue
-        collection = folded(metadata_of(command.body).collection or "")
-        for fields in transaction.unique.get(collection, ()):
-            members = members_of(command.body)
-            if (value := _value_of(collection, tuple(fields), members, strictly=True)) is not None:
+    for place, command, collection, members in ruled:
+        for fields in rules[collection]:
+            if (value := _value_of(collection, fields, members, strictly=True)) is not None:
                 claim = Claim(command.id or place, [members[name] for name in fields])
                 if value in claims:
                     raise duplicate(value, claim, claims[value].id)
                 claims[value] = claim
     return claims
+
+
+def _keep_values(backend: Backend, writes: list[tuple[Command, Iterable[tuple[str, ...]], dict[str, Any]]]) -> bool:
+    """Whether each write replaces a known version, and leaves its unique fields as they are."""
+    if not all(command.expected for command, _, _ in writes):
+        return False
+    texts = read_answer(backend.ask([Load(tuple(command.id for command, _, _ in writes))])[0]).results
+    versions = {(folded(each.id), each.change_vector): members_of(each.json) for each in map(received, texts) if each}
+    return all(
+        (before := versions.get((folded(command.id), command.expected or ""))) is not None
+        and all(before.get(name) == members.get(name) for fields in rules for name in fields)
+        for command, rules, members in writes
+    )
 
 
 def _value_of(collection: str, fields: tuple[str, ...], members: dict[str, Any], strictly: bool) -> Value | None:
@@ -82,16 +150,17 @@ def are_alike(fields: tuple[str, ...], first: dict[str, Any], second: dict[str, 
 
 
 def check(
-    ask: Callable[[Query], bytes], operations: Operations, transaction: Transaction, claims: dict[Value, Claim],
-    timeout_ms: int,
+    ask: Callable[[Query], bytes], operations: Operations, rules: Rules, transaction: Transaction,
+    claims: dict[Value, Claim], timeout_ms: int,
 ) -> None:  # fmt: skip
-    """Raises: DuplicateValue; RequestTimeout, when the index lags."""
+    """Raises: DuplicateValue; RequestTimeout, when the index lags; IndexDoesNotExist, when it is deleted."""
     rewritten = {folded(each.id) for each in transaction.commands}
     for collection, fields in dict.fromkeys(each[:2] for each in claims):
         texts = [claim.texts for value, claim in claims.items() if value[:2] == (collection, fields)]
-        condition = " and ".join(f"exact({quoted(name)} in ($v{at}))" for at, name in enumerate(fields))
+        condition = " and ".join(f"v{at} in ($v{at})" for at in range(len(fields)))
         parameters = {f"v{at}": [each[at] for each in texts] for at in range(len(fields))}
-        body = {"Query": f"from {quoted(collection)} where {condition}", "QueryParameters": parameters}
+        index = quoted(rules[collection][fields])
+        body = {"Query": f"from index {index} where {condition}", "QueryParameters": parameters}
         found = msgspec.json.decode(ask(Query(msgspec.json.encode(body | waiting(timeout_ms)))), type=_Found)
         if found.is_stale:
             raise RequestTimeout(f"the index of the unique field {', '.join(fields)} is still stale. Retry the write.")

@@ -7,15 +7,15 @@ from __future__ import annotations
 
 import socket
 from collections.abc import Callable, Generator, Iterator, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from itertools import islice
-from typing import Any, NoReturn, Unpack
+from typing import Any, NoReturn, TypeVar, Unpack
 from urllib.parse import urlencode
 
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Load, Question, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Load, Question, Rules, Transaction
 from pynori.api.database import Database
 from pynori.api.document import Document, members_of
 from pynori.api.names import folded, quoted
@@ -31,10 +31,20 @@ from pynori.client.ids import ServerIds
 from pynori.client.node import Call, NoAnswer, Reply
 from pynori.client.operations import ServerOperations
 from pynori.client.router import Router
-from pynori.documents.wire import ChangePage
-from pynori.errors import ConcurrencyError, InvalidArgument, OperationFailed, PynoriError
+from pynori.documents.wire import UNIQUE_PREFIX, ChangePage, unique_mark
+from pynori.errors import (
+    ConcurrencyError,
+    IndexDoesNotExist,
+    InvalidArgument,
+    OperationFailed,
+    PreconditionFailed,
+    PynoriError,
+)
 from pynori.runtime.net.address import Address, is_secure
+from pynori.runtime.scheduling import threads
 
+T = TypeVar("T")
+UNIQUE_WAITS_MS = (0, 10, 30, 100, 300, 1_000, 3_000)  # for a node to open the index of a unique field
 HILO = "@hilo"
 NOT_OWN_EMBED = "a server embeds strings itself and does not use embed=. Start it with --embedding-url."
 MISSING = b'{"Results":[null]}'
@@ -56,6 +66,7 @@ class _Inner(msgspec.Struct, rename="pascal"):
 
 
 class ServerBackend(Backend):
+    is_remote = True
     operations: ServerOperations
 
     def __init__(self, addresses: Sequence[str], options: Options) -> None:
@@ -65,6 +76,7 @@ class ServerBackend(Backend):
         self.router = Router(given, self.name, options)
         self._options = options
         self._cache = Cache(self.router, options.cache, self.changes_after)
+        self._unique: tuple[Rules, str] = {}, "0"  # as they were last read, and the marks of their indexes
         self._ids = ServerIds(self.router, self.name)
         self.operations = ServerOperations(self.router, self.name, self._cache.note_change)
 
@@ -200,17 +212,51 @@ class ServerBackend(Backend):
 
     def write(self, transaction: Transaction) -> list[ReceivedResult]:
         self.router.check_open()
-        if transaction.unique:
+
+        def attempt(rules: Rules, marks: str) -> list[ReceivedResult]:
+            if not rules:
+                return self._write(transaction, marks)
             from pynori.client.reservations import write_unique
 
-            return write_unique(self.router, self.name, self.operations, transaction, lambda: self._write(transaction))
-        return self._write(transaction)
+            return write_unique(self.router, self, rules, transaction, lambda: self._write(transaction, marks))
 
-    def _write(self, transaction: Transaction) -> list[ReceivedResult]:
-        checks = [{"Type": "BatchTrackChanges", "TrackedEntities": transaction.checks}] if transaction.checks else []
-        commands: list[Any] = [*checks, *transaction.commands]
+        return self._with_unique_fields(attempt)
+
+    def _with_unique_fields(self, attempt: Callable[[Rules, str], T]) -> T:
+        """A write names the unique fields that it was checked for, and a node that knows of more refuses it."""
+        for wait_ms in UNIQUE_WAITS_MS:
+            with suppress(PreconditionFailed, IndexDoesNotExist):
+                return attempt(*self._unique)
+            threads.sleep(wait_ms)
+            self.unique_fields()
+        return attempt(*self._unique)
+
+    def unique_fields(self) -> Rules:
+        from pynori.api.unique import rules_of
+
+        indexes = [each for each in self.indexes() if each["Name"].startswith(UNIQUE_PREFIX)]
+        known = self._unique = rules_of(indexes), "-".join(unique_mark(each["Name"]) for each in indexes) or "0"
+        return known[0]
+
+    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
+        """Returns when the nodes that respond have the index."""
+        from pynori.api.unique import declare
+
+        if (name := declare(self, collection, fields)) is None:
+            return
+        call = Call("GET", database_path(self.name, "/indexes", {"name": name}))
+        for node in [each for each in self.router.nodes if not each.has_failed]:
+            with suppress(NoAnswer):
+                for wait_ms in UNIQUE_WAITS_MS:
+                    threads.sleep(wait_ms)
+                    if node.send(call, limits.NODE_CONNECT_MS).status != 404:
+                        break
+        self.unique_fields()
+
+    def _write(self, transaction: Transaction, marks: str) -> list[ReceivedResult]:
+        commands, checks = transaction.commands, transaction.checks
         try:
-            results = writes.write(self.router, self.name, commands) if commands else []
+            results = writes.write(self.router, self.name, commands, checks, marks) if commands or checks else []
         except ConcurrencyError as error:
             if any(each.is_generated and each.id == error.document_id for each in transaction.commands):
                 self._ids.forget(error.document_id)
@@ -238,7 +284,13 @@ class ServerBackend(Backend):
             "Patch": {"Script": "\n".join(script), "Values": values},
             "ReturnDocument": True,
         }
-        told = self.operations.write(patch)
+
+        def attempt(rules: Rules, marks: str) -> dict[str, Any]:
+            unique = {name for fields in rules.get(folded(collection), ()) for name in fields}
+            is_free = unique.isdisjoint(name for name, _, _ in amounts)
+            return self.operations.write(patch, marks) if is_free else {"PatchStatus": "Skipped"}
+
+        told = self._with_unique_fields(attempt)
         if told["PatchStatus"] == "Patched":
             return ReceivedDocument.of(msgspec.json.encode(told["ModifiedDocument"]))
         return None if told["PatchStatus"] == "DocumentDoesNotExist" else super().increment(id, collection, amounts)

@@ -19,6 +19,7 @@ from pynori.client.discovery import not_reachable, read_addresses, tls_for
 from pynori.client.http import database_path, with_query
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
+from pynori.documents.wire import MSGPACK, SeriesArrays
 from pynori.errors import (
     AlreadyExists,
     BackupDoesNotExist,
@@ -31,16 +32,6 @@ from pynori.errors import (
     error_of_code,
 )
 from pynori.runtime.scheduling import threads
-
-
-class _Entry(msgspec.Struct, rename="pascal", gc=False):
-    timestamp: str
-    values: list[float | str]
-    tag: str | None = None
-
-
-class _Range(msgspec.Struct, rename="pascal"):
-    entries: list[_Entry]
 
 
 class ServerOperations:
@@ -62,11 +53,11 @@ class ServerOperations:
             if method != "GET":
                 self._changed()
 
-    def write(self, command: dict[str, Any]) -> dict[str, Any]:
-        """Send one command of a batch, exactly once; returns its result."""
+    def write(self, command: dict[str, Any], unique: str = "") -> dict[str, Any]:
+        """Send one command of a batch, exactly once; returns its result. unique: as for `writes.write`."""
         self._router.check_open()
         try:
-            (result,) = writes.write(self._router, self._name, [command])
+            (result,) = writes.write(self._router, self._name, [command], None, unique)
         finally:
             self._changed()
         assert isinstance(result, writes.OtherResult)
@@ -162,27 +153,27 @@ class ServerOperations:
         return [] if reply.status == 404 else list(map(bytes, read_answer(reply.body).results))
 
     def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
-        import numpy
+        arrays = {"Name": name, "Times": times, "Values": values, "Tag": tag}
+        try:
+            self.write({"Type": "TimeSeriesArrays", "Id": id, **arrays})
+        except PynoriError as error:
+            if "command type 'TimeSeriesArrays'" not in str(error):
+                raise
+            from pynori.client.series_json import entries_of
 
-        moments = numpy.datetime_as_string(numpy.frombuffer(times, "M8[ms]"), timezone="UTC").tolist()
-        rows = numpy.frombuffer(values, "<f8").reshape(len(moments), -1)
-        if not numpy.isfinite(rows).all():
-            rows = numpy.where(numpy.isinf(rows), numpy.where(rows > 0, "Infinity", "-Infinity"), rows.astype(object))
-        entries = [_Entry(moment, row, tag) for moment, row in zip(moments, rows.tolist(), strict=True)]
-        self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Appends": entries}})
+            appends = entries_of(times, values, tag)
+            self.write({"Type": "TimeSeries", "Id": id, "TimeSeries": {"Name": name, "Appends": appends}})
 
-    def read_series(self, id: str, name: str, low: int, high: int) -> tuple[bytes, bytes, list[str | None]]:
-        import numpy
+    def read_series(self, id: str, name: str, low: int, high: int) -> SeriesArrays:
+        page = {"from": _time_text(low), "to": _time_text(high), "pageSize": limits.SERIES_ARRAY_ENTRIES}
+        reply = self._send("GET", "/timeseries", None, docId=id, name=name, format="arrays", **page)
+        if reply.status == 404:
+            return SeriesArrays(b"", [], [])
+        if reply.fields.get("content-type") == MSGPACK:
+            return msgspec.msgpack.decode(reply.body, type=SeriesArrays)
+        from pynori.client.series_json import arrays_of
 
-        ends = {"from": _time_text(low), "to": _time_text(high)}
-        reply = self._send(
-            "GET", "/timeseries", None, docId=id, name=name, pageSize=limits.SERIES_ARRAY_ENTRIES, **ends
-        )
-        entries = [] if reply.status == 404 else msgspec.json.decode(reply.body, type=_Range).entries
-        width = max((len(each.values) for each in entries), default=0)
-        rows = numpy.array([each.values + [numpy.nan] * (width - len(each.values)) for each in entries], "<f8")
-        times = numpy.array([each.timestamp[:23] for each in entries], "M8[ms]")
-        return times.tobytes(), rows.tobytes(), [each.tag for each in entries]
+        return arrays_of(reply.body)
 
     def delete_series(self, id: str, name: str, low: int, high: int) -> None:
         deletes = [{"From": _time_text(low), "To": _time_text(high)}]
@@ -220,7 +211,7 @@ class ServerOperations:
 
 
 def _time_text(time_ms: int) -> str:
-    return (datetime(1970, 1, 1) + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds") + "Z"
+    return (datetime.min + timedelta(milliseconds=time_ms)).isoformat(timespec="milliseconds") + "Z"
 
 
 def _result_of(node: Node, started: Reply, operations: str, options: Options) -> dict[str, Any]:

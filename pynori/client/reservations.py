@@ -19,7 +19,7 @@ import msgspec
 
 from pynori import limits
 from pynori.api import unique
-from pynori.api.backend import Operations, Transaction
+from pynori.api.backend import Backend, Rules, Transaction
 from pynori.api.names import folded
 from pynori.api.records import ReceivedResult
 from pynori.client.http import database_path
@@ -42,16 +42,17 @@ class Reservation(msgspec.Struct, rename="pascal"):
 
 def write_unique(
     router: Router,
-    database: str,
-    operations: Operations,
+    backend: Backend,
+    rules: Rules,
     transaction: Transaction,
     write: Callable[[], list[ReceivedResult]],
 ) -> list[ReceivedResult]:
     """Raises: DuplicateValue, and what `write` raises."""
-    claims = unique.claims_of(transaction)
+    claims = unique.claims_of(backend, rules, transaction)
     if not claims:
         return write()
     values = {f"pynori/unique/{hashlib.sha256(msgspec.json.encode(each)).hexdigest()[:32]}": each for each in claims}
+    database, timeout_ms = backend.name, router.options.timeout_ms
     exchange = _Exchange(router, database)
     earlier, index = exchange.reserve(list(values))
     after = earlier
@@ -65,7 +66,7 @@ def write_unique(
             for key in (key for key, each in others.items() if not covers(has, counts_of(each.change_vector))):
                 raise unique.duplicate(values[key], claims[values[key]], others[key].id)
         unique.check(
-            lambda query: exchange.ask(query.body, node), operations, transaction, claims, router.options.timeout_ms
+            lambda query: exchange.ask(query.body, node), backend.operations, rules, transaction, claims, timeout_ms
         )
         results = write()
         written = {

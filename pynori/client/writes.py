@@ -12,9 +12,10 @@ two clients may count to the same number. So such a write carries a random `@wri
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -29,7 +30,17 @@ from pynori.api.unanswered import result_of, shows, with_whole_id
 from pynori.client.http import database_path
 from pynori.client.node import Call, NoAnswer, Node, Reply
 from pynori.client.router import Router
-from pynori.documents.wire import ELSEWHERE, NOT_STORED, QUERY_KEY, STORED, UNKNOWN, Counts, counts_of, covers
+from pynori.documents.wire import (
+    ELSEWHERE,
+    NOT_STORED,
+    QUERY_KEY,
+    STORED,
+    UNIQUE_KEY,
+    UNKNOWN,
+    Counts,
+    counts_of,
+    covers,
+)
 from pynori.errors import (
     ConcurrencyError,
     NodesNotReachable,
@@ -45,6 +56,7 @@ from pynori.runtime.rand import SystemRand
 _now_ms = SystemClock().monotonic_ms
 _decode = msgspec.json.Decoder(float_hook=msgspec.Raw).decode  # a returned document keeps its digits
 _random_bytes = SystemRand().random_bytes
+Send = Callable[[list[Command]], list[ReceivedResult]]
 
 
 @dataclass(slots=True)
@@ -65,25 +77,32 @@ class OtherResult(ReceivedResult, frozen=True):
     told: Any = None
 
 
-def write(router: Router, database: str, given: Sequence[Command | dict[str, Any]]) -> list[ReceivedResult]:
-    """Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired."""
+def write(
+    router: Router, database: str, given: Sequence[Command | dict[str, Any]], checks: dict[str, str] | None = None,
+    unique: str = "",
+) -> list[ReceivedResult]:  # fmt: skip
+    """checks: as of a Transaction; their result may come first. unique: the value of UNIQUE_KEY, if it applies.
+
+    Raises: the server's error, or NodesNotReachable, when nothing is stored; OutcomeNotKnown; TimeoutExpired.
+    """
     # A dict is any other command of a batch, as it is sent. Only its request id can tell what became of it.
     commands: list[Any] = [_marked(with_whole_id(each)) if isinstance(each, Command) else each for each in given]
-    known = router.known_versions()
+    known, send = router.known_versions(), partial(_send, router, database, checks, unique)
+    can_be_read = not (checks and any(checks.values()))  # no document shows that another was unchanged
     for _ in range(limits.WRITE_TRIES_MAX + 1):
         try:
-            return _send(router, database, commands)
+            return send(commands)
         except _Lost as error:
             lost = error
-        if (results := _recovered(router, database, commands, known, lost)) is not None:
+        if (results := _recovered(router, database, commands, known, lost, send if can_be_read else None)) is not None:
             return results
     raise NodesNotReachable(f"the write is not stored, because no attempt reached a node: {lost.reason}")
 
 
 def _recovered(
-    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost
+    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send | None
 ) -> list[ReceivedResult] | None:
-    """The results of a lost write. None: it is not stored, and never will be."""
+    """The results of a lost write. None: it is not stored, and never will be. send: None if documents cannot tell."""
     deadline_ms = _now_ms() + min(router.options.timeout_ms, limits.OUTCOME_WAIT_MS)
     can_be_read = all(isinstance(each, Command) and not each.id.endswith("/") for each in commands)
     while True:
@@ -94,10 +113,10 @@ def _recovered(
             lost.is_stored = lost.is_stored or outcome in (STORED, ELSEWHERE)
             if outcome == STORED and (results := _repeated(router, node, lost)) is not None:
                 return results
-        if can_be_read and not (lost.is_stored and lost.request_id):
+        if send is not None and can_be_read and not (lost.is_stored and lost.request_id):
             can_be_read = False
             try:
-                if results := _by_documents(router, database, commands, known, lost):
+                if results := _by_documents(router, database, commands, known, lost, send):
                     return results
             except PynoriError as error:
                 lost.reason += f". Then: {error}"
@@ -132,7 +151,7 @@ def _repeated(router: Router, node: Node, lost: _Lost) -> list[ReceivedResult] |
 
 
 def _by_documents(
-    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost
+    router: Router, database: str, commands: list[Command], known: Counts, lost: _Lost, send: Send
 ) -> list[ReceivedResult] | None:
     """The results, if the documents show the write or allow it to be sent again."""
     for _ in range(limits.WRITE_TRIES_MAX):
@@ -142,7 +161,7 @@ def _by_documents(
         if results or again is None:
             return results
         try:
-            return _send(router, database, again)
+            return send(again)
         except _Lost as second:
             lost.request_id, lost.is_pending = "", second.is_pending  # the first id does not speak for both
         except ConcurrencyError:
@@ -180,17 +199,22 @@ def _marked(command: Command) -> Command:
     return Command(command.id, body, command.expected)
 
 
-def _send(router: Router, database: str, commands: list[Command]) -> list[ReceivedResult]:
+def _send(
+    router: Router, database: str, checks: dict[str, str] | None, unique: str, commands: list[Command]
+) -> list[ReceivedResult]:
     """Raises: _Lost. Under a load that lets each request id expire on its way, the last try has none."""
-    body = msgspec.json.encode({"Commands": [_shape(each) if isinstance(each, Command) else each for each in commands]})
-    path = database_path(database, "/bulk_docs")
+    shapes = [_shape(each) if isinstance(each, Command) else each for each in commands]
+    first = [{"Type": "BatchTrackChanges", "TrackedEntities": checks}] if checks else []
+    body = msgspec.json.encode({"Commands": first + shapes})
+    path, more = database_path(database, "/bulk_docs"), [f"{UNIQUE_KEY}={unique}"] if unique else []
     sent: list[tuple[Node, Call, str]] = []
     expired = 0
 
     def call_for(node: Node) -> Call:
         ticket = router.ticket_of(node) if expired < limits.WRITE_TRIES_MAX else ""
         id = ticket and ticket + _random_bytes(16).hex()
-        call = Call("POST", f"{path}?{QUERY_KEY}={id}" if id else path, body, tells_ticket=bool(id))
+        query = "&".join([*more, f"{QUERY_KEY}={id}"] if id else more)
+        call = Call("POST", f"{path}?{query}" if query else path, body, tells_ticket=bool(id))
         sent.append((node, call, id))
         return call
 

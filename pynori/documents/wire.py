@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import Literal
+import zlib
+from typing import Literal, NamedTuple
 
 import msgspec
 
@@ -10,11 +11,26 @@ from pynori.lazy import regex
 
 QUERY_KEY = "requestid"  # of a batch
 TICKET_FIELD = "Pynori-Request-Ticket"  # header field of a response: how the next request id for this instance begins
+UNIQUE_PREFIX = "Unique/"  # of the indexes that declare unique fields
+UNIQUE_KEY = "unique"  # of a batch: the `unique_mark` of each such index that its client has taken into account
 # What a node says of a request id. ELSEWHERE: it is stored, and has not been replicated to this node yet.
 STORED, ELSEWHERE, NOT_STORED, UNKNOWN = "Stored", "StoredElsewhere", "NotStored", "Unknown"
+MSGPACK = "application/msgpack"
 Kind = Literal["put", "delete", "conflict"]
 Counts = dict[str, int]  # a change vector, by the id of each instance
 _ENTRY = regex(r":(\d+)-([^\s,|]+)")
+
+
+def unique_mark(index_name: str) -> str:
+    return f"{zlib.crc32(index_name.lower().encode()):08x}"
+
+
+class SeriesArrays(NamedTuple):
+    """Entries of a time series, in the types of `pynori/documents/series/arrays.py`."""
+
+    times: bytes
+    columns: list[bytes]  # one for each value, with NaN where an entry has fewer
+    tags: list[tuple[str | None, int]]  # each with the number of entries in a row that have it
 
 
 class ChangedDocument(msgspec.Struct, rename="pascal"):

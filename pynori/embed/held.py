@@ -28,16 +28,16 @@ from pynori_core.documents import (
 from pynori_core.writer import DocumentWriter
 
 from pynori import limits
-from pynori.api.backend import Backend, Command, Load, Question, Transaction
+from pynori.api.backend import Backend, Command, Load, Question, Rules, Transaction
 from pynori.api.options import Options
 from pynori.api.snapshot import sizes
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
 from pynori.documents.watching import changes_after
-from pynori.documents.wire import ChangePage
+from pynori.documents.wire import UNIQUE_PREFIX, ChangePage
 from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
-from pynori.embed.store import CONFIGURATION, MEMORY
-from pynori.errors import DatabaseClosed, PynoriError, from_engine, with_our_errors
+from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
+from pynori.errors import Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
 from pynori.runtime.scheduling import threads
 
 if TYPE_CHECKING:
@@ -74,8 +74,9 @@ class Held(Backend):
         self._lock = threading.Lock()  # guards _snapshots and _closing
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
         self._closing = False
-        self._loading = threading.RLock()  # guards _parts and _queries
+        self._loading = threading.RLock()  # guards _parts, _queries and the change of _unique
         self._parts: EmbeddedParts | None = None
+        self._unique: Rules | None = None if directory else {}  # None: not read yet
         self._claiming = threading.Lock()  # from the check of unique values to their write
         self._queries: EmbeddedQueries | None = None
         self._sleepers: set[Callable[[], object]] = set()  # each is called once, after the next commit
@@ -236,6 +237,8 @@ class Held(Backend):
         return Transaction(is_native=True)
 
     def put(self, command: Command) -> CommandResult:
+        if self._unique is None or self._unique:
+            return self.write(Transaction([command]))[0]
         batch = Batch()
         try:
             batch.put(command.id, command.body or b"", command.expected)
@@ -248,19 +251,14 @@ class Held(Backend):
 
     @with_our_errors
     def write(self, transaction: Transaction) -> list[CommandResult]:
-        if transaction.unique:
+        if rules := self.unique_fields():
             from pynori.api import unique
 
-            if claims := unique.claims_of(transaction):
+            if claims := unique.claims_of(self, rules, transaction):
                 self._check_open()
                 with self._claiming:
-                    unique.check(
-                        lambda query: self.ask([query])[0],
-                        self.operations,
-                        transaction,
-                        claims,
-                        self._options.timeout_ms,
-                    )
+                    ask, timeout_ms = self.loaded_queries().answer, self._options.timeout_ms
+                    unique.check(lambda query: ask(query.body), self.operations, rules, transaction, claims, timeout_ms)
                     return self.execute(transaction.native)[len(transaction.checks) :]
         return self.execute(transaction.native)[len(transaction.checks) :]
 
@@ -297,10 +295,48 @@ class Held(Backend):
         return self.loaded_queries().definitions()
 
     def put_indexes(self, definitions: list[dict[str, Any]]) -> None:
-        self.loaded_queries().put(definitions)
+        try:
+            self.loaded_queries().put(definitions)
+        finally:
+            self._forget_unique()
 
     def delete_index(self, name: str) -> None:
-        self.loaded_queries().delete(name)
+        try:
+            self.loaded_queries().delete(name)
+        finally:
+            self._forget_unique()
+
+    def _forget_unique(self) -> None:
+        self._check_open()
+        with self._loading:
+            self._unique = None
+
+    def unique_fields(self) -> Rules:
+        if (rules := self._unique) is None:
+            self._check_open()
+            with self._loading:
+                rules = self._unique = self._read_unique()
+        return rules
+
+    def _read_unique(self) -> Rules:
+        """Without the query service, and in most folders without an import."""
+        if self._queries is not None:
+            return super().unique_fields()
+        if self._directory is None:
+            return {}
+        try:
+            if UNIQUE_PREFIX.encode() not in (self._directory / DEFINITIONS).read_bytes() and self.key is None:
+                return {}
+        except OSError:
+            if self._directory.parent.name != "Databases":  # a server keeps the definitions elsewhere
+                return {}
+        from pynori.api.unique import rules_of
+        from pynori.embed.definitions import FolderDefinitions
+
+        try:
+            return rules_of(FolderDefinitions(self._directory, self.id, self.key).index_tables("")[0].values())
+        except Corrupt:  # queries report it, and documents can still be written
+            return {}
 
     def loaded_queries(self) -> EmbeddedQueries:
         self._check_open()  # the child of a fork must not wait for the lock

@@ -17,7 +17,7 @@ import msgspec
 from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore, SnapshotScan
 
 from pynori import limits
-from pynori.api.backend import Amounts, Command, Question, Rules, Transaction
+from pynori.api.backend import Amounts, Command, Question, Transaction
 from pynori.api.cancellation import Cancellation
 from pynori.api.names import folded
 from pynori.api.options import Options
@@ -33,7 +33,7 @@ from pynori.security.keys import check_value
 # Calls that the backend answers as they come, and those that `Guest` has.
 OF_BACKEND = frozenset((
     "checkpoint", "collections", "count", "delete_index", "head", "indexes", "last_etag", "new_ids", "parcel_after",
-    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up",
+    "parcel_of_chunks", "put_indexes", "put_parcel", "read", "statistics", "back_up", "declare_unique",
 ))  # fmt: skip
 OF_OPERATIONS = frozenset((
     "append_series", "back_up_to", "change_matching", "configuration", "configure", "counters", "delete_attachment",
@@ -218,17 +218,14 @@ def _numbered(held: Held, batch: Batch, slot: int, number: int) -> Batch:
 
 
 def write_once(held: Held, commands: list[Any], slot: int, number: int) -> Sequence[Written]:
-    return _write_guarded(held, commands, {}, {}, slot, number)
+    return _write_guarded(held, commands, {}, slot, number)
 
 
-def _write_guarded(
-    held: Held, given: list[Any], checks: dict[str, str], unique: Rules, slot: int, number: int
-) -> Sequence[Written]:
+def _write_guarded(held: Held, given: list[Any], checks: dict[str, str], slot: int, number: int) -> Sequence[Written]:
     commands = msgspec.convert(given, list[Command])
     if _is_done(held, slot, number):
         return _results_again(held, commands, held.store.position(f"joined/{slot}/etag"))
     transaction = Transaction(commands, checks)
-    transaction.unique = unique
     _numbered(held, transaction.native, slot, number)
     return held.write(transaction)[: len(commands)]
 

@@ -220,8 +220,8 @@ class Joined(Backend):
         if self._held is not None:
             return self._held.write(transaction)
         commands = [with_whole_id(each) for each in transaction.commands]
-        if transaction.checks or transaction.unique:
-            results = self._once("write_guarded", commands, transaction.checks, transaction.unique)
+        if transaction.checks:
+            results = self._once("write_guarded", commands, transaction.checks)
         else:
             results = self._once("write", commands)
         return [ReceivedResult(*each) if isinstance(each, list) else each for each in results]
@@ -377,6 +377,9 @@ class Joined(Backend):
 
     def delete_index(self, name: str) -> None:
         self._call(type(None), "delete_index", name)
+
+    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
+        self._call(type(None), "declare_unique", collection, fields)
 
     def last_etag(self) -> int:
         return self._call(int, "last_etag")

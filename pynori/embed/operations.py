@@ -25,6 +25,7 @@ from pynori.errors import InvalidArgument, OperationFailed, PynoriError, with_ou
 
 if TYPE_CHECKING:
     from pynori.documents.kinds import ExtensionCommand
+    from pynori.documents.wire import SeriesArrays
     from pynori.embed.parts import EmbeddedParts
     from pynori.embed.queries import EmbeddedQueries
 
@@ -214,48 +215,21 @@ class HeldOperations:
             return [json_of(snapshot, head) for head in islice(history(snapshot, id, skip), limit)]
 
     def append_series(self, id: str, name: str, times: bytes, values: bytes, tag: str | None) -> None:
-        """Packs the entries as the engine's `series_pack` does."""
-        import numpy
+        from pynori.documents.series.arrays import append_command
 
-        from pynori.documents.series.commands import SeriesChange
-        from pynori.documents.series.times import UNIX_EPOCH
-
-        count, text = len(times) // 8, (tag or "").encode()
-        width = len(values) // len(times)
-        layout = [
-            ("time", "<i8"),
-            ("width", "u1"),
-            ("tag_size", "<u2"),
-            ("values", "<f8", (width,)),
-            ("tag", "u1", (len(text),)),
-        ]
-        packed = numpy.empty(count, layout)
-        packed["time"], packed["width"] = numpy.frombuffer(times, "<i8") + UNIX_EPOCH, width
-        packed["values"] = numpy.frombuffer(values, "<f8").reshape(count, width)
-        packed["tag_size"], packed["tag"] = 0 if tag is None else len(text) + 1, numpy.frombuffer(text, "u1")
-        self._extend(SeriesChange(id, name).append_packed(packed.tobytes()).command())
+        self._extend(append_command(id, name, times, values, tag))
 
     @with_our_errors
-    def read_series(self, id: str, name: str, low: int, high: int) -> tuple[bytes, bytes, list[str | None]]:
-        import numpy
-        from pynori_core.documents import read_series
-
-        from pynori.documents.series.times import UNIX_EPOCH
+    def read_series(self, id: str, name: str, low: int, high: int) -> SeriesArrays:
+        from pynori.documents.series.arrays import read_arrays
 
         with closing(self._held.snapshot()) as snapshot:
-            times, columns, tags = read_series(
-                snapshot, id, name, low + UNIX_EPOCH, high + UNIX_EPOCH, limits.SERIES_CHUNK_ENTRIES, None, False
-            )
-        if not tags:
-            return b"", b"", []
-        rows = numpy.column_stack([numpy.frombuffer(each, "<f8", len(tags)) for each in columns])
-        return (numpy.frombuffer(times, "<i8", len(tags)) - UNIX_EPOCH).tobytes(), rows.tobytes(), tags
+            return read_arrays(snapshot, id, name, low, high)
 
     def delete_series(self, id: str, name: str, low: int, high: int) -> None:
         from pynori.documents.series.commands import SeriesChange
-        from pynori.documents.series.times import UNIX_EPOCH
 
-        self._extend(SeriesChange(id, name).delete(low + UNIX_EPOCH, high + UNIX_EPOCH).command())
+        self._extend(SeriesChange(id, name).delete(low, high).command())
 
     # ---- backups
 

@@ -48,6 +48,7 @@ class Body(msgspec.Struct, rename="pascal", gc=False):
     disable_caching: bool | None = None
     skip_duplicate_checking: bool | None = None
     projection_behavior: str | None = None
+    exact_numbers: bool | None = None
 
 
 class RawBody(msgspec.Struct, rename="pascal", gc=False):
@@ -106,6 +107,8 @@ class ReadyQueries(ReadyRequests):
         try:
             asked = _decode(body)
         except UNREADABLE:
+            return None
+        if asked.exact_numbers:  # plans take numbers as doubles
             return None
         parameters, asked.query_parameters = asked.query_parameters or {}, None
         known = self._known.get(astuple(asked))

@@ -16,7 +16,7 @@ from pynori_core.index import ReadyQuery
 from pynori.indexes.entries import BOOST
 from pynori.limits import QUERY_PIECES_SIZE_BYTES, QUERY_SHORT_MS
 from pynori.queries.json_text import METADATA, encode, quoted
-from pynori.queries.match.digits import written_integer
+from pynori.queries.match.digits import written_number
 from pynori.queries.match.fulltext import needs_every_word
 from pynori.queries.match.names import IndexNames
 from pynori.queries.match.order import keys_of
@@ -133,7 +133,7 @@ def _slot(value: Expression | None) -> Slot:
     if isinstance(value, Parameter):
         return value.name
     if isinstance(value, Literal):
-        _require(written_integer(value) is None)
+        _require(written_number(value) is None)
         return (value.value,)
     _require(value is None)
     return None

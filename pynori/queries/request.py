@@ -52,6 +52,7 @@ class QueryRequest:
     streams: bool = False  # the answer is one of /streams/queries
     patches: bool = False  # the `update` of the text is carried out
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)  # parameters whose digits a float may have lost
+    exact_numbers: bool = False  # conditions compare those digits too
 
     @property
     def exact_parameters(self) -> Mapping[str, Any]:
@@ -83,7 +84,7 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         parameters = {}
     if not isinstance(parameters, dict):
         raise InvalidArgument("'QueryParameters' must be an object")
-    waits = bool(body.get("WaitForNonStaleResults"))
+    waits, is_exact = bool(body.get("WaitForNonStaleResults")), bool(body.get("ExactNumbers"))
     return QueryRequest(
         text,
         {name.removeprefix("$"): value for name, value in parameters.items()},
@@ -93,7 +94,8 @@ def from_body(body: Mapping[str, Any], json: bytes = b"") -> QueryRequest:
         disable_caching=bool(body.get("DisableCaching")),
         skip_duplicate_checking=bool(body.get("SkipDuplicateChecking")),
         projection=_projection(body.get("ProjectionBehavior")),
-        written=_written(text, parameters, json),
+        written=_written(text, parameters, json, is_exact),
+        exact_numbers=is_exact,
     )
 
 
@@ -109,12 +111,15 @@ def parameters_from_text(text: str) -> tuple[dict[str, Any], bytes]:
     return value, b'{"QueryParameters":%b}' % json
 
 
-def _written(text: str, parameters: Mapping[str, Any], json: bytes) -> dict[str, msgspec.Raw]:
-    """The JSON of the parameters that may hold decimals, and that a projection or a patch may pass on."""
+def _written(text: str, parameters: Mapping[str, Any], json: bytes, is_exact: bool) -> dict[str, msgspec.Raw]:
+    """The JSON of the parameters that may hold decimals, and that a projection or a patch may pass on.
+
+    is_exact: also of those in conditions.
+    """
     names = [name for name, value in parameters.items() if isinstance(value, float | list | dict)]
-    if not names or not json or (clause := _PASSES_ON.search(text)) is None:
+    if not names or not json or not ((clause := _PASSES_ON.search(text)) or is_exact):
         return {}
-    passed_on = set(_PARAMETER.findall(text, clause.end()))
+    passed_on = set(_PARAMETER.findall(text, clause.end() if clause and not is_exact else 0))
     if not (names := [name for name in names if name.removeprefix("$") in passed_on]):
         return {}
     texts = fields_of(bytes(fields_of(json)["QueryParameters"]))

@@ -244,7 +244,7 @@ async def prepare(
     compare_exchange: as in Values. raft_index: up to which entry of the cluster's log its values are known here.
     """
     began_ms = clock.monotonic_ms()
-    values = Values(request.parameters, clock.now(), compare_exchange, request.written)
+    values = Values(request.parameters, clock.now(), compare_exchange, request.written, request.exact_numbers)
     is_long = request.is_long
     query = await gil.run(is_long, lambda: parsed(request))
     timings = timings_of(query, clock)

@@ -32,13 +32,14 @@ class Values:
     """What the values of one query are resolved with.
 
     now: the moment of the query. compare_exchange: gives the value under a key as clients read it, an object with
-    "Key", "Index" and "Value"; None when there is none. written: as in QueryRequest.
+    "Key", "Index" and "Value"; None when there is none. written, exact_numbers: as in QueryRequest.
     """
 
     parameters: Mapping[str, Any]
     now: datetime
     compare_exchange: Callable[[str], dict[str, Any] | None] = lambda key: None
     written: Mapping[str, msgspec.Raw] = field(default_factory=dict)
+    exact_numbers: bool = False
 
     def of(self, expression: Expression) -> Any:
         """The value of a literal, a parameter or a call that gives one. Raises InvalidQuery for anything else."""

@@ -111,6 +111,7 @@ _ROWS: Final = (
     _filter("startsWith", "a field and a string", Argument.FIELD, Argument.VALUE),
     _filter("endsWith", "a field and a string", Argument.FIELD, Argument.VALUE),
     _filter("exact", "a condition", Argument.EXACT),
+    _condition("verbatim", "a condition", Argument.EXACT),
     _filter("boost", "a condition and a number", Argument.CONDITION, Argument.VALUE),
     _condition("intersect", "conditions", Argument.CONDITION, repeats=True),
     _filter("regex", "a field and a string", Argument.FIELD, Argument.VALUE),

@@ -135,7 +135,7 @@ def loader_of(kind: Any) -> Loader:
     by_parts = cache(lambda: _loader_by_parts(kind))  # a class may contain itself
 
     def load(text: bytes) -> Any:
-        return native(text) if native is not None and _MARK not in text else by_parts()(text)
+        return native(text) if native is not None and text.find(_MARK) < 0 else by_parts()(text)
 
     return load
 

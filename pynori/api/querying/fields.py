@@ -19,6 +19,7 @@ from pynori.errors import InvalidArgument, UnknownField
 
 Bind = Callable[[Any], str]  # makes a value a parameter, and gives its name in the query
 _WORDS = ("true", "false", "null", "not", "and", "or", "distinct")  # that RQL would not take for a field
+_TIME = r"\d{4}-\d\d-\d\d|-?(\d+\.)?\d\d:\d\d:\d\d"  # how a string begins that an index may take for a time
 _NUMBERS = (int, float, Decimal)
 
 
@@ -183,12 +184,13 @@ class Field(Fields):
         return self._kind
 
     def _condition(self, form: str, value: Any, is_exact: bool = True) -> Condition:
-        has_strings = any(to_json(each).startswith(b'"') for each in (value if isinstance(value, list) else [value]))
-        form = (
-            f"exact({form})"
-            if is_exact and has_strings and not is_a(shapes.stands_for(shapes.sole(self._kind)), date)
-            else form
-        )
+        values = value if isinstance(value, list) else [value]
+        kind = shapes.sole(self._kind)
+        own = shapes.sole(shapes.item_of(kind)) if shapes.is_sequence(kind) else kind
+        if is_exact and own is str and any(isinstance(each, str) and re.match(_TIME, each) for each in values):
+            form = f"verbatim({form})"
+        elif is_exact and any(to_json(each)[:1] == b'"' for each in values) and not is_a(shapes.stands_for(kind), date):
+            form = f"exact({form})"
         return Condition(lambda bind: form.format(path_of(self), bind(value)))
 
     def _string(self, value: object) -> str:

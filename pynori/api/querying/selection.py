@@ -278,15 +278,17 @@ class Selection(Generic[T]):
         names = [documents.model.field(each).name for each in fields]
         if not names:
             raise InvalidArgument("update() expects at least one field")
+        documents.model.check_fields(fields)
         first = self.limit(1 if self._limit is None else builtins.min(self._limit, 1))._run("select id()").ids
         stored = documents.database.backend.read_latest(first[0]) if first else None
         if stored is None:
             return self._update_each(fields) if first else 0
         before, after = members_of(stored.json), members_of(documents.changed(stored, None, fields))
+        unique = {name for each in documents.database.unique_fields(documents.name) for name in each}
         is_alike = all(len(list(shape.family())) == 1 for shape in documents.model.shapes)
         if not (
             documents.model.is_passive and is_alike and len(documents.model.shapes) < 2
-            and not documents.touches_unique(names) and after.keys() - names == before.keys() - names
+            and unique.isdisjoint(names) and after.keys() - names == before.keys() - names
             and not {"id", "Id"} & {*names}
             and not any(_changes_in_scripts(documents.model.field(each), after) for each in fields)
         ):  # fmt: skip

@@ -196,9 +196,9 @@ def _tests_in(node: Expression, is_exact: bool) -> Iterator[tuple[Expression, bo
     if isinstance(node, Comparison | Between | In) or is_text_test:
         if (path := ast.as_path(ast.children(node)[0])) is not None:
             yield node, is_exact, path
-    elif isinstance(node, And | Or | Not) or (isinstance(node, Call) and node.name in ("exact", "boost")):
+    elif isinstance(node, And | Or | Not) or (isinstance(node, Call) and node.name in ("exact", "verbatim", "boost")):
         for child in ast.children(node):
-            yield from _tests_in(child, is_exact or ast.is_call(node, "exact"))
+            yield from _tests_in(child, is_exact or (isinstance(node, Call) and node.name != "boost"))
 
 
 def _holds(gap: Gap, parameters: Mapping[str, Any]) -> bool | None:

@@ -24,7 +24,7 @@ from pynori.http.batch.batch_command import BatchCommand as BatchCommand
 from pynori.http.batch.batch_command import Step as Step
 from pynori.http.batch.counter_commands import ChangeCounters
 from pynori.http.batch.proposal import Proposal
-from pynori.http.batch.series_commands import ChangeSeries, CopySeries, IncrementSeries, InsertSeries
+from pynori.http.batch.series_commands import AppendArrays, ChangeSeries, CopySeries, IncrementSeries, InsertSeries
 from pynori.server.base.bodies import value_of
 
 
@@ -248,7 +248,7 @@ class HeartBeat(BatchCommand, tag="HeartBeat"):
 AnyCommand = (
     Put | Delete | Patch | PatchMany | PatchByJson | CheckReads | PutValue | DeleteValue | ForceRevision
     | PutAttachment | DeleteAttachment | CopyAttachment | MoveAttachment | ChangeCounters
-    | ChangeSeries | IncrementSeries | CopySeries | InsertSeries
+    | ChangeSeries | IncrementSeries | CopySeries | InsertSeries | AppendArrays
 )  # fmt: skip
 BulkCommand = AnyCommand | HeartBeat
 KINDS = frozenset(str(each.__struct_config__.tag) for each in get_args(BulkCommand))

@@ -9,6 +9,7 @@ import msgspec
 
 from pynori.documents.database import CommandResult
 from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.series.arrays import append_command
 from pynori.documents.series.commands import Entry, SeriesChange, bounds_of
 from pynori.documents.series.times import TICKS_PER_MS, UNIX_EPOCH
 from pynori.http.batch.batch_command import Extending
@@ -83,6 +84,18 @@ class CopySeries(SeriesCommand, tag="TimeSeriesCopy", kw_only=True):
     def extension(self) -> ExtensionCommand:
         change = SeriesChange(self.destination_id, self.destination_name)
         return change.copy(self.needed_id(), self.name, *bounds_of(self.low, self.high)).command()
+
+
+class AppendArrays(SeriesCommand, tag="TimeSeriesArrays", kw_only=True):
+    """Append entries that are given as arrays, in Base64."""
+
+    name: str
+    times: bytes
+    values: bytes
+    tag: str | None = None
+
+    def extension(self) -> ExtensionCommand:
+        return append_command(self.needed_id(), self.name, self.times, self.values, self.tag)
 
 
 class BulkEntries(msgspec.Struct, rename="pascal"):

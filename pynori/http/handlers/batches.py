@@ -20,12 +20,13 @@ from pynori.documents.patch import DeleteCommand, PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
-from pynori.documents.wire import QUERY_KEY
+from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
 from pynori.errors import (
     BadRequest,
     InvalidArgument,
     InvalidJson,
     LimitExceeded,
+    PreconditionFailed,
     TimeoutExpired,
     Unavailable,
     with_our_errors,
@@ -83,11 +84,20 @@ def post(request: Request) -> Reply:
 
 
 def post_body(request: Request, database: Database, receipt: Receipt | None) -> Reply:
+    if request.query_text and UNIQUE_KEY in request.query:
+        check_unique_fields(request, database)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return post_in_turn(request, database, receipt)
     if (plain := plain_batch(request.body)) is not None:
         return post_planned(request, lambda: submit_plain(database, plain, receipt))
     return run(request, database, parse(request.body), receipt)
+
+
+def check_unique_fields(request: Request, database: Database) -> None:
+    """The Python client keeps values unique itself. This refusal tells it about a field that another has declared."""
+    for name in request.server.state.definitions.index_tables(database.name)[0]:
+        if name.startswith(UNIQUE_PREFIX) and unique_mark(name) not in request.text(UNIQUE_KEY).split("-"):
+            raise PreconditionFailed(f"the batch was not checked against the index '{name}'. Retry the write.")
 
 
 def submit_plain(database: Database, batch: Batch, receipt: Receipt | None) -> Deferred:

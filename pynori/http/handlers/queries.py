@@ -184,7 +184,7 @@ def chain(first: bytes, rest: Iterator[bytes]) -> Iterator[bytes]:
 
 def delete_by_query(request: Request) -> Answer:
     """Start an operation that deletes the documents that a query finds."""
-    asked = from_body(request.json_object())
+    asked = from_body(request.json_object(), request.body)
     parsed(asked)
     work = by_query.deletion(request.open_database().database)
     return start_by_query(request, asked, work, "DeleteByQuery")

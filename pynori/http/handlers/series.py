@@ -2,15 +2,20 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterator
 from contextlib import closing
 
+import msgspec
 from pynori_core.base import EngineError, xxh3_64_of
 from pynori_core.documents import DocumentSnapshot
 
+from pynori.documents.database import Database
+from pynori.documents.series.arrays import read_arrays
 from pynori.documents.series.reads import Series, series_of
 from pynori.documents.series.times import Range, offset_of, time_text
-from pynori.errors import from_engine
+from pynori.documents.wire import MSGPACK
+from pynori.errors import from_engine, with_our_errors
 from pynori.http.batch.series_commands import SeriesOperation
 from pynori.http.core.request import Request
 from pynori.http.core.response import Answer, Response, StreamResponse, encode_json, etag_field
@@ -31,9 +36,11 @@ async def post(request: Request) -> Response:
 
 
 async def get(request: Request) -> Answer:
-    """Return a range of a time series."""
+    """Return a range of a time series, as JSON or, with `format=arrays`, as arrays in MessagePack."""
     id, name = request.required("docid"), request.required("name")
     part, pager = Range.parse(request.text("from"), request.text("to")), Pager(request)
+    if request.text("format") == "arrays":
+        return await asyncio.to_thread(arrays, request.open_database().database, id, name, part)
 
     def pieces(snapshot: DocumentSnapshot) -> Iterator[bytes]:
         series = Series(snapshot, id, name)
@@ -41,6 +48,15 @@ async def get(request: Request) -> Answer:
             yield from pager.take(series, part)
 
     return await answer(request, pieces)
+
+
+@with_our_errors
+def arrays(database: Database, id: str, name: str, part: Range) -> Response:
+    with closing(database.snapshot()) as snapshot:
+        if not exists(Series(snapshot, id, name)):
+            return Response(404)
+        found = read_arrays(snapshot, id, name, part.low, part.high)
+    return Response(200, msgspec.msgpack.encode(found), content_type=MSGPACK.encode())
 
 
 async def ranges(request: Request) -> Answer:

@@ -1,8 +1,10 @@
-"""Compares numbers that have more digits than an index keeps: integers beyond 64 bits, and long decimals in strings.
+"""Compares numbers that have more digits than an index keeps: integers beyond 64 bits, and long decimals.
 
 The index holds such a number as the nearest double. It decides for all entries but those within one step of that
 double. Their documents are read, and the digits at the field's path decide. An entry whose document has no such number
 there, as in a computed field, keeps the verdict of the index.
+
+Within `verbatim()` the documents likewise decide whether a timestamp or a duration is spelt as in the condition.
 """
 
 from __future__ import annotations
@@ -19,7 +21,7 @@ from pynori_core.index import Matches
 from pynori.queries.json_text import cut, fields_of
 from pynori.queries.match.written import long_number
 from pynori.queries.values import Values
-from pynori.rql.ast import Between, Comparison, Expression, In, Literal, Path
+from pynori.rql.ast import Between, Comparison, Expression, In, Literal, Parameter, Path
 from pynori.runtime.scheduling import jobs
 
 if TYPE_CHECKING:
@@ -30,12 +32,18 @@ Terms = Comparison | Between | In
 OPERATORS: Final[dict[str, Callable[[Any, Any], bool]]] = {
     "=": operator.eq, "!=": operator.eq, "<": operator.lt, "<=": operator.le, ">": operator.gt, ">=": operator.ge,
 }  # fmt: skip
+_FLOAT_DIGITS: Final = 17  # with so many a client may have written a double
 _decode = msgspec.json.Decoder(float_hook=Decimal).decode
 
 
-def written_integer(node: Expression) -> int | None:
-    """The integer of a literal that is too great for 64 bits, which the parser reads as a float."""
-    return int(node.digits) if isinstance(node, Literal) and node.digits.lstrip("-").isdecimal() else None
+def written_number(node: Expression) -> int | Decimal | None:
+    """The number of a literal that has too many digits for the float as which the parser reads it."""
+    if not isinstance(node, Literal) or not node.digits:
+        return None
+    if node.digits.lstrip("-").isdecimal():
+        return int(node.digits)
+    is_long = "e" not in node.digits.lower() and len(node.digits.replace(".", "").strip("-0")) > _FLOAT_DIGITS
+    return Decimal(node.digits) if is_long else None
 
 
 def long_numbers(node: Terms, values: Values) -> list[Decimal]:
@@ -47,10 +55,19 @@ def long_numbers(node: Terms, values: Values) -> list[Decimal]:
 
 def _operands(node: Terms, values: Values) -> list[Any]:
     if isinstance(node, Comparison):
-        return [written_integer(node.right) or values.scalar(node.right)]
-    if isinstance(node, Between):
-        return [written_integer(each) or values.scalar(each) for each in (node.low, node.high)]
-    return [written_integer(each) or value for each in node.options for value in values.scalars((each,))]
+        given = [(node.right, [values.scalar(node.right)])]
+    elif isinstance(node, Between):
+        given = [(each, [values.scalar(each)]) for each in (node.low, node.high)]
+    else:
+        given = [(each, values.scalars((each,))) for each in node.options]
+    return [one for each, scalars in given for one in _with_digits(each, scalars, values)]
+
+
+def _with_digits(node: Expression, scalars: list[Any], values: Values) -> list[Any]:
+    if values.exact_numbers and isinstance(node, Parameter) and node.name in values.written:
+        written = _flat(_decode(values.written[node.name]))
+        return [each if isinstance(each, Decimal) else other for each, other in zip(written, scalars, strict=True)]
+    return scalars if (number := written_number(node)) is None else [number]
 
 
 class Digits:
@@ -75,6 +92,17 @@ class Digits:
             if stored and _rounded(stored) == _rounded(indexed):
                 decided[holds(stored)].append(entry)
         return found.minus(Matches.of(decided[False])).union(Matches.of(decided[True]))
+
+    def verbatim(self, found: Matches, node: Terms, path: Path) -> Matches:
+        """Of the entries that the index takes for equal to a value, those whose documents have that very value."""
+        wanted = _operands(node, self._values)
+        others = [
+            entry
+            for entry, id in jobs.checked(zip(found, self._snapshot.documents(found), strict=True))
+            if (stored := self._values_at(id, path))
+            and all(isinstance(each, str) and each not in wanted for each in stored)
+        ]
+        return found.minus(Matches.of(others))
 
     def _values_at(self, id: str, path: Path) -> list[Any]:
         document = self._documents.get(id)

@@ -8,6 +8,7 @@ those about places, vectors.py those about vectors. This module knows fields and
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
+from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from pynori_core.index import Matches
@@ -61,6 +62,7 @@ class Matcher:
     ) -> None:  # fmt: skip
         """digits: None where entries stand for no documents."""
         self._digits = digits
+        self._is_verbatim = False  # within verbatim()
         self._snapshot = snapshot
         self._names = names
         self._values = values
@@ -150,7 +152,7 @@ class Matcher:
             return min(self.estimate(each, exact) for each in node.operands)
         if isinstance(node, Or):
             return sum(self.estimate(each, exact) for each in node.operands)
-        if is_call(node, "exact"):
+        if is_call(node, "exact") or is_call(node, "verbatim"):
             return self.estimate(node.arguments[0], True)
         return max(ESTIMATE_LIMIT + 1, snapshot.entry_count * SHARE_OF_OTHERS)
 
@@ -189,13 +191,19 @@ class Matcher:
         return self._names.find_of(expression, exact=exact)
 
     def _terms(self, node: Comparison | Between | In, within: Matches | None, exact: bool) -> Matches:
+        if self._is_verbatim and isinstance(node, Comparison) and node.operator == "!=":
+            return self._everything(within).minus(self._terms(replace(node, operator="="), within, exact))
         if isinstance(node, Comparison):
             left, found = node.left, self._comparison(node, within, exact)
         elif isinstance(node, Between):
             left, found = node.value, self._between(node, within, exact)
         else:
             left, found = node.value, self._in(node, within, exact)
-        if self._digits is None or not isinstance(left, Path) or not (numbers := long_numbers(node, self._values)):
+        if self._digits is None or not isinstance(left, Path):
+            return found
+        if self._is_verbatim and (isinstance(node, In) or (isinstance(node, Comparison) and node.operator == "=")):
+            found = self._digits.verbatim(found, node, left.without(self._names.alias))
+        if not (numbers := long_numbers(node, self._values)):
             return found
         field = self._field(left, exact)
         if field is None or field.text:
@@ -272,6 +280,13 @@ class Matcher:
     def _exact(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         return self.match(call.arguments[0], within, True)
 
+    def _verbatim(self, call: Call, within: Matches | None, exact: bool) -> Matches:
+        before, self._is_verbatim = self._is_verbatim, True
+        try:
+            return self._exact(call, within, exact)
+        finally:
+            self._is_verbatim = before
+
     def _boost(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         factor = self._values.number(call.arguments[1], "the factor of boost()")
         return self._words.weigh(lambda: self.match(call.arguments[0], within, exact), factor)
@@ -337,6 +352,7 @@ class Matcher:
 # What answers each condition that is not about words (fulltext.py) or places (places.py).
 CONDITIONS: Final[dict[str, Callable[[Matcher, Call, Matches | None, bool], Matches]]] = {
     "exact": Matcher._exact,
+    "verbatim": Matcher._verbatim,
     "boost": Matcher._boost,
     "intersect": Matcher._intersect,
     "exists": Matcher._exists,

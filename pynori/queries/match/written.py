@@ -39,7 +39,9 @@ def has_written_truths(snapshot: IndexSnapshot, field: int) -> bool:
 
 
 def long_number(value: object) -> Decimal | None:
-    """The number of an integer or a string whose digits an index may have rounded; None for any other value."""
+    """The number of a value whose digits an index may have rounded; None for any other value."""
+    if isinstance(value, Decimal):
+        return value
     if isinstance(value, str) and len(value) > _DOUBLE_DIGITS and _NUMBER.fullmatch(value) and "e" not in value.lower():
         if "." in value:
             return Decimal(value)

@@ -11,6 +11,7 @@ import pytest
 
 import pynori
 from pynori import errors
+from pynori.client import series_json
 from tests.api.shop import Product
 
 
@@ -108,3 +109,28 @@ def test_backup_and_restore(db: pynori.Database, tmp_path: Path) -> None:
         assert again.collections() == {"Users": 2}
     with pytest.raises(errors.AlreadyExists):
         pynori.restore(tmp_path / "backups", db.backend.location)
+
+
+def test_series_travel_as_arrays(db: pynori.Database, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.delattr(series_json, "entries_of")
+    monkeypatch.delattr(series_json, "arrays_of")
+    rooms = db.collection("Rooms")
+    series = rooms.series(rooms.put({}), "Climate")
+    times, values = np.datetime64("1969-12-31T23:59:59", "ms") + np.arange(70_000), np.arange(140_000).reshape(-1, 2)
+    series.append(times[:-5], values[:-5], tag="a")
+    series.append(times[-5:], values[-5:])
+    found = series.get()
+    assert (found.times == times).all() and (found.values == values).all() and found.tags == ["a"] * 69_995 + [None] * 5
+
+
+def test_a_server_refuses_malformed_arrays(url: str) -> None:
+    with pynori.open(url) as db:
+        rooms, one = db.collection("Rooms"), np.ones(1).tobytes()
+        id = rooms.put({})
+        for times, values in (
+            (b"", b""), (bytes(9), one), (bytes(8), one[:7]), (bytes(8), one * 33), (b"\xff" * 8, one),
+            (bytes(8), np.array([np.nan]).tobytes()), (np.array([2, 1]).tobytes(), one * 2),
+        ):  # fmt: skip
+            with pytest.raises(errors.InvalidArgument):
+                db.backend.operations.append_series(id, "Climate", times, values, None)
+        assert not rooms.series(id, "Climate").get().tags

@@ -1,6 +1,7 @@
 """What is put is what is read, and a write changes nothing but what it was told to."""
 
 import enum
+import json
 import math
 from dataclasses import dataclass, field, replace
 from datetime import date, datetime
@@ -260,3 +261,61 @@ def test_a_long_decimal_parameter_keeps_its_digits(db: pynori.Database) -> None:
     db.put("users/1", {"n": 1})
     results = db.query("from Users as u select { exact: $p }", p=Decimal("12345678901234567890.12"))
     assert EXACT in b"".join(results.texts())
+
+
+def test_a_key_names_one_document_however_it_is_spelt(db: pynori.Database) -> None:
+    things, unique = db.collection("Things"), uuid4()
+    for first, second in ((str(unique), unique), ("7", 7), (8, "8")):
+        id = things.put({"n": 1}, id=first)
+        assert things.get(second) == db.session().get(things, second) == {"n": 1}
+        assert things.put({"n": 2}, id=second) == id == things.put_many([{"key": second}], id="key")[0]
+        assert things.increment(second, n=1)["n"] == 1 and len(things) == 1 and things.delete(second)
+    db.put("9", {}, collection="Others")
+    assert things.put({}, id=9) == "things/9" == things.put({}, id="9") and "9" in db
+
+
+def test_long_decimals_are_compared_by_all_their_digits(db: pynori.Database) -> None:
+    @dataclass
+    class Bill:
+        amount: Decimal
+
+    bills, amounts = db.collection(Bill), [Decimal(100) / 3, Decimal("33.333333333333336")]
+    amounts += [Decimal("12345678901234567890.12"), Decimal("12345678901234567890.13")]
+    bills.put_many(map(Bill, amounts))
+    P = bills.fields
+    for at, amount in enumerate(amounts * 2):  # a query that comes again gets a prepared plan
+        assert bills.query("amount = $a", a=amount) == bills.where(P.amount.is_in([amount, 1])).all() == [Bill(amount)]
+        assert bills.where(P.amount < amount).count() == at % 4 and bills.where(P.amount != amount).count() == 3
+    assert [bills.count("amount = 12345678901234567890.12") for _ in range(3)] == [1, 1, 1]
+    assert bills.where(P.amount == amounts[2]).delete() == 1
+
+
+def test_strings_that_look_like_times_are_equal_as_strings(db: pynori.Database) -> None:
+    @dataclass
+    class Label:
+        code: str = "2026-01-01"
+
+    labels = db.collection(Label)
+    codes = ["2026-01-01T00:00:00", "2026-01-01T01:00:00+01:00", "01:00:00", "01:00:00.0000000", "2026-01-01"]
+    labels.put_many(map(Label, codes))
+    P = labels.fields
+    for code in codes:
+        assert labels.where(P.code == code).all() == labels.where(P.code.is_in([code, "x"])).all() == [Label(code)]
+        assert labels.where(P.code != code).count() == 4
+    db.put("labels/old", {})
+    assert labels.where(P.code == codes[-1]).delete() == 2
+
+
+def test_results_are_json_and_mistakes_have_a_message(memory: pynori.Database) -> None:
+    products = memory.collection(Product)
+    products.put(Product("Tea", 1))
+    assert json.dumps({"rows": products.query("select name")}) == '{"rows": [{"name": "Tea"}]}'
+    assert json.loads(json.dumps(products.query(), indent=1))[0]["name"] == "Tea"
+    with pytest.raises(TypeError, match="not JSON serializable"):
+        json.dumps({1})
+    with pytest.raises(errors.InvalidQuery, match=r"needs a group by.*count\(\) in Python"):
+        products.query("select count()")
+    with pytest.raises(errors.InvalidArgument, match="Did you mean 'price'"):
+        products.update("missing", prise=1)
+    with pytest.raises(errors.DocumentDoesNotFit, match="price"):
+        products.where(products.fields.price > 9).update(price="cheap")

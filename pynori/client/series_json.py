@@ -1,0 +1,37 @@
+"""Time series as JSON entries, for servers of a release that takes no arrays."""
+
+from __future__ import annotations
+
+import msgspec
+import numpy
+
+from pynori.api.extensions import TIME_MIN_MS
+from pynori.documents.wire import SeriesArrays
+
+
+class Entry(msgspec.Struct, rename="pascal", gc=False):
+    timestamp: str
+    values: list[float | str]
+    tag: str | None = None
+
+
+class _Range(msgspec.Struct, rename="pascal"):
+    entries: list[Entry]
+
+
+def entries_of(times: bytes, values: bytes, tag: str | None) -> list[Entry]:
+    moments = (numpy.frombuffer(times, "<i8") + TIME_MIN_MS).view("M8[ms]")
+    rows = numpy.frombuffer(values, "<f8").reshape(len(moments), -1)
+    if not numpy.isfinite(rows).all():
+        rows = numpy.where(numpy.isinf(rows), numpy.where(rows > 0, "Infinity", "-Infinity"), rows.astype(object))
+    texts = numpy.datetime_as_string(moments, timezone="UTC").tolist()
+    return [Entry(text, row, tag) for text, row in zip(texts, rows.tolist(), strict=True)]
+
+
+def arrays_of(body: bytes) -> SeriesArrays:
+    """body: the response to `GET /timeseries`."""
+    entries = msgspec.json.decode(body, type=_Range).entries
+    width = max((len(each.values) for each in entries), default=0)
+    rows = numpy.array([each.values + [numpy.nan] * (width - len(each.values)) for each in entries], "<f8")
+    times = numpy.array([each.timestamp[:23] for each in entries], "M8[ms]").view("<i8") - TIME_MIN_MS
+    return SeriesArrays(times.tobytes(), [each.tobytes() for each in rows.T], [(each.tag, 1) for each in entries])

@@ -1,0 +1,71 @@
+"""A unique field is declared in the database, and holds for programs that have never heard of it."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+import pynori
+from pynori import errors
+from tests.api.contract.conftest import NAMES
+from tests.waiting import wait_until
+
+
+def test_a_program_that_does_not_declare_the_field_keeps_it_unique(db: pynori.Database, connect) -> None:
+    early = connect()
+    tea, tofu = early.collection("Items").put_many([{"sku": "tea", "n": 1}, {"sku": "tofu", "n": 2}])
+    others = [early, *(connect() for _ in range(5))]
+    db.collection("Items", unique=["sku", "n"])
+    writes = (
+        lambda other: other.collection("Items").put({"sku": "tea"}),
+        lambda other: other.put("items/9", {"sku": "tea"}),
+        lambda other: other.update(tofu, sku="tea"),
+        lambda other: other.collection("Items").increment(tofu, n=-1),
+        lambda other: other.collection("Items").where().update(sku="all"),
+        lambda other: other.transaction(lambda session: session.put({"sku": "tea"}, collection="Items")),
+    )
+    for write, other in zip(writes, others, strict=True):
+        with pytest.raises(errors.DuplicateValue):
+            write(other)
+    assert connect().collection("Items").upsert({"sku": "tea", "n": 3}, on="sku") == tea
+    db.delete_index("Unique/Items/sku")
+    early.collection("Items").put({"sku": "tea"})
+    assert early.collection("Items").count("sku = 'tea'") == 2
+
+
+def test_earlier_duplicates_can_be_updated(db: pynori.Database) -> None:
+    first, _ = db.collection("My items").put_many([{"a 'b\"": "tea"}, {"a 'b\"": "tea"}])
+    items = db.collection("My items", unique=["a 'b\""])
+    assert items.update(first, n=1)["n"] == 1 and items.increment(first, n=1)["n"] == 2
+    with pytest.raises(errors.DuplicateValue):
+        items.put({"a 'b\"": "tea"})
+
+
+def test_an_index_with_a_similar_name_declares_nothing(db: pynori.Database) -> None:
+    db.put_index("Unique/Items/sku", "from d in docs.Items select new { d.sku }")
+    assert len(db.collection("Items").put_many([{"sku": "tea"}, {"sku": "tea"}])) == 2
+    with pytest.raises(errors.InvalidArgument, match="index name"):
+        db.collection("Items", unique=["sku"]).put({"sku": "tofu"})
+
+
+@pytest.mark.parametrize("key", [None, bytes(range(32))])
+def test_the_declaration_survives_a_restart_and_a_restore(tmp_path: Path, key: bytes | None) -> None:
+    async def declare() -> None:
+        async with pynori.aopen(tmp_path / "db", key=key) as db:
+            await db.collection("Items", unique=["sku"]).put({"sku": "tea"})
+            db.sync.backup(tmp_path / "backups")
+
+    asyncio.run(declare())
+    for db in pynori.open(tmp_path / "db", key=key), pynori.restore(tmp_path / "backups", tmp_path / "new", key=key):
+        with db, pytest.raises(errors.DuplicateValue):
+            db.put("items/9", {"sku": "tea"})
+
+
+def test_the_declaration_holds_on_another_node(nodes: list[str]) -> None:
+    address = f"{nodes[0]}/{next(NAMES)}"
+    with pynori.open(address) as first, pynori.open(address) as second:
+        wait_until(lambda: len(first.backend.router.nodes) == len(second.backend.router.nodes) == 3)
+        second.backend.router.nodes.reverse()
+        first.collection("Items", unique=["sku"]).put({"sku": "tea"})
+        with pytest.raises(errors.DuplicateValue):
+            second.collection("Items").put({"sku": "tea"})
