@@ -15,7 +15,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # Modules whose package has another name.
 PACKAGES = {
     "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
-    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl", "pytest_benchmark": "pytest-benchmark",
+    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl", "pytest_benchmark": "pytest-benchmark", "bson": "pymongo",
 }  # fmt: skip
 # Whoever uses the fixtures, a backend for a framework, or these libraries' types has them.
 OF_USERS = {"pytest", "ravendb", "asgiref", "django", "langchain_core", "pandas", "pydantic_core"}

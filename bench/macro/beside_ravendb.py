@@ -84,9 +84,9 @@ class Server:
 
     @contextlib.contextmanager
     def ask(self, method: str, path: str, body: Any = None) -> Iterator[http.client.HTTPResponse]:
-        """path: below the database, unless it begins with /admin."""
+        """path: below the database, unless it begins with /admin/databases."""
         with contextlib.closing(http.client.HTTPConnection(self.address, timeout=300)) as connection:
-            target = path if path.startswith("/admin") else f"/databases/{self.database}{path}"
+            target = path if path.startswith("/admin/databases") else f"/databases/{self.database}{path}"
             connection.request(method, target, json.dumps(body) if isinstance(body, dict) else body)
             answer = connection.getresponse()
             if answer.status >= 300:

@@ -56,10 +56,19 @@ class Served:
 
 
 @contextlib.contextmanager
-def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
-    """A server process, from its first answer to its end."""
+def spawned(command: list[str]) -> Iterator[subprocess.Popen[bytes]]:
     process = subprocess.Popen(command, cwd=ROOT, stdout=subprocess.DEVNULL)
     try:
+        yield process
+    finally:
+        process.terminate()
+        process.wait(60)
+
+
+@contextlib.contextmanager
+def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
+    """A server process, from its first answer to its end."""
+    with spawned(command) as process:
         deadline = time.monotonic() + 60
         while True:
             try:
@@ -70,9 +79,6 @@ def running(command: list[str], url: str) -> Iterator[subprocess.Popen[bytes]]:
                     raise SystemExit(f"no answer from: {' '.join(command)}") from None
                 time.sleep(0.05)
         yield process
-    finally:
-        process.terminate()
-        process.wait(20)
 
 
 @contextlib.contextmanager

@@ -1,0 +1,153 @@
+/* A load generator that sends recorded requests over HTTP/1.1 or MongoDB's protocol, and costs the same for both.
+ *
+ *     replay http|mongodb PORT FILE CONNECTIONS SECONDS RATE FIRST
+ *
+ * FILE holds operations: each request has a 32-bit size before it, whose highest bit says that the next request belongs
+ * to the same operation. They are sent in turn, beginning with number FIRST. With RATE 0 every connection sends again as
+ * soon as it has its response. Otherwise operations are due at that rate, and latency counts from when they were due.
+ * Prints: operations, seconds, and the mean, median, 99th and 99.9th percentile of latency in milliseconds.
+ */
+#define _GNU_SOURCE
+#include <arpa/inet.h>
+#include <netinet/tcp.h>
+#include <poll.h>
+#include <stdint.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/epoll.h>
+#include <time.h>
+#include <unistd.h>
+
+enum { RESPONSE_MAX = 4 << 20, SAMPLES_MAX = 20 << 20, CONNECTIONS_MAX = 256, SIZE_MASK = 0x7fffffff, PATIENCE_S = 60 };
+
+typedef struct {
+    int socket;
+    const char *request; /* the one in flight, at its size */
+    double due;
+    size_t received;
+    char *response;
+} Connection;
+
+static Connection connections[CONNECTIONS_MAX], *idle[CONNECTIONS_MAX];
+static const char **operations;
+static size_t operation_count;
+
+static void fail(const char *what, const char *data, size_t size) {
+    fprintf(stderr, "%s: %.*s\n", what, size < 600 ? (int)size : 600, data);
+    exit(1);
+}
+
+static double now(void) {
+    struct timespec time;
+    clock_gettime(CLOCK_MONOTONIC, &time);
+    return time.tv_sec + time.tv_nsec / 1e9;
+}
+
+static uint32_t word(const char *at) {
+    uint32_t value;
+    memcpy(&value, at, 4);
+    return value;
+}
+
+static const char *after(const char *request) { return request + 4 + (word(request) & SIZE_MASK); }
+
+static void read_operations(const char *path) {
+    FILE *file = fopen(path, "rb");
+    if (!file || fseek(file, 0, SEEK_END)) fail("cannot read", path, strlen(path));
+    size_t size = ftell(file);
+    char *data = malloc(size);
+    rewind(file);
+    if (fread(data, 1, size, file) != size) fail("cannot read", path, strlen(path));
+    operations = malloc(size / 4 * sizeof *operations);
+    int continues = 0;
+    for (const char *at = data; at < data + size; continues = word(at) >> 31, at = after(at))
+        if (!continues) operations[operation_count++] = at;
+}
+
+static void send_request(Connection *connection, const char *request) {
+    ssize_t size = word(request) & SIZE_MASK;
+    connection->request = request;
+    connection->received = 0;
+    if (write(connection->socket, request + 4, size) != size) fail("cannot send", request + 4, size);
+}
+
+static int is_whole_http(const char *data, size_t size) {
+    const char *body = memmem(data, size, "\r\n\r\n", 4);
+    if (!body) return 0;
+    if (data[9] != '2' && memcmp(data + 9, "304", 3)) fail("a request failed", data, size);
+    const char *length = memmem(data, body - data, "\r\nContent-Length:", 17);
+    if (length) return data + size >= body + 4 + atol(length + 17);
+    return !memmem(data, body - data, "chunked", 7) || !memcmp(data + size - 7, "\r\n0\r\n\r\n", 7);
+}
+
+static int is_whole_mongodb(const char *data, size_t size) {
+    static const char ok[] = "\x01ok\0\0\0\0\0\0\0\xf0\x3f"; /* the last field of a good response */
+    if (size < 4 || size < word(data)) return 0;
+    if (memcmp(data + size - sizeof ok, ok, sizeof ok) || (size < 1024 && memmem(data, size, "Error", 5)))
+        fail("a request failed", data + 21, size - 21);
+    return 1;
+}
+
+static int connect_all(int port, int count) {
+    int poller = epoll_create1(0), yes = 1;
+    struct sockaddr_in address = {AF_INET, htons(port), {htonl(INADDR_LOOPBACK)}};
+    for (int index = 0; index < count; index++) {
+        Connection *each = idle[index] = &connections[index];
+        *each = (Connection){.socket = socket(AF_INET, SOCK_STREAM, 0), .response = malloc(RESPONSE_MAX)};
+        setsockopt(each->socket, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes);
+        if (connect(each->socket, (struct sockaddr *)&address, sizeof address)) fail("cannot connect", "", 0);
+        epoll_ctl(poller, EPOLL_CTL_ADD, each->socket, &(struct epoll_event){EPOLLIN, {.ptr = each}});
+    }
+    return poller;
+}
+
+static int by_value(const void *left, const void *right) {
+    return (*(const float *)left > *(const float *)right) - (*(const float *)left < *(const float *)right);
+}
+
+int main(int count, char **arguments) {
+    if (count != 8 || atoi(arguments[4]) > CONNECTIONS_MAX) fail("see the first lines of replay.c", "", 0);
+    int (*is_whole)(const char *, size_t) = strcmp(arguments[1], "http") ? is_whole_mongodb : is_whole_http;
+    int all = atoi(arguments[4]), idle_count = all, poller = connect_all(atoi(arguments[2]), all);
+    read_operations(arguments[3]);
+    float *latencies = malloc(SAMPLES_MAX * sizeof *latencies);
+    double rate = atof(arguments[6]), began = now(), end = began + atof(arguments[5]), sum = 0, time;
+    size_t first = atol(arguments[7]), sent = 0, done = 0;
+    while ((time = now()) < end || idle_count < all) {
+        double due = 0;
+        while (idle_count && time < end && sent < SAMPLES_MAX && (due = rate ? began + sent / rate : now()) <= now()) {
+            Connection *each = idle[--idle_count];
+            each->due = due;
+            send_request(each, operations[(first + sent++) % operation_count]);
+        }
+        if (time > end + PATIENCE_S) fail("no response", "", 0);
+        int is_pacing = rate && idle_count && time < end;
+        if (is_pacing) {
+            struct timespec pause = {(time_t)(due - time), (due - time - (time_t)(due - time)) * 1e9};
+            ppoll(&(struct pollfd){poller, POLLIN}, 1, &pause, NULL);
+        }
+        struct epoll_event events[CONNECTIONS_MAX];
+        for (int ready = epoll_wait(poller, events, all, is_pacing ? 0 : 100); ready-- > 0;) {
+            Connection *each = events[ready].data.ptr;
+            ssize_t size = read(each->socket, each->response + each->received, RESPONSE_MAX - each->received);
+            if (size <= 0) fail("the connection ended", each->response, each->received);
+            if (!is_whole(each->response, each->received += size)) continue;
+            if (word(each->request) >> 31) {
+                send_request(each, after(each->request));
+                continue;
+            }
+            sum += latencies[done++] = (now() - each->due) * 1e3;
+            idle[idle_count++] = each;
+            if (!rate && now() < end && sent < SAMPLES_MAX) {
+                idle_count--;
+                each->due = now();
+                send_request(each, operations[(first + sent++) % operation_count]);
+            }
+        }
+    }
+    qsort(latencies, done, sizeof *latencies, by_value);
+    printf("%zu %f %f %f %f %f\n", done, time - began, sum / done, latencies[done / 2], latencies[done * 99 / 100],
+           latencies[done * 999 / 1000]);
+    return 0;
+}

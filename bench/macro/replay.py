@@ -1,0 +1,59 @@
+"""Loads of recorded requests, sent by replay.c, and what they cost the server."""
+
+from __future__ import annotations
+
+import statistics
+import struct
+import subprocess
+from collections.abc import Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from harness import HERE, processor_seconds
+
+CONNECTIONS = 64
+CONTINUES = 1 << 31
+Operation = Sequence[bytes]  # requests that one connection sends one after the other
+
+
+class Figures(NamedTuple):
+    rate: float  # operations a second
+    mean_ms: float
+    p99_ms: float
+    cpu_us: float  # of the server, for one operation
+
+    def __str__(self) -> str:
+        return f"{self.rate:,.0f}/s, {self.mean_ms:.1f} ms, {self.p99_ms:.1f} ms, {self.cpu_us:,.0f} µs"
+
+    @classmethod
+    def median(cls, rounds: Iterable[Figures]) -> Figures:
+        return cls(*map(statistics.median, zip(*rounds, strict=True)))
+
+
+class Replay:
+    """One load. Each run continues where the last one stopped, and the list repeats when it is used up."""
+
+    def __init__(self, folder: Path, operations: Iterable[Operation], protocol: str = "http") -> None:
+        self.program, self.file, self.protocol, self.sent = folder / "replay", folder / f"{protocol}.load", protocol, {}
+        if not self.program.exists():
+            subprocess.run(["cc", "-O2", "-o", self.program, HERE / "replay.c"], check=True)
+        with self.file.open("wb") as file:
+            for operation in operations:
+                for left, request in zip(reversed(range(len(operation))), operation, strict=True):
+                    file.write(struct.pack("<I", len(request) | (CONTINUES if left else 0)) + request)
+
+    def run(self, address: str, pid: int, seconds: float, rate: float = 0) -> Figures:
+        """With a rate the load is open-loop: operations are due at fixed intervals."""
+        port, first = address.rpartition(":")[2], self.sent.get(address, 0)
+        command = [self.program, self.protocol, port, self.file, CONNECTIONS, seconds, rate, first]
+        before_s = processor_seconds(pid)
+        text = subprocess.run(list(map(str, command)), stdout=subprocess.PIPE, check=True).stdout
+        count, taken_s, mean_ms, _, p99_ms, _ = map(float, text.split())
+        self.sent[address] = first + int(count)
+        return Figures(count / taken_s, mean_ms, p99_ms, (processor_seconds(pid) - before_s) / count * 1e6)
+
+
+def http_request(method: str, target: str, headers: Mapping[str, object], body: bytes = b"") -> bytes:
+    fields = {"Host": "127.0.0.1", **headers, **({"Content-Length": len(body)} if body else {})}
+    lines = [f"{method} {target} HTTP/1.1", *(f"{name}: {value}" for name, value in fields.items()), "", ""]
+    return "\r\n".join(lines).encode() + body
