@@ -351,7 +351,10 @@ SCRIPT_SIZE_BYTES_MAX: Final = 256 * KIB  # all sources of one program
 SCRIPT_CONTEXTS_MAX: Final = 64  # compiled programs that a process keeps, about 300 KB each
 SCRIPT_MEMORY_SIZE_BYTES_MAX: Final = 64 * MIB  # memory of one compiled program
 SCRIPT_GROWN_MEMORY_SIZE_BYTES_MAX: Final = 512 * MIB  # to which that grows for a call with large documents
-SCRIPT_STACK_SIZE_BYTES_MAX: Final = 1 * MIB  # about 580 calls deep; threads have more on every platform but musl
+SCRIPT_STACK_SIZE_BYTES_MAX: Final = 1 * MIB  # about 580 calls deep
+THREAD_STACK_SIZE_BYTES_MIN: Final = (
+    8 * MIB
+)  # of new threads, as glibc gives them; the expression engine recurses deeply
 SCRIPT_TIME_MS_MAX: Final = 1_000  # processor time of one call
 SCRIPT_SERVER_TIME_MS_MAX: Final = 50  # of that within the server's process; a child repeats a longer call
 SCRIPT_SHORT_SOURCE_SIZE_MAX: Final = 4 * KIB  # characters of a program that may run within the server's process

@@ -24,6 +24,8 @@ FORMAT_EXTENDED = 5  # of tables that may hold some
 def command(directory: Path) -> None:
     """Verify the files of a closed database, without writing to them.
 
+    Only a compaction that a crash interrupted while it replaced the files is finished first.
+
     \b
     pynori check ./pynori-data                      the cluster's state, all databases and their indexes
     pynori check ./pynori-data/Databases/shop       one database

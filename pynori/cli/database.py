@@ -181,7 +181,7 @@ def _left(found: dict[str, Any], has_repaired: bool) -> list[str]:
         if doubtful := sum(each["MayBeDeleted"] for each in differences):
             lines.append(
                 f"{doubtful:,} of them may have been deleted where they are missing. "
-                "Decide with --repair --missing keep, or --repair --missing delete. Revisions can only be deleted."
+                "Decide with --repair --missing keep, or --repair --missing delete."
             )
     if found["IsPartial"]:
         lines.append("more items may differ than one run examines. Run it again after a repair.")

@@ -40,12 +40,19 @@ def environments_within(directory: Path) -> list[Path]:
 
 @contextmanager
 def using(path: Path) -> Iterator[None]:
-    """Use the engine on files. An error of it, or of the disk, ends the program with a line that begins with `path`."""
+    """Use the engine on files. An error of it, or of the disk, ends the program with a line that begins with `path`.
+
+    A replacement of the folder's files that a crash has interrupted is finished first.
+    """
     from pynori_core.base import EngineError
 
     from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 
     try:
+        if path.is_dir():
+            from pynori.runtime.replacement import finish_replacement
+
+            finish_replacement(path)
         yield
     except BrokenPipeError:
         raise  # the reader of the output has enough; click ends the program without a word

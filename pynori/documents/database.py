@@ -105,6 +105,7 @@ class Database:
         self.name = name
         self.options = options
         self.node_tag = options.node_tag
+        self.id_tag = options.node_tag  # ends the ids that it makes or gives ranges for
         self.id = format_database_id(store.database_id)
         self._directory = directory
         self._store = store
@@ -482,6 +483,16 @@ class Database:
     def limit_ages(self, ticks: int) -> None:
         """Revisions do not age beyond this time. 0: no limit."""
         self._writer.limit_ages(ticks)
+
+    @with_our_errors
+    def limit_time(self, margin_ms: int | None) -> None:
+        """No write is dated later than the clock's present time plus this, which may be negative. None: no limit."""
+        self._writer.limit_time(margin_ms)
+
+    @with_our_errors
+    def end_ids_with(self, tag: str) -> None:
+        self._writer.end_ids_with(tag.encode())
+        self.id_tag = tag
 
     def check_size(self) -> None:
         """Raises: DiskFull at the database's own limit."""

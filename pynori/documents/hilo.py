@@ -45,8 +45,8 @@ class HiloRange:
 class HiloDatabase(NumberedDocuments, Protocol):
     """What the ranges need of their database."""
 
-    @property
-    def options(self) -> Any: ...
+    id_tag: str
+
     def get(self, id: str) -> Any: ...
     def position(self, name: str) -> int: ...
     def submit(self, batch: Batch) -> asyncio.Future[Any]: ...
@@ -69,7 +69,7 @@ class HiloRanges:
         """Take the next range. last_max: the client knows that numbers up to it are taken."""
         now = self._clock.now()
         size = range_size(last_batch_size, last_range_at, now)
-        node_tag = self._database.options.node_tag
+        node_tag = self._database.id_tag
 
         def advance(maximum: int) -> int:
             first = free_from(self._database, tag + separator, f"-{node_tag}", max(maximum, last_max, 0) + 1, size)

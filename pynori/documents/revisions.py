@@ -34,6 +34,7 @@ class _Action(IntEnum):
     FORCE = 2
     DELETE = 3
     ENFORCE = 4
+    PUBLISH = 5
 
 
 @frozen
@@ -80,6 +81,11 @@ def delete_revisions(id: str, revisions: Iterable[StreamItem]) -> ExtensionComma
 def enforce_rules(id: str, forced_too: bool) -> ExtensionCommand:
     """Remove up to REVISIONS_STEP revisions of a document that the rules do not keep."""
     return _command(_Action.ENFORCE, id, struct.pack("<?Q", forced_too, limits.REVISIONS_STEP))
+
+
+def publish_revision(head: StreamItem) -> ExtensionCommand:
+    """Have a revision sent to the other instances again, whatever their change vectors count."""
+    return _command(_Action.PUBLISH, head.id, head.name)
 
 
 def _command(action: _Action, id: str, rest: bytes) -> ExtensionCommand:

@@ -33,7 +33,7 @@ class Task:
 
     key = ""  # unique in its runner: "kind" or "kind/id"; also the key of its problem
     title = ""  # in messages, before "failed"
-    id = 0  # of an ongoing task, which has its responsible member; 0: the first member runs it
+    id = 0  # of an ongoing task, which has its responsible member; 0: the first member runs it that can
     definition: object = None  # a task with another definition replaces this one
     interval_ms: float | None = None  # between the starts of two runs; None: it is done when `run` returns
     delay_ms: float = 0  # before the first run, also after a pause

@@ -1,12 +1,15 @@
 """Delayed replication: which items are old enough to be sent.
 
 An item's age is that of its last change. Imports and wrong clocks can put that in the future, so an item is also old
-enough when the link has known of it for as long as the delay.
+enough when the link has known of it for as long as the delay. A clock that jumps forward makes nothing older.
 """
 
 from __future__ import annotations
 
+from datetime import UTC, datetime
+
 from pynori.runtime.clock import Clock, wire_ticks
+from pynori.runtime.clock_watch import ClockWatch
 
 TICKS_PER_MS = 10_000
 
@@ -17,6 +20,7 @@ class Delay:
     def __init__(self, delay_ms: int, clock: Clock) -> None:
         self._delay_ms = delay_ms
         self._clock = clock
+        self._watch = ClockWatch(clock)
         self._due_ms = 0.0  # monotonic time at which the next item is old enough
         self._known: tuple[float, int] | None = None  # a monotonic time, and the etag that is old enough by then
         self._old_etag = 0
@@ -27,15 +31,18 @@ class Delay:
             return 0, 0
         if self._known is not None and self._known[0] <= self._clock.monotonic_ms():
             self._old_etag, self._known = self._known[1], None
-        return max(1, wire_ticks(self._clock.now()) - self._delay_ms * TICKS_PER_MS), self._old_etag
+        return max(1, self._now_ticks() - self._delay_ms * TICKS_PER_MS), self._old_etag
 
     def hold(self, ticks: int, last_etag: int) -> None:
         """Note that the next item is too young. ticks: its time; last_etag: of the database."""
         now_ms = self._clock.monotonic_ms()
         self._known = self._known or (now_ms + self._delay_ms, last_etag)
-        age_ms = (wire_ticks(self._clock.now()) - ticks) / TICKS_PER_MS
+        age_ms = (self._now_ticks() - ticks) / TICKS_PER_MS
         self._due_ms = min(now_ms + self._delay_ms - age_ms, self._known[0])
 
     def wait_ms(self) -> float:
         """How long the link has to wait before it reads again."""
         return max(0.0, self._due_ms - self._clock.monotonic_ms()) if self._delay_ms else 0.0
+
+    def _now_ticks(self) -> int:
+        return wire_ticks(datetime.fromtimestamp(min(self._watch.reading()) / 1_000, UTC))

@@ -11,6 +11,7 @@ import asyncio
 import struct
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
+from string import ascii_uppercase
 from typing import Any
 
 from pynori_core.documents import DocumentSnapshot, DocumentStore, format_database_id, key_of, parse_vector
@@ -52,6 +53,8 @@ class Lineage:
         self.is_renewed = self.is_recovering  # it stays so when the instance has been fed
         self.published = database.last_etag  # no receiver can have more of this id
         self.is_set_back = False  # one has more: nothing is sent until the instance has a new id
+        self.on_publish: Callable[[int], None] = lambda etag: None
+        self._tell_id_tag()
 
     @property
     def ids(self) -> Ids:
@@ -70,12 +73,22 @@ class Lineage:
         if self.is_set_back:
             raise SetBack(_SET_BACK)
         self.published = max(self.published, etag)
+        self.on_publish(self.published)
 
     async def set_recovering(self, is_recovering: bool) -> None:
         batch = self._database.batch()
         batch.set_position(_RECOVERING, int(is_recovering))
         await self._database.submit_accepted(batch)
         self.is_recovering = is_recovering
+        self._tell_id_tag()
+
+    def _tell_id_tag(self) -> None:
+        """Until it is fed, the instance does not know which numbers it has put before its node's tag in new ids."""
+        database, tag = self._database, self._database.node_tag
+        if self.is_recovering:
+            tag = tag[0] + "".join(ascii_uppercase[each % 26] for each in database.store.database_id[:3])
+        if tag != database.id_tag:
+            database.end_ids_with(tag)
 
 
 @with_our_errors

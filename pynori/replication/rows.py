@@ -1,6 +1,7 @@
 """Single rows of an instance as a comparison sees them, and the two repairs of one: publish it again, or delete it.
 
 Both repairs are frames that the instance applies to itself, so the engine checks them, and replication does the rest.
+A revision cannot get a new change vector, and is published by a command.
 """
 
 from __future__ import annotations
@@ -25,10 +26,12 @@ from pynori import limits
 from pynori.documents.database import Database
 from pynori.documents.export.frames import add_items, frame_item
 from pynori.documents.kinds import Flag, Kind
+from pynori.documents.revisions import publish_revision
 from pynori.errors import with_our_errors
 
 DOCUMENT, _TOMBSTONE = 1, 2  # kinds of items
 _FROM_CLUSTER, _FROM_INDEX = 1, 4  # flags of a version
+_ROW_SIZE_BYTES = 1_024  # of a row without its body, roughly
 _KEPT_FLAGS = _FROM_CLUSTER | Flag.HAS_REVISIONS | Flag.ARCHIVED | Flag.REVERTED
 
 
@@ -101,16 +104,23 @@ def _row(snapshot: DocumentSnapshot, head: StreamItem) -> Row:
 
 async def repair(database: Database, repairs: Sequence[Repair]) -> list[str]:
     """Carry repairs out, some in each transaction; returns the ids that are in conflict by them."""
-    conflicts, waiting = [], iter(repairs)
-    while batch := await asyncio.get_running_loop().run_in_executor(None, _next_batch, database, waiting):
-        conflicts += (await database.apply_batch(batch)).conflicts
-    return conflicts
+    conflicts: list[str] = []
+    waiting = iter(repairs)
+    while True:
+        batch, revisions = await asyncio.get_running_loop().run_in_executor(None, _next_batches, database, waiting)
+        if not (batch or revisions):
+            return conflicts
+        if batch:
+            conflicts += (await database.apply_batch(batch)).conflicts
+        if revisions:
+            await database.submit_accepted(revisions)
 
 
 @with_our_errors
-def _next_batch(database: Database, waiting: Iterator[Repair]) -> Batch:
+def _next_batches(database: Database, waiting: Iterator[Repair]) -> tuple[Batch, Batch]:
+    """A frame, and the commands that publish revisions."""
     items: list[bytes] = []
-    size_bytes, batch = 0, Batch()
+    size_bytes, batch, revisions = 0, Batch(), Batch()
     with closing(DocumentSnapshot(database.store)) as snapshot:
         own = f"{database.node_tag}:{database.store.last_etag + 1}-{database.id}"
         for each in waiting:
@@ -120,14 +130,16 @@ def _next_batch(database: Database, waiting: Iterator[Repair]) -> Batch:
             _, ticks, body = parts
             if each.deleted_by:
                 items.append(_deletion(snapshot, head, ticks, each.deleted_by))
+            elif item_key(head).kind == Kind.REVISION:
+                publish_revision(head).add(revisions)
             else:
                 items.append(_item(head, body, merge_vectors(head.change_vector, own), ticks, head.item_flags))
-            size_bytes += len(items[-1])
+            size_bytes += _ROW_SIZE_BYTES + (0 if each.deleted_by else len(body))
             if size_bytes >= limits.REPLICATION_BATCH_SIZE_BYTES_MAX:
                 break
     if items:
         add_items(batch, items)
-    return batch
+    return batch, revisions
 
 
 def _deletion(snapshot: DocumentSnapshot, head: StreamItem, ticks: int, deleted_by: str) -> bytes:

@@ -122,8 +122,10 @@ def _plan(difference: Difference, missing: str | None, standings: Mapping[str, S
         lacking = next(tag for tag, rows in difference.rows.items() if not rows)
         deleted_by = f"{lacking}:1-{standings[lacking].id}"
         return [(tag, Repair(row.etag, deleted_by)) for tag, row in held if not row.is_deletion]
-    # See `rows.can_be_published` for revisions.
-    if difference.key.kind == Kind.REVISION or (difference.may_be_deleted and missing != KEEP):
+    if difference.key.kind == Kind.REVISION and (deleters := [tag for tag, row in held if row.is_deletion]):
+        deleted_by = f"{deleters[0]}:1-{standings[deleters[0]].id}"  # a deleted revision never comes back
+        return [(tag, Repair(row.etag, deleted_by)) for tag, row in held if not row.is_deletion]
+    if difference.may_be_deleted and missing != KEEP:
         return []
     newest = {
         row.digest: (tag, Repair(row.etag))

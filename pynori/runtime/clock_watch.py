@@ -70,6 +70,40 @@ class ClockWatch:
             return f"the clock has jumped forward by {_duration(self._latest - self._steady)}"
         return ""
 
+    def is_ahead_by(self, limit_ms: float) -> bool:
+        """Whether the time of day is further ahead of this node's steady time, or of the other nodes."""
+        return max(self._ahead_ms() or 0, self._latest - self._steady) > limit_ms
+
+    def date_margin_ms(self) -> int | None:
+        """How far beyond the present time of day a write may be dated, until this is asked again; None: any.
+
+        Only other nodes set a limit. A jump that was a correction would otherwise leave writes with a past date.
+        """
+        if (ahead_ms := self._ahead_ms()) is None:
+            return None
+        if ahead_ms <= limits.CLOCK_SKEW_MS_MAX:
+            return limits.CLOCK_JUMP_MS_MAX
+        return 2 * limits.REPORT_MS - round(ahead_ms)
+
+    def outvoted_nodes(self) -> frozenset[str]:
+        """The other nodes that have to doubt their clocks, by what all have told."""
+        told = {tag: each for tag, each in self._others.items() if each is not None}
+
+        def is_outvoted(tag: str) -> bool:
+            steady = [self._steady, *(each.steady_ms for other, each in told.items() if other != tag)]
+            return 2 * sum(abs(told[tag].now_ms - each) > limits.CLOCK_SKEW_MS_MAX for each in steady) > len(steady)
+
+        return frozenset(filter(is_outvoted, told))
+
+    def _ahead_ms(self) -> float | None:
+        """How far this clock is ahead of the median of all; None: no other node has told its time.
+
+        Of two in the middle the later one counts, so that a single clock that is behind sets no other one back.
+        """
+        self._look()
+        times = sorted((self._latest, *(each.now_ms for each in self._others.values() if each is not None)))
+        return self._latest - times[len(times) // 2] if len(times) > 1 else None
+
     def _outvoted_by(self) -> dict[str, float]:
         """The nodes that differ from this one, each with how far this one is ahead; empty if they are a minority."""
         ahead = {tag: self._latest - each.steady_ms for tag, each in sorted(self._others.items()) if each is not None}

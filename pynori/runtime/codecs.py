@@ -9,6 +9,8 @@ import ctypes
 from pynori_core import base
 from pynori_core.base import codec_install
 
+from pynori.runtime.stacks import enlarge_stacks
+
 # Order of codec_install's arguments.
 EXPORTS = ("LZ4_compress_default", "LZ4_decompress_safe", "LZ4_compressBound")
 
@@ -46,3 +48,4 @@ def _addresses() -> tuple[int, ...]:
 
 
 codec_install(*_addresses())
+enlarge_stacks()  # every user of the engine imports this module before the engine starts a thread

@@ -60,6 +60,9 @@ def test_tasks_start_only_when_the_original_is_gone(tmp_path: Path) -> None:
         assert f"to {replica.server.url}/db stays paused" in said
         await cluster.stop(node)
         await until(lambda: not replica.server.databases.find("db").replication.incoming)
+        assert all("cannot be reached" in each for each in await paused(trial, folder, "meanwhile"))
+        cluster.nodes.append(await node.start())
+        await node.server.databases.delete(["db"], hard=True)
         assert await paused(trial, folder) == [None, None]
         assert all(await paused(trial, folder, "second"))
         assert await paused(trial, folder, "forced", StartOngoingTasks=True) == [None, None]
@@ -68,20 +71,14 @@ def test_tasks_start_only_when_the_original_is_gone(tmp_path: Path) -> None:
 
 
 def test_an_original_that_cannot_be_asked(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As with a backup of version 0.1.0, the destinations decide."""
+    """As with a backup of version 0.1.0, only a backup into a folder that the original has not used starts."""
     monkeypatch.setattr(source, "Origin", lambda *_: None)
 
     async def steps(cluster: Cluster) -> None:
-        (node, replica, _), trial = await production(cluster, folder := tmp_path / "b"), await cluster.add()
+        _, trial = await production(cluster, folder := tmp_path / "b"), await cluster.add()
         backup, replication = await paused(trial, folder, "one")
-        assert "may still back up" in backup and "still receives changes from 'db'" in replication
-        await cluster.stop(node)
-        await until(lambda: not replica.server.databases.find("db").replication.incoming)
-        moved = folder.rename(tmp_path / "moved")
-        assert await paused(trial, moved, "two") == [None, None]
-        await trial.server.databases.delete(["two"], hard=True)
-        await cluster.stop(replica)
-        assert "neither the original" in (await paused(trial, moved, "three"))[1]
+        assert "may still back up" in backup and "may still replicate" in replication
+        assert await paused(trial, folder.rename(tmp_path / "moved"), "two") == [None, replication]
 
     run(tmp_path, steps)
 
@@ -99,7 +96,8 @@ def test_a_copy_yields_when_its_original_comes_back(tmp_path: Path, keep_last: i
         await back_up(node, id)
         trial = await cluster.add()
         await node.stop()
-        assert await paused(trial, folder, LastFileNameToRestore=restore_points(Folder(folder))[0].file_name) == [None]
+        newest = restore_points(Folder(folder))[0].file_name
+        assert await paused(trial, folder, LastFileNameToRestore=newest, StartOngoingTasks=True) == [None]
         assert (await back_up(trial, id))["Status"] == "Completed"
         await write(await node.start())
         assert (await back_up(node, id, is_full=bool(keep_last)))["Status"] == "Completed"

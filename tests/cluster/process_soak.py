@@ -1,36 +1,38 @@
-"""Real nodes under kills, freezes and cuts while clients work; `ci/soak cluster [MINUTES]`.
+"""Real nodes under kills, freezes, cuts, old copies and wrong clocks; `ci/soak cluster [MINUTES]`.
 
 Each round starts five nodes with a group of three instances, lets clients write documents and change compare-exchange
 values at random nodes, and lets a nemesis do its worst for a while. Then everything is healed and started, and when it
 is quiet: the history of the values must be linearizable, all instances must hold equal versions, and every write of a
-document that was acknowledged must be covered by a version that is there.
+document that was acknowledged must be covered by a version that is there. `process_stories` adds
+races, leases and connection resets. All nodes must be healthy again. Wrong clocks need libfaketime.
 """
 
 from __future__ import annotations
 
 import argparse
 import random
+import shutil
 import sys
 import threading
 import time
 from collections import Counter
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Any
 
 from pynori_core.documents import compare_vectors
 
 from tests.cluster.history import NEVER, Operation, violations
+from tests.cluster.process_stories import DB, HOLDERS, TIMEOUT_S, Stories, Told
 from tests.soak_seeds import first_seed, move_on
 from tests.walk.network import Network, why_not
 from tests.walk.stage import Refused, Stage
 
 NODES = (1, 2, 3, 4, 5)
-HOLDERS = (1, 2, 3)  # of the database
-DB = "db"
 CLIENTS = 6
 KEYS = 4
 IDS = 12
-TIMEOUT_S = 2.0
+FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 
 
 @dataclass
@@ -38,10 +40,15 @@ class Round:
     """What the clients of one round have done."""
 
     history: list[Operation] = field(default_factory=list)
-    writes: list[tuple[str, str]] = field(default_factory=list)  # (id, change vector) that were acknowledged
+    writes: list[Told] = field(default_factory=list)  # that were acknowledged, with their change vectors
+    forgotten: list[tuple[int, float, float]] = field(default_factory=list)  # a node was set back to a time, at a time
     counts: Counter[str] = field(default_factory=Counter)
     faulty: list[tuple[float, float]] = field(default_factory=list)  # begin and end of faults
     stop: threading.Event = field(default_factory=threading.Event)
+
+    def is_forgotten(self, node: int, begin: float, end: float) -> bool:
+        """Whether the disk that had a write of that time may have been set back before another one had it."""
+        return any(node == whose and since <= end and begin <= until for whose, since, until in self.forgotten)
 
 
 class Client(threading.Thread):
@@ -102,6 +109,7 @@ class Client(threading.Thread):
     def _document(self) -> None:
         id, node = f"docs/{self._chance.randrange(IDS)}", self._chance.choice(HOLDERS)
         self._written += 1
+        begin = time.monotonic()
         try:
             if self._chance.random() < 0.1:
                 self._ask(node, "DELETE", f"/databases/{DB}/docs?id={id}")
@@ -110,42 +118,100 @@ class Client(threading.Thread):
         except (Refused, OSError, ValueError):
             self._work.counts["document failed"] += 1
             return
-        self._work.writes.append((id, stored["ChangeVector"]))
+        self._work.writes.append(Told(id, node, begin, time.monotonic(), stored["ChangeVector"]))
 
     def _note(self, operation: Operation) -> None:
         self._work.history.append(operation)
 
 
-def torment(stage: Stage, network: Network | None, chance: random.Random, seconds: float, work: Round) -> None:
-    """Kill, freeze and cut, one thing after the other, and mend each."""
-    until = time.monotonic() + seconds
-    while time.monotonic() < until:
-        begin = time.monotonic()
-        kind = chance.choice(("kill", "freeze", "split", "deafen") if network else ("kill", "freeze"))
-        work.counts[kind] += 1
-        victims = chance.sample(NODES, chance.choice((1, 1, 2)))
-        pause = 0.5 + chance.random() * 2.5
-        if kind == "kill":
-            stage.kill(*victims)
-            time.sleep(pause)
-            stage.start(*victims)
-        elif kind == "freeze":
-            for node in victims:
-                stage.freeze(node)
-            time.sleep(pause)
-            for node in victims:
-                stage.thaw(node)
-        else:
-            assert network is not None
-            others = [node for node in NODES if node not in victims]
-            if kind == "split":
-                network.split(victims, others)
-            else:
-                network.deafen(victims[0], *others)
-            time.sleep(pause)
-            network.heal()
-        work.faulty.append((begin, time.monotonic()))
-        time.sleep(chance.random())
+class Nemesis:
+    """Strikes with one fault after the other, and mends each."""
+
+    def __init__(self, stage: Stage, chance: random.Random, work: Round) -> None:
+        self._stage = stage
+        self._chance = chance
+        self._work = work
+        self._forgetful = chance.choice(HOLDERS)  # two nodes that forget may take with them what a majority had
+        self._untimely = chance.choice(HOLDERS)
+        self._clock = stage.directory(self._untimely).with_name("clock")
+        self._kinds = {"kill": self._kill, "freeze": self._freeze, "old copy": self._set_back}
+        if stage.network is not None:
+            self._kinds |= {"split": self._split, "deafen": self._deafen}
+        if FAKETIME is not None:
+            self._kinds["wrong clock"] = self._wrong_clock
+            self._set_clock("+0")
+            stage.environments[self._untimely] = {
+                "LD_PRELOAD": str(FAKETIME), "FAKETIME_TIMESTAMP_FILE": str(self._clock),
+                "FAKETIME_CACHE_DURATION": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
+                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+            }  # fmt: skip
+
+    def torment(self, seconds: float) -> None:
+        until, kinds = time.monotonic() + seconds, []
+        while (begin := time.monotonic()) < until:
+            kinds = kinds or self._chance.sample(sorted(self._kinds), len(self._kinds))
+            self._work.counts[kind := kinds.pop()] += 1
+            victims = self._chance.sample(NODES, self._chance.choice((1, 1, 2)))
+            self._kinds[kind](victims, 0.5 + self._chance.random() * 2.5)
+            self._work.faulty.append((begin, time.monotonic()))
+            time.sleep(self._chance.random())
+
+    def _kill(self, victims: list[int], pause_s: float) -> None:
+        self._stage.kill(*victims)
+        time.sleep(pause_s)
+        self._stage.start(*victims)
+
+    def _freeze(self, victims: list[int], pause_s: float) -> None:
+        for node in victims:
+            self._stage.freeze(node)
+        time.sleep(pause_s)
+        for node in victims:
+            self._stage.thaw(node)
+
+    def _split(self, victims: list[int], pause_s: float) -> None:
+        assert self._stage.network is not None
+        self._stage.network.split(victims, [node for node in NODES if node not in victims])
+        time.sleep(pause_s)
+        self._stage.network.heal()
+
+    def _deafen(self, victims: list[int], pause_s: float) -> None:
+        assert self._stage.network is not None
+        self._stage.network.deafen(victims[0], *(node for node in NODES if node not in victims))
+        time.sleep(pause_s)
+        self._stage.network.heal()
+
+    def _set_back(self, victims: list[int], pause_s: float) -> None:
+        """The copy takes the place of the folder, or is written over its files. The node may come up cut off."""
+        stage, node, begin = self._stage, self._forgetful, time.monotonic()
+        folder = stage.directory(node)
+        stage.freeze(node)
+        copy = shutil.copytree(folder, folder.with_name("copy"))
+        stage.thaw(node)
+        time.sleep(pause_s)
+        stage.kill(node)
+        if self._chance.random() < 0.5:
+            shutil.rmtree(folder)
+        for added in [each for each in folder.rglob("*") if not (copy / each.relative_to(folder)).exists()]:
+            if added.is_file():
+                added.unlink()
+        shutil.copytree(copy, folder, dirs_exist_ok=True)
+        shutil.rmtree(copy)
+        self._work.forgotten.append((node, begin, time.monotonic()))
+        if stage.network is not None and self._chance.random() < 0.5:
+            stage.network.split([node], [each for each in NODES if each != node])
+        stage.start(node)
+        time.sleep(pause_s)
+        if stage.network is not None:
+            stage.network.heal()
+
+    def _wrong_clock(self, victims: list[int], pause_s: float) -> None:
+        self._set_clock(self._chance.choice(("+365d", "+365d", "-365d", "+60")))
+        time.sleep(2 + pause_s)
+        self._set_clock("+0")
+
+    def _set_clock(self, offset: str) -> None:
+        (written := self._clock.with_suffix(".new")).write_text(offset)
+        written.rename(self._clock)
 
 
 def perform(seed: int, seconds: float) -> tuple[list[str], Round]:
@@ -154,6 +220,7 @@ def perform(seed: int, seconds: float) -> tuple[list[str], Round]:
     network = None if why_not() else Network(len(NODES))
     stage = Stage(f"soak-{seed}", quiet=True, network=network)
     work = Round()
+    nemesis, stories = Nemesis(stage, chance, work), Stories(seed, stage, work.stop)
     try:
         stage.start(*NODES)
         stage.create(1, "First")
@@ -161,16 +228,20 @@ def perform(seed: int, seconds: float) -> tuple[list[str], Round]:
         stage.create(1, DB, len(HOLDERS), ["A", "B", "C"])
         stage.wait("the group works", lambda: all(
             stage.ask(node, "GET", f"/databases/{DB}/stats") for node in HOLDERS))  # fmt: skip
-        clients = [Client(number, seed, stage, work) for number in range(CLIENTS)]
+        stage.ask(1, "POST", f"/databases/{DB}/admin/expiration/config", {"DeleteFrequencyInSec": 1})
+        clients = [stories, *(Client(number, seed, stage, work) for number in range(CLIENTS))]
         for client in clients:
             client.start()
         try:
-            torment(stage, network, chance, seconds, work)
+            nemesis.torment(seconds)
         finally:
             work.stop.set()
             for client in clients:
                 client.join()
-        found = [*violations(work.history), *unlike(stage), *lost(stage, work)]
+        found = [*violations(work.history), *unhealthy(stage), *unlike(stage), *lost(stage, work)]
+        stage.command(1, "database", "verify", DB)
+        found += stories.problems(work.is_forgotten)
+        work.counts.update(race=len(stories.edits), lease=len(stories.leases), reset=len(stories.payments))
     finally:
         stage.end()
         if network is not None:
@@ -195,6 +266,20 @@ def state_of(stage: Stage, node: int) -> dict[str, list[tuple[str, Any]]]:
     return versions
 
 
+def unhealthy(stage: Stage) -> list[str]:
+    """Every node must come to call itself healthy."""
+    until = time.monotonic() + 60
+    while True:
+        try:
+            states = {node: stage.ask(node, "GET", "/health") for node in NODES}
+            found = [f"node {node} stays {each}" for node, each in states.items() if each["status"] != "healthy"]
+        except (Refused, OSError) as error:
+            found = [f"a node stays unhealthy: {error!r}"]
+        if not found or time.monotonic() > until:
+            return found
+        time.sleep(0.2)
+
+
 def unlike(stage: Stage) -> list[str]:
     """Instances must come to hold the same."""
     until = time.monotonic() + 30
@@ -214,7 +299,7 @@ def lost(stage: Stage, work: Round) -> list[str]:
     """Every acknowledged write is covered by a version that is there, or by a deletion."""
     versions = state_of(stage, HOLDERS[0])
     found = []
-    for id, vector in work.writes:
+    for id, vector in ((it.id, it.value) for it in work.writes if not work.is_forgotten(it.node, it.begin, it.end)):
         covering = [each for each, _ in versions[id]]
         if not covering:
             continue  # deleted; a deletion that did not know of the write would have been a conflict
@@ -232,6 +317,8 @@ def main() -> None:
     reason = why_not()
     if reason:
         print(f"without cuts of the network, for {reason}")
+    if FAKETIME is None:
+        print("without wrong clocks, for libfaketime is not installed")
     until, seed = time.monotonic() + given.minutes * 60, given.seed
     operations, overlapped, unknown, found = 0, 0, 0, []
     counts: Counter[str] = Counter()
@@ -249,7 +336,7 @@ def main() -> None:
         for each in wrong[:5]:
             print(f"    {each[:600]}")
         seed += 1
-    faults = ", ".join(f"{counts[kind]} {kind}" for kind in ("kill", "freeze", "split", "deafen"))
+    faults = ", ".join(f"{count} {kind}" for kind, count in sorted(counts.items()))
     move_on("cluster", given.seed, seed)
     print(f"seeds {given.seed} to {seed - 1}: {operations} operations, {overlapped} during a fault, {unknown} without "
           f"an answer; {faults}; {len(found)} wrong")  # fmt: skip

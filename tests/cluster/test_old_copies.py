@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import shutil
+import stat
 from pathlib import Path
 
 import pytest
@@ -11,9 +13,11 @@ import pytest
 from pynori import limits
 from pynori.cluster.state import folder_marks
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
+from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.runtime.problems import Severity
+from pynori.server import health
 from pynori.server.parts.replication import verify_members
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.core.carrying import append, attach, increment, values_of
@@ -114,6 +118,7 @@ def test_writes_before_and_after_are_kept_and_deletions_stay(tmp_path: Path, is_
             values = values_of(database(node).snapshot())
             assert values["COUNTER counted"] == {"n": 5_150} and "ATTACHMENT kept" not in values
         assert await are_equal(c) and c.state.driver.failure is None
+        await until(lambda: all(health.full(node.server)["status"] == "healthy" for node in nodes))
 
     run(tmp_path, steps, **QUICK)
 
@@ -194,17 +199,84 @@ def test_a_reboot_beside_a_dead_node_ends_with_a_new_id_and_a_vote(
     run(tmp_path, steps, **QUICK)
 
 
-def test_a_copy_that_no_mark_gives_away_is_found_by_its_links(tmp_path: Path) -> None:
-    """As after the rollback of a file system: the documents that it took meanwhile are kept."""
+async def roll_back(cluster: Cluster, node: Node, copy: Path) -> None:
+    """As a file system does it: the marks fit the files."""
+    await put_back(cluster, node, copy)
+    for mark in node.directory.rglob(folder_marks.RECORD):
+        write_mark(mark.parent, read_mark(mark.parent).group)
+
+
+@pytest.mark.parametrize("is_new_container", (False, True))
+def test_a_rollback_without_a_reboot_while_all_others_are_silent(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_new_container: bool
+) -> None:
+    """Both histories of a counter and of a series are kept, and no id is given out again."""
+
+    async def write(node: Node, delta: int, time: int) -> set[str]:
+        await database(node).extend(increment("counted", "n", delta), append("counted", "heat", time))
+        made, given = await database(node).put("users/", USER), await database(node).next_hilo("users", 0, None, "/", 0)
+        return {made.id} | await put(node, f"{given.prefix}{given.low}-{given.server_tag}")
+
+    async def steps(cluster: Cluster) -> None:
+        a, b = nodes = await group(cluster, 2)
+        written = await put(b, "counted") | await write(b, 1, 1) | {"Raven/Hilo/users"}
+        await settled(nodes, written)
+        copy = await take_copy(cluster, b)
+        await settled(nodes, written := written | await write(b, 20, 2))
+        await a.state.compare_exchange.put("db", "key", 0, b"1")
+        await until(lambda: b.state.compare_exchange.get("db", "key"))
+        await cluster.stop(a)
+        await roll_back(cluster, b, copy)
+        if is_new_container:
+            monkeypatch.setattr(HighWater, "read", lambda _: None)
+            monkeypatch.setattr(limits, "REBOOT_PEERS_WAIT_MS", 100)
+        await start(cluster, b)
+        await until(lambda: "counted" in ids(b))
+        assert b.state.driver.guard.is_active != is_new_container
+        later = await write(b, 300, 3)
+        assert not later & written
+        await start(cluster, a)
+        await settled(nodes, written | later)
+        for node in nodes:
+            values = values_of(database(node).snapshot())
+            assert values["COUNTER counted"] == {"n": 321} and sum(map(len, values["SEGMENT counted"]["heat"])) == 2 * 3
+        await until(lambda: database(b).id_tag == "B")
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_new_owners_and_a_new_container_beside_a_dead_node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As Kubernetes starts pods with `fsGroup`: the two that are left vote at once, and keep their ids."""
+
+    async def steps(cluster: Cluster) -> None:
+        a, b, _ = nodes = await group(cluster)
+        await settled(nodes, written := await put(a, "first"))
+        before = [database(node).id for node in (a, b)]
+        for node in nodes:
+            await cluster.stop(node)
+            for path in node.directory.rglob("*"):
+                os.chown(path, -1, os.getegid())
+                path.chmod(path.stat().st_mode | stat.S_IWGRP)
+        monkeypatch.setattr(HighWater, "read", lambda _: None)
+        await start(cluster, a, b)
+        assert not told(a) and not told(b)
+        await settled([a, b], written)
+        await until(lambda: a.state.leader_tag in ("A", "B"))
+        assert [database(node).id for node in (a, b)] == before
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_a_copy_that_no_mark_gives_away_is_found_by_its_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """As after the rollback of a machine's memory: the documents that it took meanwhile are kept."""
+    monkeypatch.setattr(HighWater, "read", lambda _: 0)
 
     async def steps(cluster: Cluster) -> None:
         a, b = nodes = await group(cluster, 2)
         await settled(nodes, written := await put(b, "first"))
         copy = await take_copy(cluster, b)
         await settled(nodes, written := written | await put(b, "old/1", "old/2"))
-        await put_back(cluster, b, copy)
-        for mark in b.directory.rglob(folder_marks.RECORD):
-            mark.unlink()
+        await roll_back(cluster, b, copy)
         await cluster.stop(a)
         await start(cluster, b)
         written |= await put(b, *(f"new/{n}" for n in range(9)))
@@ -244,6 +316,9 @@ def test_marks(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert read_mark(folder) == folder_marks.FolderMark(Origin.SAME, "group")
     shutil.copytree(folder, copy)
     assert read_mark(copy).origin is Origin.COPIED
+    for path in folder.iterdir():
+        path.chmod(0o660)
+    assert read_mark(folder).origin is Origin.SAME
     write_mark(folder)
     with monkeypatch.context() as rebooted:
         rebooted.setattr(folder_marks, "boot_id", lambda folder: "another boot")

@@ -14,12 +14,15 @@ from pynori_core.tools import digest_row
 from pynori import limits
 from pynori.cli import cluster as cluster_command
 from pynori.cli import database as database_command
+from pynori.cli.check import check_of_database
 from pynori.documents.export.frames import add_items, frame_item
+from pynori.documents.kinds import Kind
+from pynori.documents.revisions import RevisionRule, RevisionRules
 from pynori.replication import rows
 from pynori.replication.sides import RemoteSide
 from tests.cluster.cluster_of_nodes import Cluster, Node, run
 from tests.cluster.test_old_copies import QUICK, database, group, ids, put, settled
-from tests.core.carrying import one_of_each, values_of
+from tests.core.carrying import attach, one_of_each, values_of
 from tests.waiting import until
 
 
@@ -99,6 +102,31 @@ def test_the_operator_decides_on_what_may_have_been_deleted(tmp_path: Path, miss
         assert done.exit_code == 7 and "--missing keep" in done.output and ids(a) == written, done.output
         assert (await verify(a, "--repair", "--missing", missing)).exit_code == 0
         assert ids(a) == ids(b) == written | ({"doubtful"} if missing == "keep" else set())
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_missing_revisions_are_copied(tmp_path: Path) -> None:
+    """With the content of an attachment that only a revision still has."""
+
+    async def steps(cluster: Cluster) -> None:
+        a, b = nodes = await group(cluster, 2)
+        await database(a).extend(RevisionRules(default=RevisionRule()).command())
+        await database(b).extend(RevisionRules(default=RevisionRule(keep_count=1)).command())
+        await put(a, "users/1")
+        await database(a).extend(attach("users/1", "file", b"first"))
+        await database(a).extend(attach("users/1", "file", b"second"))
+        await settled(nodes, {"users/1"})
+        await database(b).extend(RevisionRules(default=RevisionRule()).command())
+        assert [database(node).extension_count(Kind.REVISION) for node in nodes] == [3, 1]
+        assert (await verify(b, "--repair")).exit_code == 7
+        done = await verify(b, "--repair", "--missing", "keep")
+        assert done.exit_code == 0 and "2 items were repaired" in done.output, done.output
+        assert [database(node).extension_count(Kind.REVISION) for node in nodes] == [3, 3]
+        for node in nodes:
+            folder = database(node).directory
+            await cluster.stop(node)
+            assert check_of_database(folder) == []
 
     run(tmp_path, steps, **QUICK)
 

@@ -85,6 +85,17 @@ def test_a_version_in_conflict_is_no_deletion(tmp_path: Path) -> None:
     assert (done.returncode, done.stdout) == (0, "both document\nboth deleted\n"), done.stderr
 
 
+def test_a_folder_whose_files_are_being_replaced_is_refused(tmp_path: Path) -> None:
+    """The rest of the replacement would undo what the program writes."""
+    pynori.open(folder := tmp_path / "db").close()
+    (folder / ".replacing").mkdir()
+    (source := tmp_path / "changes.c").write_text(CHANGES)
+    program = str(compile_program(source, tmp_path / "changes"))
+    assert bare(program, str(folder)).returncode == 1
+    subprocess.run([sys.executable, "-m", "pynori", "check", folder], check=True, capture_output=True)
+    assert bare(program, str(folder)).returncode == 0
+
+
 def test_the_example_keeps_notes(tmp_path: Path) -> None:
     """examples/c works as its first comment says, and what it has written is there for Python."""
     program = str(compile_program(ROOT / "examples" / "c" / "notes.c", tmp_path / "notes"))

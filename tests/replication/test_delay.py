@@ -10,6 +10,7 @@ import pytest
 
 from pynori.cluster.state import ClusterState
 from pynori.errors import OperationFailed
+from pynori.replication.delay import Delay
 from pynori.replication.outgoing import Destination, OutgoingLink
 from pynori.runtime.clock import ManualClock
 from pynori.server.tasks.responsible import responsible_node
@@ -50,6 +51,13 @@ def test_a_change_arrives_after_the_delay(tmp_path: Path, behind: timedelta) -> 
         await link.close()
 
     run(tmp_path, steps)
+
+
+def test_a_clock_that_jumps_sends_nothing_early(monkeypatch: pytest.MonkeyPatch) -> None:
+    delay = Delay(DELAY_MS, clock := ManualClock())
+    before, ahead = delay.bounds(), clock.now() + timedelta(days=365)
+    monkeypatch.setattr(ManualClock, "now", lambda _: ahead)
+    assert delay.bounds() == before
 
 
 def test_a_node_of_the_first_release_would_not_wait(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

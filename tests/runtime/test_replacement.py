@@ -15,6 +15,7 @@ from pynori.cli.compact import compact_closed
 from pynori.cluster.consensus.store import Store, encrypt_store
 from pynori.runtime import replacement
 from pynori.security.key_ring import is_encrypted
+from tests.backup.test_commands import run as command
 from tests.encrypted import KEY
 
 
@@ -74,6 +75,18 @@ def test_a_compaction_survives_a_crash_at_each_step(tmp_path: Path, monkeypatch:
         if not crashed:
             break
     assert step >= 4
+
+
+@pytest.mark.parametrize(
+    "words", (("check", "{}"), ("inspect", "{}", "tree", "items"), ("salvage", "{}", "--out", "{}.jsonl"))
+)
+def test_tools_finish_an_interrupted_replacement(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, words: tuple[str, ...]
+) -> None:
+    fill(folder := tmp_path / "db")
+    assert crashes_at(2, monkeypatch, compact_closed, folder) and (folder / replacement.REPLACING).exists()
+    command(*(each.format(folder) for each in words))
+    assert not (folder / replacement.REPLACING).exists() and numbers(folder) == list(range(10, 20))
 
 
 def test_the_state_is_encrypted_after_a_crash_at_each_step(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

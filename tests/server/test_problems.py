@@ -15,6 +15,8 @@ from pynori_core.base import DiskFull
 from pynori_core.documents import hold_clock
 
 from pynori import limits
+from pynori.backup.chains import restore_points
+from pynori.backup.destinations import Folder
 from pynori.cluster.consensus.store import Store
 from pynori.documents.kinds import Kind
 from pynori.documents.series.commands import Entry, SeriesChange
@@ -74,11 +76,38 @@ def test_a_clock_that_is_ahead_deletes_nothing(tmp_path: Path, count: int) -> No
         await database(first).put("due", expiring(days=-1))
         await until(lambda: all("clock/A" in told(node) for node in others))
         await asyncio.sleep(1.1)
-        assert database(first).get("due") and database(first).value_of("lock")
+        if others:  # the next member has taken the sweeps over
+            await until(lambda: not any(database(node).get("due") for node in nodes))
+        assert bool(database(first).get("due")) != bool(others) and database(first).get("later")
+        assert database(first).value_of("lock")
         assert "pynori_clock_trusted 0.0" in first.server.metrics.render().decode()
         first.server.clock.error = timedelta()
         await until(lambda: not database(first).get("due") and not any(map(told, nodes)))
         assert all(database(node).get("later") for node in nodes)
+
+    run(tmp_path, steps, **QUICK)
+
+
+def test_a_member_whose_clock_is_ahead_dates_nothing_in_the_future(tmp_path: Path) -> None:
+    """A document with revisions would keep such a date through all later writes."""
+
+    async def steps(cluster: Cluster) -> None:
+        first, *_ = await cluster.of(3)
+        await first.server.databases.create({**GROUP, "Revisions": {"Default": {}}}, 3)
+        await until(lambda: len(first.state.gossip.clock_watch.differences_ms()) == 2)
+        for has_noticed in (False, True):
+            first.server.databases.look_at_majority()
+            first.server.clock.error = timedelta(days=365)
+            try:
+                hold_clock(wire_ticks(first.server.clock.now()))
+                if has_noticed:
+                    first.server.databases.look_at_majority()
+                await database(first).put(f"noticed/{has_noticed}", b"{}")
+            finally:
+                hold_clock(0)
+                first.server.clock.error = timedelta()
+            written = json.loads(database(first).get(f"noticed/{has_noticed}").json)["@metadata"]["@last-modified"]
+            assert abs(datetime.fromisoformat(written) - datetime.now(UTC)) < timedelta(minutes=1 if has_noticed else 6)
 
     run(tmp_path, steps, **QUICK)
 
@@ -102,6 +131,9 @@ def test_a_clock_that_jumps_deletes_no_backups_and_no_entries(tmp_path: Path, mo
         await until(lambda: len(chains(folder)) == 4)
         await settled(node, id)
         assert len(chains(folder)) == 4 and database(node).extension_count(Kind.SEGMENT) == 1
+        with monkeypatch.context() as later:  # the backup stays in doubt when its date has passed
+            later.setattr(limits, "RESTORE_FUTURE_MS_MAX", 10**12)
+            assert [bool(each.doubt) for each in restore_points(Folder(folder))] == [True, False, False, False]
         monkeypatch.setattr(limits, "CLOCK_JUMP_DISTRUST_MS", 0)
         await until(lambda: not database(node).extension_count(Kind.SEGMENT))
 

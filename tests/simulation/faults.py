@@ -16,6 +16,7 @@ RATES = (0.9, 0.97, 1.03, 1.1)
 JUMPS_S = (-86_400.0, -60.0, -1.0, 0.5, 60.0, 86_400.0)
 YEAR_S = 365 * 86_400.0
 LASTS_S = (0.05, 0.5, 2.0, 5.0)
+SIDE_S = (4.0,)  # enough for an election and some writes
 LOOK_S = 0.000_5
 
 
@@ -52,11 +53,11 @@ class Faults:
         if mend is not None:
             self._mend_later(mend)
 
-    def _mend_later(self, mend: Callable[[], None]) -> None:
+    def _mend_later(self, mend: Callable[[], None], choices_s: tuple[float, ...] = LASTS_S) -> None:
         self._number += 1
         number = self._number
         self._mends[number] = mend
-        lasts_s = self._chance.choice(LASTS_S) * (0.5 + self._chance.random())
+        lasts_s = self._chance.choice(choices_s) * (0.5 + self._chance.random())
         self._world.time.after(lasts_s, lambda: self._mend(number))
 
     def mend_all(self) -> None:
@@ -72,7 +73,10 @@ class Faults:
 
     def _partition(self, node: Node) -> Callable[[], None]:
         names = [each.name for each in self._world.nodes]
-        apart = {node.name, *self._chance.sample(names, self._chance.choice((1, 1, 2)))}
+        return self._split({node.name, *self._chance.sample(names, self._chance.choice((1, 1, 2)))})
+
+    def _split(self, apart: set[str]) -> Callable[[], None]:
+        names = [each.name for each in self._world.nodes]
         return self._cut({(a, b) for a in names for b in names if (a in apart) != (b in apart)})
 
     def _one_way(self, node: Node) -> Callable[[], None]:
@@ -126,16 +130,38 @@ class Faults:
         if self._copy is None:
             self._copy = node.storage.copy(), world.time.now
             world.note(node.name, "its files are copied")
+            if self._chance.random() < 0.3:
+                self._change_sides()
             return None
+        self._put_back()
+        return self._partition(node) if self._chance.random() < 0.5 else None
+
+    def _put_back(self) -> None:
+        node, world = self._forgetful, self._world
+        assert self._copy is not None
         (copy, made_at), self._copy = self._copy, None
-        is_snapshot = self._chance.random() < 0.3
-        node.crash(is_snapshot)
-        node.storage.put_back(copy, is_snapshot)
+        kind = self._chance.choice(("copy", "copy", "file system", "machine"))
+        node.crash(kind == "machine")
+        node.storage.put_back(copy, kind)
         world.clients.work.forgotten.append((node.name, made_at, world.time.now))
-        world.note(node.name, f"is set back to {made_at:.4f}{' by a snapshot' if is_snapshot else ''}")
+        world.note(node.name, f"is set back to {made_at:.4f}: {kind}")
         self.counts["set back"] += 1
         node.want_up()
-        return self._partition(node) if self._chance.random() < 0.5 else None
+
+    def _change_sides(self) -> None:
+        """The forgetful node makes a majority with one half of the others, is set back, and meets the other half."""
+        node, copy = self._forgetful, self._copy
+        others = [each.name for each in self._world.nodes if each is not node and each.is_member]
+        left_out = set(self._chance.sample(others, len(others) // 2))
+        mend = self._split(left_out)
+
+        def change() -> None:
+            mend()
+            if self._copy is copy and node.is_member and not self._world.is_quiet:
+                self._put_back()
+                self._mend_later(self._split({node.name, *left_out}), SIDE_S)
+
+        self._mend_later(change, SIDE_S)
 
     def _stop(self, node: Node) -> Callable[[], None] | None:
         if not node.is_up or node.is_paused:

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Any
 from pynori.cluster.model import topology
 from pynori.cluster.model.compare_exchange import VALUES
 from pynori.documents.extension_check import check_attachments
+from pynori.runtime.problems import Severity
 from pynori.server.databases.open_database import OpenDatabase
 from tests.cluster.history import violations
 from tests.core.carrying import values_of
@@ -85,6 +86,8 @@ def _unlike_instances(world: World, members: list[Node], name: str) -> Iterator[
             yield f"{name} at {node.name} has no link to {apart} of {len(opened) - 1}"
         if each.replication.lineage.is_recovering or _state(node).driver.guard.is_active:
             yield f"{name} at {node.name} has not recovered from an old copy"
+        if left := [problem.text for problem in each.problems() if problem.severity is not Severity.HINT]:
+            yield f"{name} at {node.name} still reports {left}"
         if each.database.conflict_count and world.plan.rule != "none":
             yield f"{name} at {node.name} has {each.database.conflict_count} conflicts left"
     contents = [content(each) | values_of(each.database.snapshot()) for _, each in opened]

@@ -119,14 +119,13 @@ MUTANTS = {
     ),
     "an old copy keeps its id": one(
         "pynori.server.databases.old_copies",
-        "        if not silent or mark.origin is Origin.SAME:\n", "        if True:\n",
+        "if not silent or (origin is Origin.SAME and not needs_witness):", "if True:",
     ),
     "an old copy keeps what was deleted": one(
         "pynori.server.parts.replication", "        if not isinstance(purged, int) or", "        if True or",
     ),
     "an old copy votes": one(
         "pynori.cluster.consensus.vote_guard", "if floor is None and not self.is_active:", "if True:",
-        missed="few histories lose the only other holder of an entry; tests/cluster/test_old_copies.py finds it",
     ),
     "an old copy believes what a heartbeat commits": one(
         "pynori.cluster.consensus.vote_guard", "        if heartbeat.commit <= applied or", "        if True or",

@@ -56,6 +56,7 @@ class Storage:
         self.slow_factor = 1.0
         self.boots = 0  # of its machine
         self.files_number = 0  # in place of inodes: another one when the files were replaced by copies
+        self.high_water: dict[tuple[int, Path, str], int] = {}  # by boot, folder and owner
         self._copies = 0
         self.ticks: Callable[[], int] = lambda: 0  # the node's wall clock
         self.threads: Threads
@@ -113,14 +114,14 @@ class Storage:
         disks = {number: self._image(disk, disk.calls, False) for number, disk in self._disks.items()}
         return Copy(folder, disks, self.files_number)
 
-    def put_back(self, copy: Copy, is_snapshot: bool) -> None:
-        """While no process runs. A snapshot of the machine has the very same files, and has to boot."""
+    def put_back(self, copy: Copy, kind: str) -> None:
+        """While no process runs. A snapshot of the "file system" or the "machine" has the very same files."""
         shutil.rmtree(self.directory)
         copy.folder.rename(self.directory)
         self._disks = copy.disks
         self._copies += 1
-        self.files_number = copy.files_number if is_snapshot else self._copies
-        self.boots += is_snapshot
+        self.files_number = self._copies if kind == "copy" else copy.files_number
+        self.boots += kind == "machine"
 
     def _image(self, disk: SimDisk, point: int, lost_power: bool) -> SimDisk:
         exists, _, _, units, _ = disk.at(point)
@@ -288,6 +289,12 @@ class Writer:
     def execute(self, batch: Batch) -> Any:
         return self._threads.storage.act(lambda: self.real.execute(batch))
 
+    def limit_time(self, margin_ms: int | None) -> None:
+        self._threads.storage.act(lambda: self.real.limit_time(margin_ms))
+
+    def end_ids_with(self, tag: bytes) -> None:
+        self.real.end_ids_with(tag)
+
     def counters(self) -> dict[str, int]:
         return self.real.counters()
 
@@ -359,6 +366,18 @@ def _boot_id(folder: Path) -> str:
 
 def _files_identity(folder: Path, seal: int) -> list[int]:
     return [_place(str(folder))[0].files_number, seal]
+
+
+class _HighWater:
+    def __init__(self, folder: Path, owner: str) -> None:
+        storage = _place(str(folder))[0]
+        self._numbers, self._key = storage.high_water, (storage.boots, folder, owner)
+
+    def read(self) -> int | None:
+        return self._numbers.get(self._key)
+
+    def note(self, number: int) -> None:
+        self._numbers[self._key] = number
 
 
 class _Environments:
@@ -443,6 +462,9 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.cluster.consensus.store.Env", _Environments),
         mock.patch("pynori.cluster.state.folder_marks.boot_id", _boot_id),
         mock.patch("pynori.cluster.state.folder_marks._identity", _files_identity),
+        mock.patch("pynori.cluster.state.cluster_state.HighWater", _HighWater),
+        mock.patch("pynori.server.databases.old_copies.HighWater", _HighWater),
+        mock.patch("pynori.server.parts.replication.HighWater", _HighWater),
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.documents.database.DocumentWriter", Writer),
         mock.patch("pynori.documents.database.Dispatcher", Dispatcher),

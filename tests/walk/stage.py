@@ -51,6 +51,7 @@ class Stage:
         self.failures: list[str] = []
         self.observations = 0
         self.closers = contextlib.ExitStack()  # of clients, which end before the nodes
+        self.environments: dict[int, dict[str, str]] = {}  # more variables for a node's next start
         self._quiet = quiet
         self._directory = Path(tempfile.mkdtemp(prefix=f"pynori-walk-{name}-"))
         self.backups = self._directory / "backups"  # a folder that all nodes share
@@ -71,7 +72,7 @@ class Stage:
             words = ("--url", self.url(node), "--data-dir", str(self.directory(node)), *SETTINGS)
             process = subprocess.Popen(
                 [*place, sys.executable, "-m", "pynori", "serve", *words], cwd=ROOT, stdout=subprocess.PIPE,
-                stderr=self._logs, text=True,
+                stderr=self._logs, text=True, env=os.environ | self.environments.get(node, {}),
             )  # fmt: skip
             self._processes[node] = process
         for node in nodes:

@@ -2,7 +2,7 @@
 
 cimport cython
 from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.string cimport memset
 
@@ -11,12 +11,12 @@ from weakref import WeakKeyDictionary, ref
 from pynori_core.base import DiskFull
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer, atomic_store64,
-    compare_swap_pointer, error_clear, error_exception, error_set, output_init, sleep_us,
+    E_BUSY, E_CLOSED, OK, ErrorDetail, atomic_add32, atomic_load32, atomic_load64, atomic_load_pointer, atomic_store32,
+    atomic_store64, compare_swap_pointer, error_clear, error_exception, error_set, output_init, sleep_us,
 )
 from pynori_core.documents cimport (
     STORE_FORKED, VECTOR_TEXT_MAX, ResultHeader, VectorEntry, applied_results, command_exception, command_results,
-    store_enter_or_raise, store_leave, vector_format,
+    store_enter_or_raise, store_leave, tag_parse, timestamp_now, vector_format,
 )
 
 cdef extern from *:
@@ -375,6 +375,19 @@ cdef class DocumentWriter:
         """Revisions do not age beyond this time, so a clock that jumps removes none of them. 0: no limit."""
         cdef Merger* merger = self.enter()
         atomic_store64(&merger.writer.ages_until, ticks)
+        atomic_add32(&self.inside, <uint32_t>-1)
+
+    def limit_time(self, margin_ms):
+        """No write is dated later than the present time plus this, which may be negative. None: no limit."""
+        cdef uint64_t ticks = 0 if margin_ms is None else max(1, <int64_t>timestamp_now() + <int64_t>margin_ms * 10000)
+        cdef Merger* merger = self.enter()
+        atomic_store64(&merger.writer.now_max, ticks)
+        atomic_add32(&self.inside, <uint32_t>-1)
+
+    def end_ids_with(self, bytes tag not None):
+        """The tag that ends the ids which the writer makes, of 1 to 4 letters or digits. Else it is the node's."""
+        cdef Merger* merger = self.enter()
+        atomic_store32(&merger.writer.id_tag, tag_parse(tag, len(tag)))
         atomic_add32(&self.inside, <uint32_t>-1)
 
     def counters(self) -> dict:

@@ -6,11 +6,11 @@ The answer is a number (u64): how many revisions were made or removed.
 from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint8_t, uint64_t
 
-from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_set, load64, output_append
+from pynori_core.base cimport E_INVALID, E_NOT_FOUND, OK, error_set, load64, output_append, output_clear
 from pynori_core.documents cimport (
-    ITEM_DELETE_REVISION, ITEM_FORCED, ITEM_FROM_INDEX, ITEM_HAS_REVISIONS, ITEM_REVISION, REVISION_NAME_SIZE,
-    VECTOR_ENTRIES_MAX, CommandFailure, ExtensionWalk, Item, VectorEntry, extension_find, extension_next, item_vector,
-    revision_name,
+    ITEM_DELETE_REVISION, ITEM_FLAGS_LATE, ITEM_FORCED, ITEM_FROM_INDEX, ITEM_FROM_OLD, ITEM_HAS_REVISIONS,
+    ITEM_REVISION, REVISION_NAME_SIZE, VECTOR_ENTRIES_MAX, CommandFailure, ExtensionWalk, Item, VectorEntry,
+    extension_find, extension_next, item_vector, revision_name,
 )
 
 cdef enum:
@@ -21,6 +21,7 @@ cdef enum RevisionCommand:
     REVISIONS_FORCE = 2                # one byte, whether the document has to keep its change vector
     REVISIONS_DELETE = 3               # names of revisions
     REVISIONS_ENFORCE = 4              # one byte, whether forced ones may go; how many may go (u64)
+    REVISIONS_PUBLISH = 5              # the name of a revision
 
 
 cdef int revisions_execute(Writer* writer, Owner* owner, const uint8_t* payload, size_t size,
@@ -43,6 +44,8 @@ cdef int revisions_execute(Writer* writer, Owner* owner, const uint8_t* payload,
         code = revisions_delete(writer, owner, payload + 1, size // REVISION_NAME_SIZE, &count)
     elif command == REVISIONS_ENFORCE and size == 10:
         code = revisions_enforce(writer, owner, payload[1], load64(payload + 2), &count)
+    elif command == REVISIONS_PUBLISH and size == 1 + REVISION_NAME_SIZE:
+        code = revision_publish(writer, owner, payload + 1)
     if code == OK and count:
         code = owner_relist(writer, owner, RELISTED, False)
     output_append(&writer.answer, &count, sizeof(count))
@@ -92,6 +95,28 @@ cdef int revisions_delete(Writer* writer, Owner* owner, const uint8_t* names, si
         if code != OK and code != E_NOT_FOUND:
             return code
     return OK
+
+
+cdef int revision_publish(Writer* writer, Owner* owner, const uint8_t* name) noexcept nogil:
+    """Store a revision again as one that was made late: those travel whatever the receiver's vector counts."""
+    cdef VectorEntry vector[VECTOR_ENTRIES_MAX]
+    cdef Arrival again
+    cdef Item item
+    cdef uint32_t collection = owner.collection
+    cdef int code = extension_find(&writer.tables, ITEM_REVISION, owner.key, owner.key_size, name, REVISION_NAME_SIZE,
+                                   &item)
+    if code != OK or item.body_size == 0:
+        return OK if code == E_NOT_FOUND else code
+    output_clear(&writer.kept)
+    output_append(&writer.kept, item.body, item.body_size)
+    again = Arrival(ITEM_REVISION, name, REVISION_NAME_SIZE, writer.kept.data, writer.kept.size, &vector[0],
+                    item_vector(&writer.tables, &item, vector), item.header.last_modified, item.header.flags)
+    if not again.flags & ITEM_FLAGS_LATE:
+        again.flags |= ITEM_FROM_OLD
+    owner.collection = item.header.collection
+    code = writer.kept.failure or extension_store(writer, owner, &again)
+    owner.collection = collection
+    return code
 
 
 cdef int revisions_enforce(Writer* writer, Owner* owner, bint forced_too, uint64_t count_max,

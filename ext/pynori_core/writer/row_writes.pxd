@@ -44,6 +44,8 @@ cdef struct Writer:
     DatabaseState state
     uint64_t now                       # ticks, of the whole transaction
     uint64_t ages_until                # ticks beyond which revisions do not age, whatever `now` says; atomic. 0: none
+    uint64_t now_max                   # ticks that `now` does not exceed, whatever the clock says; atomic. 0: none
+    uint32_t id_tag                    # ends the ids that the writer makes; atomic. 0: the node's tag does
     uint64_t user_txn                  # number of the user transaction being executed
     WriterCollection collections[32]
     uint32_t next_collection           # where the next one is remembered

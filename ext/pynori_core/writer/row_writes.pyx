@@ -1,12 +1,12 @@
 """The steps of writing: the transaction's frame, collections, what is there, the row, its index entry, sets, counts."""
 
-from libc.stdint cimport uint16_t
+from libc.stdint cimport UINT64_MAX, uint16_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, error_set, likely, max64, output_append, output_init,
-    output_release, output_reserve, unlikely,
+    E_CORRUPT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, atomic_load32, atomic_load64, error_set, likely, max64, min64,
+    output_append, output_init, output_release, output_reserve, unlikely,
 )
 from pynori_core.documents cimport (
     CONFLICT_VERSIONS_MAX, COVER_LARGE, COVER_SIMPLE_VECTOR, COVER_SPELLING, DATABASE_ID_SIZE, ETAG_MAX,
@@ -70,7 +70,7 @@ cdef void writer_destroy(Writer* writer) noexcept nogil:
 cdef int writer_begin(Writer* writer, Txn* txn, const DocumentTables* known) noexcept nogil:
     tables_bind(known, txn, &writer.tables)
     table_use_fingers(&writer.tables.items, writer.fingers)
-    writer.now = timestamp_now()
+    writer.now = min64(timestamp_now(), atomic_load64(&writer.now_max) or UINT64_MAX)
     return writer_reload(writer)
 
 
@@ -279,7 +279,7 @@ cdef int subject_make_id(Writer* writer, const Command* command, Subject* subjec
             number //= 10
         size += ID_NUMBER_DIGITS
         writer.id[size] = c'-'
-        size += 1 + tag_format(writer.tables.tag, <char*>writer.id + size + 1)
+        size += 1 + tag_format(atomic_load32(&writer.id_tag) or writer.tables.tag, <char*>writer.id + size + 1)
         subject.id = writer.id
         subject.id_size = size
         subject.key = writer.key

@@ -29,6 +29,7 @@ from pynori.cluster.state.database_records import DatabaseRecords
 from pynori.cluster.state.decisions import Decisions
 from pynori.cluster.state.definitions import Definitions
 from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
+from pynori.cluster.state.high_water import HighWater
 from pynori.cluster.state.identities import Identities
 from pynori.cluster.state.instance_files import InstanceFiles
 from pynori.cluster.state.replica import FIRST_TAG, Replica
@@ -111,6 +112,7 @@ class ClusterState(Replica):
         self._levels: dict[str, object] = {}  # of the other nodes, by tag, as each has last said
         self._directory: Path | None = None
         self._marking = asyncio.Lock()
+        self._high_water: HighWater | None = None  # of the applied index
         self._is_moving = False  # to another cluster, or out of one
 
     @classmethod
@@ -168,6 +170,7 @@ class ClusterState(Replica):
         self._node_listeners.add(listener)
 
     def _published(self, changed: Changed) -> None:
+        self._note_high_water()
         if topology.KEY in changed:
             self._name_peers()
             self.driver.transport.tell_removed(lambda node_id: topology.is_removed(self.topology, node_id))
@@ -269,7 +272,11 @@ class ClusterState(Replica):
             return
         loop = asyncio.get_running_loop()
         origin = (await loop.run_in_executor(None, read_mark, self._directory)).origin
-        if origin is Origin.SAME or self.driver.is_alone:
+        self._high_water = HighWater(self._directory, str(self.driver.node_id))
+        if not self.driver.is_alone and (self._high_water.read() or 0) > self.driver.applied_index:
+            self.driver.guard.begin()
+            self._doubt_changed()
+        elif origin is Origin.SAME or self.driver.is_alone:
             await self._write_mark()
         elif origin is Origin.REBOOTED:
             self.driver.guard.begin(loop.time() + limits.REBOOT_VOTE_WAIT_MS / 1_000)
@@ -297,6 +304,12 @@ class ClusterState(Replica):
             if self._directory is not None:
                 write = partial(write_mark, self._directory, is_old=self.driver.guard.is_active)
                 await asyncio.get_running_loop().run_in_executor(None, write)
+                self._high_water = HighWater(self._directory, str(self.driver.node_id))
+                self._note_high_water()
+
+    def _note_high_water(self) -> None:
+        if self._high_water is not None and not self.driver.is_alone:
+            self._high_water.note(self.driver.applied_index)
 
     def copy_problems(self) -> list[Problem]:
         """What is wrong because this node's files are, or may be, an old copy."""

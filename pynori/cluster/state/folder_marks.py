@@ -1,14 +1,17 @@
 """Tells whether a folder is the one that this machine used last, or may be an older copy of it.
 
-A mark is two files. The seal is empty and never changes. `origin.json` has what no copy keeps: the seal's inode and
-change time, the data file's inode, and the id of the machine's boot. A snapshot of the whole disk keeps the first
-three, but the machine has to boot from it. Nothing is synced: a mark that a power cut has damaged says REBOOTED.
-All functions block.
+A mark is two files. The seal is empty and never changes. `origin.json` has what a `chown` keeps and a copy does not:
+the inodes and birth times of the seal and the data file. It also has the id of the machine's boot, since a snapshot of
+the whole disk keeps the rest. `high_water.py` finds a rollback without a reboot. Nothing is synced: a mark that a power
+cut has damaged says REBOOTED. All functions block.
 """
 
 from __future__ import annotations
 
 import contextlib
+import ctypes
+import os
+import struct
 from dataclasses import dataclass
 from enum import Enum, auto
 from pathlib import Path
@@ -18,6 +21,8 @@ import msgspec
 RECORD = "origin.json"
 _SEAL = "origin.seal."
 _DATA = "data.pynori"
+_AT_FDCWD, _STATX_BTIME, _STATX_SIZE_BYTES = -100, 0x800, 256
+_STATX = struct.Struct("=I76xqI")  # of struct statx: stx_mask, stx_btime
 
 
 class Origin(Enum):
@@ -78,7 +83,16 @@ def _identity(folder: Path, seal: int) -> list[int]:
     """Empty without the seal."""
     found: list[int] = []
     with contextlib.suppress(OSError):
-        status = (folder / f"{_SEAL}{seal}").stat()
-        found += (status.st_ino, status.st_ctime_ns)
-        found.append((folder / _DATA).stat().st_ino)
+        status = (path := folder / f"{_SEAL}{seal}").stat()
+        found += (status.st_ino, _birth_ns(path), status.st_mtime_ns)
+        found += ((folder / _DATA).stat().st_ino, _birth_ns(folder / _DATA))
     return found
+
+
+def _birth_ns(path: Path) -> int:
+    """It tells a file from a deleted one whose inode it has got. 0: the system does not keep it."""
+    libc, status = ctypes.CDLL(None), ctypes.create_string_buffer(_STATX_SIZE_BYTES)
+    if not hasattr(libc, "statx") or libc.statx(_AT_FDCWD, os.fsencode(path), 0, _STATX_BTIME, status) != 0:
+        return 0
+    mask, seconds, nanoseconds = _STATX.unpack_from(status)
+    return int(seconds * 10**9 + nanoseconds) if mask & _STATX_BTIME else 0

@@ -21,7 +21,15 @@ from pynori.cluster.model.database_topology import Topology
 from pynori.cluster.model.records import Record, check_name, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import DatabaseOptions
-from pynori.errors import AlreadyExists, InvalidArgument, OperationFailed, PynoriError, Unavailable, from_engine
+from pynori.errors import (
+    AlreadyExists,
+    DatabaseClosed,
+    InvalidArgument,
+    OperationFailed,
+    PynoriError,
+    Unavailable,
+    from_engine,
+)
 from pynori.indexes.index import Index
 from pynori.runtime.clock import Clock
 from pynori.runtime.net.channel import Channel
@@ -64,6 +72,7 @@ class Databases(OpenDatabases):
         self.keys = DatabaseKeys(self, self._instances, state)
         self.loading = Loading(self, self._instances, clock)
         self._compactions = Tasks()
+        self._outvoted: frozenset[str] = frozenset()  # tags of the other nodes whose clocks are wrong
         self._restores: dict[str, Operation] = {}  # those that run, by lower-case name
 
     def names(self) -> list[str]:
@@ -347,9 +356,19 @@ class Databases(OpenDatabases):
             await asyncio.sleep(limits.DISK_WATCH_MS / 1_000)
 
     def look_at_majority(self) -> None:
-        """Pause the tasks of this node while it has no majority or its clock is in doubt, and resume them."""
+        """Pause the tasks of this node while it has no majority or its clock is in doubt, and resume them.
+
+        Take over those of a node with a wrong clock. Keep this node's clock from dating writes in the future.
+        """
+        clocks = self._state.gossip.clock_watch
+        before, self._outvoted = self._outvoted, clocks.outvoted_nodes()
+        margin_ms = clocks.date_margin_ms()
         for each in self.open_databases():
+            if self._outvoted != before:
+                each.follow()
             each.tasks.look()
+            with contextlib.suppress(DatabaseClosed):
+                each.database.limit_time(margin_ms)
 
     async def close_all(self) -> None:
         self.is_closing = True

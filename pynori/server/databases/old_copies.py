@@ -1,7 +1,8 @@
 """Makes sure, before an instance is served, that it does not write under an id of which others know more than it does.
 
 The other instances are asked how far they have its id. It keeps the id if none has more, and either all have responded
-or the folder's mark shows that these are the very files of the last run. Otherwise it gets a new id. After a reboot the
+or the folder's mark and high-water mark show that these are the very files of the last run. In a new container, which
+has no high-water mark, one response is needed. Otherwise it gets a new id. After a reboot and in a new container the
 others are given time to come up, so that the restart of a whole cluster adds no ids to the change vectors.
 `replication/PROTOCOL.md`, "Old copies", has what follows.
 """
@@ -22,7 +23,8 @@ from pynori_core.documents import DocumentSnapshot
 from pynori import limits
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
+from pynori.cluster.state.folder_marks import FolderMark, Origin, read_mark, write_mark
+from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import PynoriError, Unavailable
 from pynori.indexes.folders import IndexFolders
@@ -74,7 +76,13 @@ class OldCopies:
         """Whether `checked` may wait for other nodes, which may be waiting for this one."""
         if path is None or len(self._state.records.instances(name)) < 2:
             return False
-        return (await _in_thread(read_mark, path)).origin is Origin.REBOOTED
+        mark = await _in_thread(read_mark, path)
+        return mark.origin is Origin.REBOOTED or self._needs_witness(name, path, mark)
+
+    def _needs_witness(self, name: str, path: Path, mark: FolderMark) -> bool:
+        """Whether only another instance can tell that the file system was not rolled back."""
+        is_shared = mark.origin is Origin.SAME and bool(mark.group) and len(self._state.records.instances(name)) > 1
+        return is_shared and HighWater(path, mark.group).read() is None
 
     async def was_forgotten(self, name: str, path: Path, is_new: bool) -> bool:
         """Whether this node made an instance in a time that its files do not know, and has to make it again.
@@ -139,14 +147,18 @@ class OldCopies:
             return "was rolled back to an old copy while it was being served"
         if (is_new and mark.group != group) or (mark.origin is Origin.SAME and group in self._marked):
             return ""
+        origin = Origin.COPIED if (HighWater(path, group).read() or 0) > database.last_etag else mark.origin
+        needs_witness = origin is Origin.SAME and self._needs_witness(database.name, path, mark)
         self._asking[group] = database
         try:
-            ahead, silent = await self._ask(database, record, mark.origin)
+            ahead, silent = await self._ask(
+                database, record, Origin.REBOOTED if needs_witness else origin, needs_witness
+            )
         finally:
             del self._asking[group]
         if ahead:
             return f"was started from an old copy: {', '.join(ahead)} has later changes of it"
-        if not silent or mark.origin is Origin.SAME:
+        if not silent or (origin is Origin.SAME and not needs_witness):
             return ""
         doubt = f"may have been started from an old copy, and {', '.join(silent)} does not respond"
         if len(counts_of(database.change_vector)) >= limits.INSTANCE_IDS_MAX:
@@ -155,7 +167,9 @@ class OldCopies:
             return ""
         return doubt
 
-    async def _ask(self, database: Database, record: Record, origin: Origin) -> tuple[list[str], list[str]]:
+    async def _ask(
+        self, database: Database, record: Record, origin: Origin, is_one_enough: bool
+    ) -> tuple[list[str], list[str]]:
         """The names of the receivers that have more of the instance's id than it has, and of those that are silent."""
         loop = asyncio.get_running_loop()
         deadline = loop.time() + (limits.REBOOT_PEERS_WAIT_MS / 1_000 if origin is Origin.REBOOTED else 0)
@@ -170,6 +184,8 @@ class OldCopies:
             etags = await asyncio.gather(*(self._etag_at(each, database, record) for each in silent))
             ahead = [_named(each) for each, etag in zip(silent, etags, strict=True) if (etag or 0) > database.last_etag]
             silent = [each for each, etag in zip(silent, etags, strict=True) if etag is None]
+            if is_one_enough and len(silent) < len(etags):
+                return ahead, []
             if ahead or not silent or loop.time() >= deadline:
                 return ahead, [_named(each) for each in silent]
             await asyncio.sleep(limits.REPLICATION_NEWS_MS / 1_000)

@@ -14,6 +14,7 @@ from typing import Any
 from pynori.cluster.model.database_topology import destinations
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
+from pynori.cluster.state.high_water import HighWater
 from pynori.documents.database import Database
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, Unavailable
 from pynori.parts.part import Part
@@ -58,6 +59,8 @@ class DatabaseReplication(Replication, Part):
         ] = {}  # by id of a sender: its last dropped tombstone, when compared with it
         self._comparing: set[str] = set()  # ids of senders
         self._comparisons = Tasks()
+        if database.directory is not None:
+            self.lineage.on_publish = HighWater(database.directory, self._group).note
 
     async def close(self) -> None:
         self._closed = True
@@ -84,6 +87,8 @@ class DatabaseReplication(Replication, Part):
         wanted += [each.destination for each in self._runner.tasks() if isinstance(each, external_replication.Feed)]
         holders = {*record["Topology"]["Members"], *record["Topology"]["Rehabs"]}
         self._is_holder = node in holders
+        if receivers:
+            self.lineage.on_publish(self.lineage.published)
         self.link_to(wanted, ConflictRules.of_record(record), receivers, holders - {node})
         self._end_recovery(False)
 

@@ -47,8 +47,10 @@ class ClusterHost(Host):
 
     def is_responsible(self, task: Task) -> bool:
         record = self._state.records.shared(self._database.name)
-        node = responsible_node(record, task.id) if task.id else next(iter(record["Topology"]["Members"]), "")
-        return node == self._state.node_tag
+        if task.id:
+            return responsible_node(record, task.id) == self._state.node_tag
+        unfit = self.clock_watch.outvoted_nodes() if task.needs_clock else ()
+        return next((tag for tag in record["Topology"]["Members"] if tag not in unfit), "") == self._state.node_tag
 
     def has_majority(self) -> bool:
         """A node on its own is its majority, also while its full disk takes no changes of the cluster's state."""

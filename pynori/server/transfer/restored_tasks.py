@@ -1,8 +1,8 @@
 """Decides which ongoing tasks of a restored database start, and which stay paused.
 
 A backup contains the tasks of its database, the original. If a trial copy ran them, it would write into the original's
-replicas and backup folders. So a task starts only on evidence that nobody else feeds its destination: the original is
-gone, or the destination does not hear from it. When neither can be established, the task stays paused.
+replicas and backup folders. So a task starts only on evidence that nobody else feeds its destination: the original was
+deleted, this server has taken its place, or the folder has none of its backups. An original that is down may come back.
 """
 
 from __future__ import annotations
@@ -86,8 +86,8 @@ class Original:
                 each.paused = f"database '{twin}' of this cluster has the same task"
             elif running is not None and each.type in running:
                 each.paused = f"the original database '{self._name}' is still running at {running[each.type]}"
-            elif each.type == REPLICATION:
-                each.paused = await asyncio.to_thread(self._why_not_replicate, record, definition, running is None)
+            elif running is None and each.type == REPLICATION:
+                each.paused = "the original database cannot be reached, and may still replicate to this destination"
             elif running is None:
                 each.paused = await asyncio.to_thread(self._why_not_back_up, definition)
         return [each for each, _ in tasks]
@@ -109,8 +109,7 @@ class Original:
 
     def _task_types(self, own_urls: Sequence[str]) -> dict[str, str] | None:
         """The types of tasks that the original has in another cluster, with its URL. None: that is unknown."""
-        is_known = bool(self._origin.urls)
-        for url in self._origin.urls:
+        for url in sorted(self._origin.urls, key=own_urls.__contains__):
             try:
                 if Address.parse(url).host.startswith(_LOCAL_HOSTS) and self._origin.host != socket.gethostname():
                     return None  # this URL means something else on this machine
@@ -120,24 +119,9 @@ class Original:
                 return {str(each["TaskType"]): url for each in tasks}
             except DatabaseDoesNotExist:
                 return {}
-            except _NO_RESPONSE as error:
-                is_known &= isinstance(error, ConnectionRefusedError)  # silence may come from a firewall
-        return {} if is_known else None
-
-    def _why_not_replicate(self, record: Record, task: Mapping[str, Any], may_be_running: bool) -> str | None:
-        target = external_replication.destination_of(record, task)
-        for url in target.urls:
-            try:
-                nodes = [each["Url"] for each in inquire(url, target.database, "", self._tls)["Nodes"]]
-                links = (inquire(node, target.database, "/replication/active-connections", self._tls) for node in nodes)
-                for link in (link for each in links for link in each["IncomingConnections"]):
-                    is_internal = link["SourceUrl"] in nodes and link["SourceDatabaseName"] == target.database
-                    if link["SourceDatabaseName"] == self._name and not is_internal:
-                        return f"the destination still receives changes from '{self._name}' at {link['SourceUrl']}"
-                return None
             except _NO_RESPONSE:
                 continue
-        return "neither the original database nor the destination can be reached" if may_be_running else None
+        return None
 
     def _why_not_back_up(self, task: Mapping[str, Any]) -> str | None:
         """For an original that may be running. It shares any bucket, but only the folders that it has written to."""

@@ -8,6 +8,7 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager
 from pathlib import Path
 
+from pynori import limits
 from pynori.backup.chains import WITHOUT_MAJORITY
 from pynori.backup.source import Moment, Origin, Source
 from pynori.cluster.commands.subscriptions import TABLE, key_of
@@ -29,6 +30,8 @@ def doubt_about(opened: OpenDatabase, state: ClusterState) -> str:
         return WITHOUT_MAJORITY
     if state.node_tag not in opened.record["Topology"]["Members"]:
         return "its node was still catching up with the other members"
+    if state.gossip.clock_watch.is_ahead_by(limits.RESTORE_FUTURE_MS_MAX):
+        return "the clock of its node was ahead, so backups with earlier dates may be newer"
     return ""
 
 
