@@ -3,11 +3,14 @@
 import subprocess
 import sys
 from collections import deque
+from dataclasses import dataclass
 
+import numpy
 import pyarrow
 import pytest
 
 import pynori
+from pynori.testing.server import LocalServer
 
 DOCUMENTS = 50_000
 HOLDER = "import pynori, sys; db = pynori.open(sys.argv[1]); print(); sys.stdin.read()"
@@ -44,6 +47,31 @@ def test_call(measure, db, call: str) -> None:
         "query": lambda: orders.query("n = $n", n=7)[0],
     }
     measure(calls[call])
+
+
+@dataclass
+class Product:
+    name: str
+    price: float
+    tags: list[str]
+
+
+@pytest.mark.parametrize("id", [None, "products/tea", "tea", 7])
+def test_typed_put(measure, id) -> None:
+    """Beside the put that checks nothing."""
+    with pynori.open("mem://") as db:
+        products, tea = db.collection(Product), Product("Tea", 1.5, ["hot", "green"])
+        measure(lambda: products.put(tea, id=id), 1, ("db.put", lambda: db.put("products/plain", tea)))
+
+
+@pytest.mark.parametrize("call", ["append", "get"])
+def test_series_on_a_server(measure, call: str) -> None:
+    times, values = numpy.datetime64("2026-01-01", "s") + numpy.arange(DOCUMENTS), numpy.arange(DOCUMENTS) / 8
+    with LocalServer() as server, server.database() as name, pynori.open(f"{server.url}/{name}") as db:
+        rooms = db.collection("Rooms")
+        series = rooms.series(rooms.put({}), "Climate")
+        series.append(times, values)
+        measure(series.get if call == "get" else lambda: series.append(times, values), DOCUMENTS)
 
 
 def test_a_database_for_one_test(measure) -> None:

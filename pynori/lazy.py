@@ -6,8 +6,10 @@ the first use each compile the same thing, so no lock is needed.
 
 from __future__ import annotations
 
+import gc
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field
 from typing import Any, AnyStr, TypeVar, cast, dataclass_transform
 
@@ -47,6 +49,18 @@ def frozen(declared: type[T]) -> type[T]:
         for name in missing:
             setattr(made, name, stand_in(name, missing, options))
     return made
+
+
+@contextmanager
+def many_imports() -> Iterator[None]:
+    """Postpone garbage collection, which would look through each new module several times and free nothing."""
+    was_enabled = gc.isenabled()
+    gc.disable()
+    try:
+        yield
+    finally:
+        if was_enabled:
+            gc.enable()
 
 
 class _Pattern:

@@ -176,6 +176,8 @@ def _as_declared(values: list[Any], kinds: set[type], kind: Any) -> Any:
             return pa.array(
                 [None if each is None else as_vector(each, None) for each in values], pa.list_(pa.float32())
             )
+        if shapes.is_array(kind) and (dtype := shapes.dtype_of(kind)) is not None:
+            return pa.array(values, pa.list_(pa.from_numpy_dtype(dtype)))
         if kind is Decimal and kinds <= {Decimal, int, float, str}:
             exact = [None if each is None else Decimal(str(each)) for each in values]
             places = max((-int(each.as_tuple().exponent) for each in exact if each is not None), default=0)

@@ -335,16 +335,12 @@ class Backend(ABC):
     @abstractmethod
     def delete_index(self, name: str) -> None: ...
 
+    @abstractmethod
     def unique_fields(self) -> Rules:
         """Those that are declared now. Every write of the backend keeps their values unique."""
-        from pynori.api.unique import rules_of
 
-        return rules_of(self.indexes())
-
-    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
-        from pynori.api.unique import declare
-
-        declare(self, collection, fields)
+    @abstractmethod
+    def declare_unique(self, collection: str, fields: Sequence[str]) -> None: ...
 
     # ---- what only files can tell
 

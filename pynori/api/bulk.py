@@ -9,12 +9,13 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Command, Transaction
+from pynori.api.backend import Command, Load, Transaction
 from pynori.api.document import Document, Members, body_of, decode
 from pynori.api.documents import Documents
 from pynori.api.models import DICTS, Key
 from pynori.api.names import folded, quoted
 from pynori.api.records import ReceivedDocument
+from pynori.api.results import read_answer, received
 from pynori.errors import ConcurrencyError, InvalidArgument, PynoriError
 from pynori.runtime.clock import SystemClock, wire_time
 
@@ -83,16 +84,31 @@ class BulkPut:
             raise InvalidArgument(f"ids are case-insensitive, so {key!r:.60} would replace {earlier!r:.60}")
         return key
 
+    def _ids_for(self, key: Key) -> tuple[str, ...]:
+        """The id of a new document comes first. That of a column has the prefix."""
+        ids = self._documents.ids_for(key)
+        return ids[::-1] if self._column is not None and isinstance(key, str) else ids
+
+    def _with_other_ids(self, keys: list[Key]) -> list[Key]:
+        """The short keys whose other id is in use. That is rare, so the documents to be replaced are not read."""
+        others = [(key, ids[1]) for key in keys if len(ids := self._ids_for(key)) > 1]
+        database = self._documents.database
+        if database.backend.is_local or not others:
+            return [key for key, id in others if database.read(id) is not None]
+        texts = read_answer(database.backend.ask([Load(tuple(id for _, id in others))])[0]).results
+        used = {folded(each.id) for each in map(received, texts) if each is not None}
+        return [key for key, id in others if folded(id) in used]
+
     def _write(self, values: list[Any], prepared: list[Members | None], keys: list[Key | None]) -> None:
         documents, first = self._documents, len(self.ids)
-        asked = [key for key in keys if key is not None and (self._table or len(documents.ids_for(key)) > 1)]
+        asked = [key for key in keys if key is not None]
+        asked = asked if self._table else self._with_other_ids(asked)
         found = dict(zip(asked, documents.find_many(asked), strict=True))
         new_ids = iter(documents.database.backend.new_ids(documents.prefix, keys.count(None)))
         transaction, written = documents.database.backend.transaction(), set()
         for self._row, (value, members, key) in enumerate(zip(values, prepared, keys, strict=True), first + 1):
             stored = None if key is None else found.get(key)
-            is_prefixed = self._column is not None and isinstance(key, str)
-            id = next(new_ids) if key is None else documents.ids_for(key)[-1 if is_prefixed else 0]
+            id = next(new_ids) if key is None else self._ids_for(key)[0]
             id = id if stored is None or folded(stored.id) == folded(id) else stored.id
             if self._table is not None and stored is not None:
                 body = self._table.body_over(stored, value)

@@ -7,8 +7,10 @@ stored for an object is read again first, so that a value comes back equal or is
 from __future__ import annotations
 
 import contextlib
+import sys
 from collections.abc import Callable, Iterable, Mapping
 from datetime import date, datetime
+from decimal import Decimal
 from functools import lru_cache
 from typing import TYPE_CHECKING, Any, Generic, TypeVar, get_args
 from uuid import UUID
@@ -255,15 +257,19 @@ class ClassModel(Model[T]):
         return merged
 
     def check_fields(self, fields: Mapping[str, Any]) -> None:
-        """Validators and the conversions of pydantic need a whole object, and a subclass may have other types."""
+        """Validators need a whole object, and a subclass may have other types: then a document has to decide."""
         shape, *others = (each for declared in self.shapes for each in declared.family())
         for attribute, value in fields.items():
-            text = self.field_text(field := self.field(attribute), value)
-            if not (others or field.is_custom or shape.library == "pydantic"):
-                try:
-                    _field_loader(field)(bytes(text))
-                except codec.MISFITS as error:
-                    raise DocumentDoesNotFit(f"{self._title}.{attribute} cannot take the value: {error}") from error
+            text = bytes(self.field_text(field := self.field(attribute), value))
+            try:
+                if others or field.is_custom or not self.is_passive:
+                    continue
+                if shape.library != "pydantic":
+                    _field_loader(field)(text)
+                elif value is not None and (kind := shapes.sole(field.kind)) in (int, float, bool, Decimal):
+                    sys.modules["pydantic"].TypeAdapter(kind).validate_json(text)
+            except codec.MISFITS as error:
+                raise DocumentDoesNotFit(f"{self._title}.{attribute} cannot take the value: {error}") from error
 
     def field(self, attribute: str) -> FieldShape:
         for shape in (each for declared in self.shapes for each in declared.family()):

@@ -15,7 +15,7 @@ import functools
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from pathlib import Path
-from typing import IO, Any
+from typing import IO, TYPE_CHECKING, Any
 from weakref import WeakSet
 
 from pynori_core.base import EngineError, WriteStart
@@ -46,10 +46,7 @@ from pynori_core.writer import Dispatcher, DocumentWriter, PutStart
 
 from pynori import limits
 from pynori.documents.contents import Contents
-from pynori.documents.hilo import HiloRange, HiloRanges
 from pynori.documents.kinds import ExtensionCommand, Kind, noted_count
-from pynori.documents.prepare import Preparer
-from pynori.documents.requests import Command, Results
 from pynori.documents.series.configuration import Configuration
 from pynori.documents.space import SpaceReport
 from pynori.documents.statistics import DatabaseStatistics, directory_size_bytes
@@ -69,9 +66,14 @@ from pynori.security.sealed_temporary import temporary_file
 from pynori.text.filters import lower
 from pynori.vectors.embedder import Embedder
 
+if TYPE_CHECKING:
+    from pynori.documents.hilo import HiloRange, HiloRanges
+    from pynori.documents.prepare import Preparer
+    from pynori.documents.requests import Command, Results
+
 __all__ = [
     "Applied", "Batch", "CommandResult", "Database", "DatabaseOptions", "DatabaseStatistics", "DocumentStream",
-    "HiloRange", "LoadedDocuments", "Outgoing", "StoredDocument", "StreamItem", "Version",
+    "LoadedDocuments", "Outgoing", "StoredDocument", "StreamItem", "Version",
 ]  # fmt: skip
 
 PAGE_SIZE_MAX = 2**31 - 1
@@ -121,9 +123,9 @@ class Database:
         self._puts = PutStart(self._writer, self._dispatcher)
         self._streams: WeakSet[DocumentStream] = WeakSet()
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
-        self._hilo = HiloRanges(self, clock)
+        self._clock = clock
         self._scripts = options.scripts or Scripts()
-        self.patches = Preparer(self, self._scripts, clock, self.value_of)
+        self._patches = self._new_patches() if self._owns_store else None  # a program imports it when it patches
         # Held while a thread parses a large body for it, so that processors are left for other databases.
         self.parsing = asyncio.Semaphore(max(1, processors() // 2))
         self.series_configuration = Configuration()  # as it was told; replaced, never changed
@@ -180,7 +182,8 @@ class Database:
         await asyncio.shield(self._closing)
 
     async def _close(self) -> None:
-        await self.patches.close()
+        if self._patches is not None:
+            await self._patches.close()
         if self.options.scripts is None:
             self._scripts.close()
         await self.contents.stop()
@@ -571,6 +574,17 @@ class Database:
             raise from_engine(error) from error
         return self.submit(batch)
 
+    @property
+    def patches(self) -> Preparer:
+        if self._patches is None:
+            self._patches = self._new_patches()
+        return self._patches
+
+    def _new_patches(self) -> Preparer:
+        from pynori.documents.prepare import Preparer
+
+        return Preparer(self, self._scripts, self._clock, self.value_of)
+
     def prepare(self, commands: Sequence[Command]) -> asyncio.Future[Results]:
         """As submit, for commands with patches among them. Each patch sees the changes of the commands before it."""
         return self.patches.submit(commands)
@@ -664,6 +678,12 @@ class Database:
         return future
 
     # ---- id ranges
+
+    @functools.cached_property
+    def _hilo(self) -> HiloRanges:
+        from pynori.documents.hilo import HiloRanges
+
+        return HiloRanges(self, self._clock)
 
     async def next_hilo(
         self, tag: str, last_batch_size: int, last_range_at: str | None, separator: str, last_max: int

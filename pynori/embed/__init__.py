@@ -3,12 +3,15 @@
 Programs call `pynori.open`. `docs/embedding.md` has the rules for lifetimes, threads and forks.
 """
 
-from pynori_core.documents import CommandResult, StreamItem
+from pynori.lazy import many_imports
 
-from pynori.api.document import Document
-from pynori.api.snapshot import Scan, Snapshot
-from pynori.documents.statistics import DatabaseStatistics
-from pynori.embed.database import EmbeddedBatch, EmbeddedDatabase, open_database
+with many_imports():
+    from pynori_core.documents import CommandResult, StreamItem
+
+    from pynori.api.document import Document
+    from pynori.api.snapshot import Scan, Snapshot
+    from pynori.documents.statistics import DatabaseStatistics
+    from pynori.embed.database import EmbeddedBatch, EmbeddedDatabase, open_database
 
 __all__ = [
     "CommandResult", "DatabaseStatistics", "Document", "EmbeddedBatch", "EmbeddedDatabase", "Scan", "Snapshot",

@@ -38,6 +38,7 @@ from pynori.embed.ids import NewIds
 from pynori.embed.operations import HeldOperations
 from pynori.embed.store import CONFIGURATION, DEFINITIONS, MEMORY
 from pynori.errors import Corrupt, DatabaseClosed, PynoriError, from_engine, with_our_errors
+from pynori.lazy import many_imports
 from pynori.runtime.scheduling import threads
 
 if TYPE_CHECKING:
@@ -320,30 +321,38 @@ class Held(Backend):
 
     def _read_unique(self) -> Rules:
         """Without the query service, and in most folders without an import."""
-        if self._queries is not None:
-            return super().unique_fields()
-        if self._directory is None:
+        if self._queries is None and not self._may_declare_unique():
             return {}
-        try:
-            if UNIQUE_PREFIX.encode() not in (self._directory / DEFINITIONS).read_bytes() and self.key is None:
-                return {}
-        except OSError:
-            if self._directory.parent.name != "Databases":  # a server keeps the definitions elsewhere
-                return {}
         from pynori.api.unique import rules_of
         from pynori.embed.definitions import FolderDefinitions
 
+        if self._queries is not None:
+            return rules_of(self.indexes())
         try:
             return rules_of(FolderDefinitions(self._directory, self.id, self.key).index_tables("")[0].values())
         except Corrupt:  # queries report it, and documents can still be written
             return {}
+
+    def _may_declare_unique(self) -> bool:
+        if self._directory is None:
+            return False
+        try:
+            return UNIQUE_PREFIX.encode() in (self._directory / DEFINITIONS).read_bytes() or self.key is not None
+        except OSError:
+            return self._directory.parent.name == "Databases"  # a server keeps the definitions elsewhere
+
+    def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
+        from pynori.api.unique import declare
+
+        declare(self, collection, fields)
 
     def loaded_queries(self) -> EmbeddedQueries:
         self._check_open()  # the child of a fork must not wait for the lock
         with self._loading:
             self._check_open()
             if self._queries is None:
-                from pynori.embed.queries import EmbeddedQueries
+                with many_imports():
+                    from pynori.embed.queries import EmbeddedQueries
 
                 self._queries = EmbeddedQueries(self.parts())
             return self._queries

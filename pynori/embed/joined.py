@@ -16,7 +16,7 @@ from weakref import WeakSet
 import msgspec
 
 from pynori import limits
-from pynori.api.backend import Amounts, Backend, Command, Operations, Question, Transaction
+from pynori.api.backend import Amounts, Backend, Command, Operations, Question, Rules, Transaction
 from pynori.api.cancellation import on_cancel
 from pynori.api.document import Document
 from pynori.api.options import Options
@@ -377,6 +377,11 @@ class Joined(Backend):
 
     def delete_index(self, name: str) -> None:
         self._call(type(None), "delete_index", name)
+
+    def unique_fields(self) -> Rules:
+        from pynori.api.unique import rules_of
+
+        return rules_of(self.indexes())
 
     def declare_unique(self, collection: str, fields: Sequence[str]) -> None:
         self._call(type(None), "declare_unique", collection, fields)

@@ -15,13 +15,18 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from pynori_core.tools import exchange
-
 from pynori.runtime.folders import sync_directory
 
 REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
 _CANNOT_EXCHANGE: Final = frozenset((errno.EINVAL, errno.ENOSYS, errno.EOPNOTSUPP, errno.EXDEV, errno.EPERM))
+
+
+def exchange(first: str, second: str) -> None:
+    """Swap two folders atomically. The import loads most of the engine, which opening a database does not need."""
+    from pynori_core import tools
+
+    tools.exchange(first, second)
 
 
 def replace_files(folder: Path, new: Path) -> None:

@@ -14,6 +14,7 @@ import pandas as pd
 import polars as pl
 import pydantic
 import pytest
+from numpy.typing import NDArray
 
 import pynori
 from pynori import errors
@@ -319,3 +320,25 @@ def test_results_are_json_and_mistakes_have_a_message(memory: pynori.Database) -
         products.update("missing", prise=1)
     with pytest.raises(errors.DocumentDoesNotFit, match="price"):
         products.where(products.fields.price > 9).update(price="cheap")
+
+    class Stock(pydantic.BaseModel):
+        count: int
+
+    with pytest.raises(errors.DocumentDoesNotFit, match="count"):
+        memory.collection(Stock).where().update(count="many")
+    assert memory.collection(Stock).where().update(count="5") == 0
+
+
+def test_the_column_of_an_array_has_its_dtype(memory: pynori.Database) -> None:
+    @dataclass
+    class Sample:
+        levels: NDArray[np.float32]
+
+    samples = memory.collection(Sample)
+    for count in (0, 2, 1_500):
+        samples.put_many([Sample(np.array([0.1, np.nan], np.float32))] * count)
+        assert str(samples.query().to_arrow()["levels"].type) == "list<item: float>"
+    samples.put_many(samples.query("limit 1").to_pandas(), id="id")
+    assert samples[samples.query("limit 1").ids[0]].levels[0] == np.float32(0.1)
+    samples.put(Sample(np.ones((2, 2), np.float32)), id="matrix")
+    assert samples.query("id() = 'matrix'").to_arrow()["levels"].to_pylist() == [[[1, 1], [1, 1]]]
