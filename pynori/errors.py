@@ -270,6 +270,12 @@ class PreconditionFailed(Conflict):
     code = "precondition_failed"
 
 
+class LockLost(Conflict):
+    """A lock of the key-value service could not be renewed in time, so another holder may have had it meanwhile."""
+
+    code = "lock_lost"
+
+
 class RequestIdExpired(Conflict):
     """A request id is too old, void, or made for another instance. The request that got this error was not applied."""
 

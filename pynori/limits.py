@@ -145,6 +145,32 @@ BULK_INSERT_SHARED_STEP_BYTES: Final = 32 * KIB  # parsed at a time, while sever
 BULK_INSERT_SHARED_COMMIT_BYTES: Final = 256 * KIB  # then it commits after so many
 BULK_INSERT_END_WAIT_MS: Final = 25  # after the closing bracket, until the body has to end
 
+# ---- gRPC, and the client of the key-value service
+RPC_MESSAGE_SIZE_BYTES_MAX: Final = 4 * MIB  # of a request; gRPC's clients take as much by default
+RPC_CALLS_MAX: Final = 1_024  # open calls of one connection; a client keeps further ones waiting
+RPC_SMALL_SIZE_BYTES: Final = 32 * KIB  # a larger message needs room
+RPC_CONNECTION_ROOM_BYTES: Final = 32 * MIB  # for the large messages of one connection; further ones wait
+RPC_RESPONSE_SIZE_BYTES: Final = 3 * MIB  # a response with several values ends before it passes this
+RPC_BATCH_KEYS_MAX: Final = 1_000  # of a batch, or of a page of a scan
+RPC_BATCH_READ_STEP: Final = 125  # keys of a batch that are read at once; each value may have 1 MB
+RPC_REQUEST_TIMEOUT_MS: Final = 120_000  # from the start of a call to the end of its one request message
+RPC_STARTING_WAIT_MS: Final = 5_000  # for which a call waits while its node joins a cluster
+RPC_TICK_MS: Final = 1_000  # between two looks at the connections
+RPC_PING_AFTER_MS: Final = 30_000  # of silence; after as long again the connection is closed
+RPC_GOAWAY_WAIT_MS: Final = 200  # at a stop, for calls that were sent before their client knew
+RPC_VIEW_STEP_MS: Final = 50  # between two views of the cluster that a watcher gets
+RPC_CLIENT_MESSAGE_SIZE_BYTES_MAX: Final = 64 * MIB  # of a response
+RPC_CLIENT_CONNECT_TIMEOUT_MS: Final = 3_000
+RPC_CLIENT_LATE_MS: Final = 250  # after a deadline, for the server's own error
+RPC_CLIENT_TICK_MS: Final = 500
+RPC_CLIENT_PING_TICKS: Final = 2  # of silence with calls open
+RPC_CLIENT_SILENT_TICKS_MAX: Final = 6  # then the connection is closed, and its calls go to another node
+RPC_CLIENT_ATTEMPT_MS: Final = 2_000  # for the first attempt of a call; it doubles when it was too short
+RPC_CLIENT_PREPARE_MS: Final = 250  # for which a new client waits for its connections to the other nodes
+RPC_CLIENT_RETRY_MS_MAX: Final = 500  # the pause between two attempts doubles up to this
+RPC_CLIENT_AVOID_MS: Final = 2_000  # for which a node that has failed is the last choice
+RPC_CLIENT_TIMEOUT_MS_MAX: Final = 300_000  # retries must end while the shard remembers their idempotency key
+
 # ---- clients that watch a database
 CHANGES_CONNECTIONS_MAX: Final = 4_096  # of one database
 CHANGES_TOPICS_MAX: Final = 10_000  # ids, prefixes, collections and the like that one connection watches

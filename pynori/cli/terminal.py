@@ -36,6 +36,19 @@ def show_csv(text: str) -> None:
         click.echo(text.encode(), nl=False)
 
 
+def show_cells(*cells: str) -> None:
+    """Write one line to stdout, with tabs between the cells and none within them."""
+    click.echo("\t".join(map(one_line, cells)))
+
+
+def show_bytes(data: bytes) -> None:
+    """Write bytes to stdout: as they are into a file or a pipe, and as lines of text to a terminal."""
+    if sys.stdout.isatty():
+        show(*data.decode("utf-8", "backslashreplace").removesuffix("\n").split("\n"))
+    else:
+        click.echo(data, nl=False)
+
+
 def say(text: str) -> None:
     """Write a text to stderr; it may have several lines."""
     for line in text.split("\n"):

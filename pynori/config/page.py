@@ -92,6 +92,8 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("HEADER_TIMEOUT_MS", "the time to receive request headers", "Look for a slow client or network."),
         Limit("BODY_RATE_BYTES_PER_SECOND_MIN", "the slowest body", "Look for a slow client or network."),
         Limit("IDLE_TIMEOUT_MS", "an idle connection", "Connect again; clients do so by themselves."),
+        Limit("RPC_MESSAGE_SIZE_BYTES_MAX", "a gRPC request", "Send several smaller batches."),
+        Limit("RPC_BATCH_KEYS_MAX", "keys of a batch of the key-value service", "Send several batches."),
         Limit("CONNECTIONS_MAX", "open connections", "Let clients share connections."),
         Limit(
             "HANDSHAKES_MAX", "TLS handshakes in progress; the oldest is closed", "Let clients keep their connections."

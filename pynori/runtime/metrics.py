@@ -68,6 +68,7 @@ class Metrics(Collector):
         self._version = version
         self._started_ms = clock.monotonic_ms()
         self._requests: dict[str, RequestCounters] = {}
+        self._key_requests: dict[tuple[str, str], RequestCounters] = {}
         self._sources: list[Source] = []
         self._registry = CollectorRegistry(auto_describe=False)
         self._registry.register(self)
@@ -80,6 +81,13 @@ class Metrics(Collector):
         counters = self._requests.get(operation)
         if counters is None:
             counters = self._requests[operation] = RequestCounters(operation)
+        return counters
+
+    def key_requests(self, operation: str, status: str) -> RequestCounters:
+        """The same for the key-value service, whose series have the further label `status` for the outcome."""
+        counters = self._key_requests.get((operation, status))
+        if counters is None:
+            counters = self._key_requests[operation, status] = RequestCounters(operation)
         return counters
 
     def add_source(self, source: Source) -> None:
@@ -100,11 +108,11 @@ class Metrics(Collector):
             yield from source()
 
     def _collect_requests(self) -> Iterator[Metric]:
-        requests = CounterMetricFamily("kv_requests", "Requests by operation.", labels=["operation"])
+        requests = CounterMetricFamily("kv_requests", "Requests by operation.", labels=["operation", "status"])
         durations = HistogramMetricFamily(
             "kv_request_duration_ms",
             "Latency from a request's first byte to its response, in milliseconds, by operation and outcome.",
-            labels=["operation", "outcome"],
+            labels=["operation", "outcome", "status"],
         )
         for name, counters in sorted(self._requests.items()):
             requests.add_metric([name], counters.total)
@@ -116,6 +124,12 @@ class Metrics(Collector):
                 durations.add_metric(
                     [name, outcome], list(zip(_BUCKET_NAMES, _cumulated(buckets), strict=True)), sum_ms
                 )
+        for (name, status), counters in sorted(self._key_requests.items()):
+            requests.add_metric([name, status], counters.total)
+            counts = list(zip(_BUCKET_NAMES, _cumulated(counters.succeeded), strict=True))
+            durations.add_metric(
+                [name, "ok" if status == "success" else "error", status], counts, counters.succeeded_sum_ms
+            )
         yield requests
         yield durations
 

@@ -14,7 +14,7 @@ from pynori.security.contexts import CIPHERS
 from pynori.security.credentials import Credential
 
 
-def portable_session_maker(credential: Credential) -> Callable[[], Session]:
+def portable_session_maker(credential: Credential, protocol: str = "") -> Callable[[], Session]:
     context = SSL.Context(SSL.TLS_SERVER_METHOD)
     context.set_min_proto_version(SSL.TLS1_2_VERSION)
     context.set_options(SSL.OP_NO_RENEGOTIATION | SSL.OP_NO_TICKET | SSL.OP_NO_COMPRESSION)
@@ -26,6 +26,8 @@ def portable_session_maker(credential: Credential) -> Callable[[], Session]:
         context.add_extra_chain_cert(issuer.x509)
     context.use_privatekey(credential.key)
     context.set_verify(SSL.VERIFY_PEER, lambda *_: True)
+    if name := protocol.encode("ascii"):
+        context.set_alpn_select_callback(lambda _, offered: name if name in offered else SSL.NO_OVERLAPPING_PROTOCOLS)
     return partial(_session, context)
 
 

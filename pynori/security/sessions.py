@@ -24,17 +24,21 @@ _TAKE_ANY = ctypes.CFUNCTYPE(ctypes.c_int, ctypes.c_void_p, ctypes.c_void_p)(lam
 
 def session_maker(for_clients: Credential, for_nodes: Credential) -> Callable[[bool], Session]:
     """What begins the session of each connection. It is told whether the caller has asked for NODE_PROTOCOL."""
-    makers = _maker(for_clients), _maker(for_nodes)
+    makers = client_session_maker(for_clients), client_session_maker(for_nodes)
     return lambda is_for_node: makers[is_for_node]()
 
 
-def _maker(credential: Credential) -> Callable[[], Session]:
+def client_session_maker(credential: Credential, protocol: str = "") -> Callable[[], Session]:
+    """What begins sessions with one credential. protocol: the one to choose by ALPN, if the caller offers it."""
     library = _openssl()
     if library is None:
         from pynori.security.portable_sessions import portable_session_maker
 
-        return portable_session_maker(credential)
-    return functools.partial(_session, _context(library, credential))
+        return portable_session_maker(credential, protocol)
+    context = _context(library, credential)
+    if protocol:
+        context.set_alpn_protocols([protocol])
+    return functools.partial(_session, context)
 
 
 @functools.cache

@@ -12,7 +12,7 @@ from pynori import limits
 from pynori.cluster.model.records import check_name
 from pynori.cluster.state.certificates import Rights
 from pynori.errors import InvalidArgument
-from pynori.http.core.access import ACCESSES, CLEARANCES
+from pynori.http.core.access import ACCESSES, CLEARANCES, KEYS
 from pynori.http.core.request import Request, one_spelling
 from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import NAMED_TEXTS, SWITCH, TEXT, not_supported, typed
@@ -54,7 +54,8 @@ def given_rights(definition: dict[str, Any]) -> Rights:
         raise InvalidArgument(f"'Name' must have 1 to {most} printable characters")
     permissions = {}
     for database, access in (definition.get("Permissions") or {}).items():
-        check_name(one_spelling(database))
+        if database != KEYS:
+            check_name(one_spelling(database))
         permissions[one_spelling(database)] = _one_of(ACCESSES, access, f"the permission for '{database}'")
     clearance = _one_of(CLEARANCES, definition.get("SecurityClearance"), "'SecurityClearance'")
     return Rights(name, clearance, permissions, bool(definition.get("Disabled")))

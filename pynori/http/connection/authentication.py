@@ -12,18 +12,29 @@ from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from datetime import datetime
-from typing import cast
+from typing import Protocol, cast
 
 from pynori import limits
 from pynori.cluster.commands.certificates import PREFIX
 from pynori.cluster.consensus.store import Changed
 from pynori.errors import Forbidden, PynoriError
 from pynori.http.authentication.callers import identify
-from pynori.http.connection.protocol import Connection
 from pynori.http.core.access import Caller
 from pynori.http.core.audit import about_caller, address_of
 from pynori.security.clients import client_certificate
 from pynori.server.server import Server
+
+
+class Connection(Protocol):
+    """The protocol of a known caller, of HTTP or of gRPC."""
+
+    caller: Caller
+    closing: bool
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None: ...
+
+    def change_caller(self, caller: Caller) -> bool:
+        """False: the connection cannot go on with these permissions."""
 
 
 @dataclass(slots=True)
@@ -67,7 +78,7 @@ class Door:
                 self.server.tasks.start("note of a renewal", self._note_renewal(caller))
         self._holders[caller.certificate].connections[connection] = transport
         self.record(caller.name, **about_caller(connection.caller), outcome="accepted")
-        transport.set_protocol(connection)
+        transport.set_protocol(cast(asyncio.Protocol, connection))
         connection.connection_made(transport)
 
     def review(self) -> None:

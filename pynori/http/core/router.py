@@ -1,6 +1,7 @@
 """From method and path to a route: a trie built from the table, letter case ignored, with the last paths remembered.
 
-A path segment `{db}` in the table matches the name of any database, `{file}` any other name; nothing else is variable.
+A path segment `{db}` in the table matches the name of any database, `{file}` any other name, and `{key}` all the rest
+of the path; nothing else is variable.
 A row that another row would hide fails when the router is built.
 """
 
@@ -14,17 +15,19 @@ from pynori.limits import ROUTER_PATHS_MAX
 
 DATABASE = "{db}"
 FILE = "{file}"
+KEY = "{key}"
 
 
 class Segment:
     """One path segment: what may follow, and the routes that end here by method."""
 
-    __slots__ = ("children", "database", "file", "routes")
+    __slots__ = ("children", "database", "file", "key", "routes")
 
     def __init__(self) -> None:
         self.children: dict[str, Segment] = {}
         self.database: Segment | None = None  # follows on any name that is not among the children
         self.file: Segment | None = None  # the same where no name of a database stands
+        self.key: Segment | None = None  # follows on whatever comes
         self.routes: dict[str, Route] = {}
 
 
@@ -47,6 +50,8 @@ class Router:
                 here.database = here = here.database or Segment()
             elif segment == FILE:
                 here.file = here = here.file or Segment()
+            elif segment == KEY:
+                here.key = here = here.key or Segment()
             else:
                 here = here.children.setdefault(segment.lower(), Segment())
         if route.method in here.routes:
@@ -72,6 +77,8 @@ class Router:
         database_name = ""
         for segment in segments(path):
             assert here is not None
+            if here.key is not None:
+                return here.key.routes, database_name
             following = here.children.get(segment.lower())
             if following is None and segment:
                 following = here.database or here.file

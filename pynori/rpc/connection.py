@@ -1,0 +1,287 @@
+"""One connection of a gRPC server: from the events of a call to its handler, within the limits of memory.
+
+A handler of a `Route` gets the call and its request, and ends the call once, at any later time, with `Call.reply` or
+`fail`. It costs no task and no timer: it keeps the deadline itself. `stream.py` has handlers that are coroutines.
+
+Small messages are bounded by the number of calls. A large one needs a part of the connection's room. A call that finds
+none waits for it, while flow control holds back the rest of its request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import zlib
+from collections.abc import Callable
+from functools import partial
+from typing import TYPE_CHECKING, Any, Protocol
+
+from pynori_core.rpc import Call, Compressed, Memory, Session
+
+from pynori import limits
+from pynori.errors import InternalError, Overloaded, PynoriError
+from pynori.rpc.schema import Message, Method
+from pynori.rpc.status import ResetCode, RpcError, Status, as_rpc_error, trailers_of
+from pynori.runtime import log
+
+ENCODINGS = (b"identity", b"gzip", b"deflate")
+NOT_GRPC = ((b":status", b"415"), (b"grpc-status", b"13"), (b"grpc-message", b"this address serves only gRPC"))
+_GZIP_OR_ZLIB = 32 + zlib.MAX_WBITS
+_RUNNING = object()  # the state of a call whose handler needs no further events
+
+
+class Route:
+    """A method with its handler. The handler of a method with a stream of requests gets None for the request."""
+
+    __slots__ = ("handler", "method", "permission")
+
+    def __init__(self, method: Method[Any, Any], handler: Callable[[Call, Any], object], permission: int = 0) -> None:
+        self.method = method
+        self.handler = handler
+        self.permission = permission
+
+
+class Follower(Protocol):
+    """The state of a call whose handler wants its further events."""
+
+    def advance(self) -> None:
+        """A message has arrived, all has been sent, or the call has closed."""
+
+
+class Shared:
+    """What the connections of one listener share."""
+
+    def __init__(self, routes: list[Route], budget_bytes: int) -> None:
+        self.routes = {route.method.path: route for route in routes}
+        self.budget_bytes = budget_bytes
+        self.memory = Memory()
+        self.loop = asyncio.get_running_loop()
+
+    def require_memory(self) -> None:
+        if self.memory.size_bytes > self.budget_bytes:
+            raise Overloaded("the server has no memory left for large gRPC messages. Retry later.")
+
+    def opened(self, connection: Connection) -> None:
+        """A connection has begun."""
+
+    def lost(self, connection: Connection) -> None:
+        """It has ended."""
+
+
+def fail(call: Call, error: PynoriError | RpcError) -> None:
+    """End a call with an error, unless it has ended."""
+    call.finish(trailers_of(as_rpc_error(error)))
+
+
+def defect(call: Call, error: Exception) -> None:
+    """End a call whose handler has raised what it should not."""
+    log.error("rpc", f"{call.path.decode('ascii')} failed: {error!r}", error=error)
+    fail(call, InternalError("the call has met a defect of the server. Its log has the details."))
+
+
+if TYPE_CHECKING:
+
+    class _Base(Session, asyncio.Protocol): ...
+else:
+    _Base = Session
+
+
+class Connection(_Base):
+    """`Call.state` is None at first, then the route while the request arrives, then `_RUNNING` or a `Follower`."""
+
+    def __init__(self, shared: Shared) -> None:
+        self.shared = shared
+        self.routes = shared.routes  # those that the caller may use
+        self.arriving: set[Call] = set()  # whose request is incomplete
+        self.silent_ticks = 0
+        self._reserved_bytes = 0
+        self._waiting: dict[Call, tuple[int, Callable[[], object]]] = {}  # for room, the oldest first
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        shared = self.shared
+        self.open(
+            transport, shared.loop.call_soon, shared.memory, limits.RPC_MESSAGE_SIZE_BYTES_MAX, limits.RPC_CALLS_MAX
+        )
+        shared.opened(self)
+
+    def connection_lost(self, failure: Exception | None) -> None:
+        self.close()
+        self.shared.lost(self)
+
+    def eof_received(self) -> bool:
+        return False
+
+    def pause_writing(self) -> None:
+        self.is_paused = True
+        self.transport.pause_reading()  # or responses to what it sends would pile up
+
+    def resume_writing(self) -> None:
+        self.is_paused, self.has_heard = False, True
+        self.transport.resume_reading()
+        self.shared.loop.call_soon(self.flush)
+
+    def failed(self, cause: str) -> None:
+        log.debug("rpc", f"closing the connection of {self.transport.get_extra_info('peername')}: {cause}")
+        self.transport.abort()
+        self.close()
+
+    def refusal(self, call: Call) -> PynoriError | RpcError:
+        """Why a call has no route."""
+        return RpcError(Status.UNIMPLEMENTED, f"there is no method {call.path[:200].decode('ascii', 'replace')}")
+
+    # ---------------------------------------------------------------- requests
+
+    def advance(self, call: Call) -> None:
+        state = call.state
+        try:
+            if call.is_closed:
+                self._closed(call)
+            elif call.is_finished or state is _RUNNING:
+                pass
+            elif state is None:
+                self._begin(call)
+            elif type(state) is Route:
+                self._receive(call, state)
+            else:
+                state.advance()
+        except (PynoriError, RpcError) as error:
+            fail(call, error)
+        except Exception as error:
+            defect(call, error)
+
+    def _begin(self, call: Call) -> None:
+        if not (call.is_grpc and call.is_post):
+            call.finish(NOT_GRPC)
+            return
+        route = self.routes.get(call.path)
+        if route is None:
+            raise self.refusal(call)
+        if call.timeout == -2:
+            raise RpcError(Status.INTERNAL, "grpc-timeout must be up to 8 digits and a unit, such as 500m")
+        if call.fields is not None and call.fields.get(b"grpc-encoding", b"identity") not in ENCODINGS:
+            raise RpcError(Status.UNIMPLEMENTED, "grpc-encoding must be identity, gzip or deflate")
+        if self.abandoned > limits.RPC_CALLS_MAX:
+            raise Overloaded("too many cancelled calls of this connection are still running. Retry later.")
+        if route.method.streams_requests:
+            call.state = _RUNNING
+            route.handler(call, None)
+        else:
+            self._receive(call, route)
+
+    def _receive(self, call: Call, route: Route) -> None:
+        """Wait for the one message of a request, and for its end."""
+        count = len(call.messages)
+        if call.has_ended and count == 1 and call.expected < 0:
+            if (request := self.next_request(call, route.method)) is not None:
+                if call.state is not None:
+                    self.arriving.discard(call)
+                call.state = _RUNNING
+                route.handler(call, request)
+                return
+        elif count + (call.expected >= 0) > 1 or (call.has_ended and call.expected < 0):
+            raise RpcError(Status.INTERNAL, f"{route.method.name} takes exactly one request message")
+        elif not count:
+            self.await_request(call)
+        call.state, call.is_followed = route, True
+        self.arriving.add(call)
+
+    def await_request(self, call: Call) -> None:
+        """Let the next message come. Raises: RpcError, Overloaded."""
+        if call.is_malformed:
+            raise RpcError(Status.INTERNAL, "the prefix of a message is invalid")
+        if call.expected > limits.RPC_MESSAGE_SIZE_BYTES_MAX:
+            raise _too_large(str(call.expected))
+        if call.has_ended:
+            raise RpcError(Status.INTERNAL, "the request ends within a message")
+        if call.expected >= 0:
+            self.shared.require_memory()
+        if call.expected <= limits.RPC_SMALL_SIZE_BYTES or self.reserve(call, call.expected):
+            call.grant()
+
+    def next_request(self, call: Call, method: Method[Any, Any]) -> Message | None:
+        """Take the first message that has arrived. None: it waits for room. Raises: RpcError, Overloaded."""
+        data = call.messages[0]
+        if type(data) is Compressed:
+            if call in self._waiting:
+                return None
+            data = _inflated(call, data)
+            if len(data) > limits.RPC_SMALL_SIZE_BYTES and not self.reserve(call, len(data)):
+                return None
+        call.pop()
+        try:
+            request: Message = method.decode_request(data)
+        except ValueError as error:
+            raise RpcError(Status.INTERNAL, f"the request is not a {method.request.__name__}: {error}") from None
+        return request
+
+    def _closed(self, call: Call) -> None:
+        self.arriving.discard(call)
+        state, call.state = call.state, _RUNNING
+        was_waiting = self._waiting.pop(call, None) is not None
+        if state is None or type(state) is Route:
+            call.finish(())
+        elif state is not _RUNNING:
+            state.advance()
+        elif was_waiting:
+            call.finish(())
+        self.release(call)
+
+    def end_slow_requests(self) -> None:
+        for call in list(self.arriving):
+            elapsed_ms = call.elapsed_ms()
+            if 0 <= call.timeout * 1_000 < elapsed_ms or elapsed_ms > limits.RPC_REQUEST_TIMEOUT_MS:
+                fail(call, RpcError(Status.DEADLINE_EXCEEDED, "the request has not arrived in time"))
+
+    def leave(self, code: ResetCode, cause: str) -> None:
+        """Take no more calls."""
+        self.go_away(code, cause.encode("ascii"))
+
+    # ---------------------------------------------------------------- room for large messages
+
+    def reserve(self, call: Call, size_bytes: int, then: Callable[[], object] | None = None) -> bool:
+        """Whether the call has room, which it keeps until it closes. Raises: Overloaded.
+
+        Otherwise it waits: `then`, or else `advance`, is called once it has room. If it closes first, it is finished.
+        """
+        if call.reserved or call.is_closed:
+            return True
+        if call in self._waiting:
+            return False
+        self.shared.require_memory()
+        call.is_followed = True
+        if self._waiting or self._reserved_bytes >= limits.RPC_CONNECTION_ROOM_BYTES:
+            self._waiting[call] = (size_bytes, then or partial(self.advance, call))
+            return False
+        call.reserved = size_bytes
+        self._reserved_bytes += size_bytes
+        return True
+
+    def release(self, call: Call) -> None:
+        self._reserved_bytes -= call.reserved
+        call.reserved = 0
+        while self._waiting and self._reserved_bytes < limits.RPC_CONNECTION_ROOM_BYTES:
+            first = next(iter(self._waiting))
+            size_bytes, then = self._waiting.pop(first)
+            first.reserved = size_bytes
+            self._reserved_bytes += size_bytes
+            self.shared.loop.call_soon(then)
+
+
+def _inflated(call: Call, data: bytes) -> bytes:
+    if (call.fields or {}).get(b"grpc-encoding", b"identity") == b"identity":
+        raise RpcError(Status.INTERNAL, "a message is compressed, but the call has no grpc-encoding")
+    inflater = zlib.decompressobj(_GZIP_OR_ZLIB)
+    try:
+        message = inflater.decompress(data, limits.RPC_MESSAGE_SIZE_BYTES_MAX + 1)
+    except zlib.error as error:
+        raise RpcError(Status.INTERNAL, f"a compressed message is damaged: {error}") from None
+    if len(message) > limits.RPC_MESSAGE_SIZE_BYTES_MAX:
+        raise _too_large("more after decompression")
+    if not inflater.eof or inflater.unused_data:
+        raise RpcError(Status.INTERNAL, "a compressed message must be exactly one complete stream")
+    return message
+
+
+def _too_large(size: str) -> RpcError:
+    most = limits.RPC_MESSAGE_SIZE_BYTES_MAX
+    message = f"a message must have at most RPC_MESSAGE_SIZE_BYTES_MAX ({most}) bytes, got {size}"
+    return RpcError(Status.RESOURCE_EXHAUSTED, message, "limit_exceeded")

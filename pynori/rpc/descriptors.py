@@ -1,0 +1,131 @@
+"""Methods and their messages as protobuf's own descriptors, one file for each package, for the reflection service."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from enum import IntEnum
+from typing import Annotated, Any
+
+from pynori.rpc.schema import Field, Message, Method, Type, fields_of
+
+_OPTIONAL, _REPEATED = 1, 3  # labels of fields
+
+
+class FieldDescriptor(Message):
+    name: Annotated[str, 1] = ""
+    number: Annotated[int, 3] = 0
+    label: Annotated[int, 4] = 0
+    type: Annotated[int, 5] = 0
+    type_name: Annotated[str, 6] = ""
+    oneof_index: Annotated[int | None, 9] = None
+    json_name: Annotated[str, 10] = ""
+
+
+class Named(Message):
+    """A oneof, or a value of an enum."""
+
+    name: Annotated[str, 1] = ""
+    number: Annotated[int | None, 2] = None
+
+
+class EnumDescriptor(Message):
+    name: Annotated[str, 1] = ""
+    value: Annotated[Sequence[Named], 2] = ()
+
+
+class MessageOptions(Message):
+    map_entry: Annotated[bool, 7] = False
+
+
+class MessageDescriptor(Message):
+    name: Annotated[str, 1] = ""
+    field: Annotated[Sequence[FieldDescriptor], 2] = ()
+    nested_type: Annotated[Sequence[MessageDescriptor], 3] = ()
+    enum_type: Annotated[Sequence[EnumDescriptor], 4] = ()
+    options: Annotated[MessageOptions | None, 7] = None
+    oneof_decl: Annotated[Sequence[Named], 8] = ()
+
+
+class MethodDescriptor(Message):
+    name: Annotated[str, 1] = ""
+    input_type: Annotated[str, 2] = ""
+    output_type: Annotated[str, 3] = ""
+    client_streaming: Annotated[bool, 5] = False
+    server_streaming: Annotated[bool, 6] = False
+
+
+class ServiceDescriptor(Message):
+    name: Annotated[str, 1] = ""
+    method: Annotated[Sequence[MethodDescriptor], 2] = ()
+
+
+class FileDescriptor(Message):
+    name: Annotated[str, 1] = ""
+    package: Annotated[str, 2] = ""
+    message_type: Annotated[Sequence[MessageDescriptor], 4] = ()
+    service: Annotated[Sequence[ServiceDescriptor], 6] = ()
+    syntax: Annotated[str, 12] = ""
+
+
+def describe(name: str, package: str, methods: Sequence[Method[Any, Any]]) -> FileDescriptor:
+    """The file with the methods of one package, and the messages that they reach."""
+    messages = dict.fromkeys(_reached(each for method in methods for each in (method.request, method.response)))
+    services = [
+        ServiceDescriptor(
+            service.removeprefix(f"{package}."), [_method(package, each) for each in methods if each.service == service]
+        )
+        for service in dict.fromkeys(method.service for method in methods)
+    ]
+    outermost = [_message(package, each) for each in messages if "." not in each.__qualname__]
+    return FileDescriptor(name, package, outermost, services, "proto3")
+
+
+def symbols(file: FileDescriptor) -> Iterator[str]:
+    """The full names of its services, methods and types."""
+    for service in file.service:
+        yield f"{file.package}.{service.name}"
+        yield from (f"{file.package}.{service.name}.{method.name}" for method in service.method)
+    for message in file.message_type:
+        yield f"{file.package}.{message.name}"
+        for inner in (message.nested_type, message.enum_type, message.field):
+            yield from (f"{file.package}.{message.name}.{each.name}" for each in inner)
+
+
+def _reached(messages: Iterable[type[Message]]) -> Iterator[type[Message]]:
+    for message in messages:
+        yield message
+        yield from _reached(field.target for field in fields_of(message) if field.type == Type.MESSAGE)
+
+
+def _method(package: str, method: Method[Any, Any]) -> MethodDescriptor:
+    request, response = (f".{package}.{each.__name__}" for each in (method.request, method.response))
+    return MethodDescriptor(method.name, request, response, method.streams_requests, method.streams_responses)
+
+
+def _message(package: str, message: type[Message]) -> MessageDescriptor:
+    inner = [each for each in vars(message).values() if isinstance(each, type)]
+    return MessageDescriptor(
+        message.__name__,
+        [_field(package, field, field.name in message.ONE_OF[1:]) for field in fields_of(message)],
+        [_message(package, each) for each in inner if issubclass(each, Message)],
+        [
+            EnumDescriptor(each.__name__, [Named(value.name, value.value) for value in each])
+            for each in inner
+            if issubclass(each, IntEnum)
+        ],
+        MessageOptions(True) if message.IS_MAP_ENTRY else None,
+        [Named(name) for name in message.ONE_OF[:1]],
+    )
+
+
+def _field(package: str, field: Field, is_in_one_of: bool) -> FieldDescriptor:
+    first, *others = field.name.split("_")
+    return FieldDescriptor(
+        field.name,
+        field.number,
+        _REPEATED if field.is_repeated else _OPTIONAL,
+        field.type,
+        f".{package}.{field.target.__qualname__}" if field.type in (Type.MESSAGE, Type.ENUM) else "",
+        0 if is_in_one_of else None,
+        first + "".join(each.capitalize() for each in others),
+    )

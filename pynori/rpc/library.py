@@ -1,0 +1,37 @@
+"""Finds libnghttp2: the one inside the package `ngh2` (the extra `kv`) if that is installed, or else the system's."""
+
+from __future__ import annotations
+
+import os
+import threading
+from importlib.machinery import EXTENSION_SUFFIXES
+from importlib.util import find_spec
+from pathlib import Path
+
+from pynori_core.rpc import load_library
+
+from pynori.errors import CannotStart
+
+SYSTEM_LIBRARY = "libnghttp2.so.14"
+_lock = threading.Lock()
+
+
+def require_library() -> None:
+    """Load the library, unless it is loaded. Raises: CannotStart, which says how to install it."""
+    with _lock:
+        for path in (*_bundled(), SYSTEM_LIBRARY):
+            try:
+                return load_library(os.fsencode(path))
+            except OSError as error:
+                cause = error
+    raise CannotStart(
+        f"the key-value service and its client need the library libnghttp2 ({cause}). "
+        "Run pip install 'pynori[kv]', or install the system's package, such as libnghttp2-14 on Debian."
+    )
+
+
+def _bundled() -> list[Path]:
+    package = find_spec("ngh2")
+    folders = package.submodule_search_locations or [] if package else []
+    paths = (Path(folder, f"_core{suffix}") for folder in folders for suffix in EXTENSION_SUFFIXES)
+    return [path for path in paths if path.exists()]
