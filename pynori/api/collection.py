@@ -380,10 +380,11 @@ class Collection(Generic[T]):
             return self._increment_here(id, amounts)
         self._database.declare()
         numbers = [(name, amount.real, default or 0) for name, amount, default in steps]
-        stored = self._database.backend.increment(self.documents.existing_id(id), self.name, numbers)  # type: ignore[arg-type]
-        if stored is None or not self.documents.holds(stored):
-            raise self.documents.missing(id)
-        return self.model.read(stored)
+        for each in self.documents.ids_for(id):
+            stored = self._database.backend.increment(each, self.name, numbers)  # type: ignore[arg-type]
+            if stored is not None and self.documents.holds(stored):
+                return self.model.read(stored)
+        raise self.documents.missing(id)
 
     def _increment_here(self, id: Key, amounts: Mapping[str, Any]) -> T:
         """Through the class, which checks the result, and with exact decimals."""

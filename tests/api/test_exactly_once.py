@@ -74,3 +74,16 @@ def test_a_server_without_request_ids_is_asked_for_its_documents(relays: list[Re
         with pytest.raises(errors.OutcomeNotKnown):
             db.put("pays/", {})
         assert a.count(b"/outcome") == 0 and len(db.collection("Pays")) == 1
+
+
+@pytest.mark.parametrize("has_request_ids", [True, False])
+def test_a_put_with_a_short_key_is_one_request_that_can_be_repeated(relays: list[Relay], has_request_ids: bool) -> None:
+    a = relays[0]
+    with pynori.open(made_on(a, "A")) as db:
+        users = db.collection("Users")
+        users.put({}, id="ada")
+        assert a.count(b"/bulk_docs") == 1 and a.count(b"/docs") == 0
+        if not has_request_ids:
+            db.backend.router.nodes[0].ticket = ""
+        a.lose = "answer"
+        assert users.put({}, id=7) == "users/7" and users[7].change_vector.startswith("A:2-")

@@ -323,13 +323,20 @@ def execute(database: Database, commands: Sequence[AnyCommand], receipt: Receipt
 
 def plan(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | None) -> Callable[[], Deferred]:
     """The part of `execute` that any thread may run. Returns the rest, which belongs on the event loop."""
-    if not any(map(needs_preparing, commands)):
-        batch = database.batch()
-        for command in commands:
+    checks = commands[0] if commands and isinstance(commands[0], CheckReads) else None
+    writes = commands if checks is None else commands[1:]
+    if not any(map(needs_preparing, writes)):
+        batch, checked = database.batch(), () if checks is None else checks.steps()
+        for check in checked:
+            batch.check(check.id, check.change_vector)
+        for command in writes:
             command.add(batch)
         if receipt is not None:
             receipt.add(batch)
-        return lambda: Deferred(database.submit(batch), partial(single_answers, commands))
+        if checks is None:
+            return lambda: Deferred(database.submit(batch), partial(single_answers, commands))
+        own = [checked, *(each.steps() for each in writes)]
+        return lambda: Deferred(database.submit(batch), partial(prepared_answers, commands, own))
     steps = all_steps(database, commands)
     flat = [step for own in steps for step in own]
     if receipt is not None:
