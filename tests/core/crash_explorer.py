@@ -30,11 +30,13 @@ from tests.core.crash_history import (
     TreeWorld,
     World,
 )
+from tests.core.crash_stores import EncryptedStoresWorld, StoresWorld
 from tests.indexes.crash_world import IndexWorld
 
 PROFILES: dict[str, type[World]] = {
     "trees": TreeWorld, "documents": DocumentWorld, "extensions": ExtensionWorld, "indexes": IndexWorld,
-    "encrypted": EncryptedWorld, "loads": LoadingWorld,
+    "encrypted": EncryptedWorld, "loads": LoadingWorld, "stores": StoresWorld,
+    "encrypted_stores": EncryptedStoresWorld,
 }  # fmt: skip
 SECTORS = (4096, 512)
 ALL, SOME = -1, -2  # changes of names

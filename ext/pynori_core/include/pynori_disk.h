@@ -13,6 +13,7 @@
 #include <sys/mman.h>
 #include <sys/stat.h>
 #include <sys/statvfs.h>
+#include <sys/syscall.h>
 #include <sys/time.h>
 #include <sys/uio.h>
 #include <unistd.h>
@@ -43,6 +44,14 @@ static inline int pyn_read(int descriptor, void *buffer, size_t size, uint64_t o
         size -= (size_t)got;
     }
     return 0;
+}
+
+/* Every failure is EAGAIN: the plain read that follows names the cause. Not every C library has preadv2. */
+static inline int pyn_read_cached(int descriptor, void *buffer, size_t size, uint64_t offset) {
+    const long no_wait = 8; /* RWF_NOWAIT */
+    struct iovec vector = {buffer, size};
+    long got = syscall(SYS_preadv2, (long)descriptor, &vector, 1L, (long)offset, (long)(offset >> 32), no_wait);
+    return got == (long)size ? 0 : EAGAIN;
 }
 
 static inline int pyn_write(int descriptor, struct iovec *vectors, int count, uint64_t offset) {

@@ -4,16 +4,16 @@ An environment's *allowance* is two thirds of what the others leave. So a lone w
 settle at equal shares, and some is always left for one that begins. At half of its allowance an environment starts a
 checkpoint; beyond all of it the writer waits. A transaction that has begun takes what it needs.
 
-Decrypted pages (`window.pyx`) take up to half of the budget.
+Decrypted pages (`window.pyx`) take up to half of the budget. Log-structured stores charge their memory to it.
 
 Without a budget, and with a limit of its own, an environment has `scratch_bytes_max` alone.
 """
 
-from libc.stdint cimport uint32_t, uint64_t
+from libc.stdint cimport UINT64_MAX, int64_t, uint32_t, uint64_t
 
 from pynori_core.base cimport (
-    ForkMark, Mutex, atomic_load32, atomic_load64, atomic_store64, condition_broadcast, fork_watch, max64, mutex_init,
-    mutex_lock, mutex_unlock,
+    ForkMark, Mutex, atomic_add64, atomic_load32, atomic_load64, atomic_store64, condition_broadcast, fork_watch, max64,
+    mutex_init, mutex_lock, mutex_unlock,
 )
 
 cdef enum:
@@ -59,13 +59,21 @@ def page_memory():
 
 cdef uint64_t budget_allowance(Env* env) noexcept nogil:
     """Bytes of page images that the environment may hold now."""
-    cdef uint64_t budget = atomic_load64(&budget_bytes)
-    cdef uint64_t total, left
-    if budget == 0 or env.scratch_bytes_max != SCRATCH_BYTES_DEFAULT:
+    cdef uint64_t share
+    if env.scratch_bytes_max != SCRATCH_BYTES_DEFAULT:
         return env.scratch_bytes_max
-    total = atomic_load64(&process_reserved_bytes) + atomic_load64(&windows_bytes)
-    left = max64(budget + atomic_load64(&env.scratch.reserved_bytes), total) - total
-    return min(max64(left // 3 * 2, ALLOWANCE_BYTES_MIN), env.scratch_bytes_max)
+    share = budget_share(atomic_load64(&env.scratch.reserved_bytes))
+    return min(max64(share, ALLOWANCE_BYTES_MIN), env.scratch_bytes_max)
+
+
+cdef void budget_charge(int64_t change_bytes) noexcept nogil:
+    atomic_add64(&process_reserved_bytes, <uint64_t>change_bytes)
+
+
+cdef uint64_t budget_share(uint64_t held_bytes) noexcept nogil:
+    cdef uint64_t budget = atomic_load64(&budget_bytes)
+    cdef uint64_t total = atomic_load64(&process_reserved_bytes) + atomic_load64(&windows_bytes)
+    return (max64(budget + held_bytes, total) - total) // 3 * 2 if budget else UINT64_MAX
 
 
 cdef bint budget_is_tight(Env* env, uint64_t size_bytes) noexcept nogil:

@@ -174,6 +174,8 @@ cdef ReaderSlot* begin(Env* env, FileHeader* header, uint64_t* epoch) noexcept n
         header.journal_first = env.journal.current.number
         header.journal_offset = env.journal.offset
         header.journal_chain = env.journal.chain
+        header.features_incompatible |= atomic_load32(&env.features_wanted)
+        header.log_journal, header.log_txn = log_oldest(&env.journal)
         env.whole_limit = env.published_txn
         env.checkpoint_journal_bytes = committed_bytes(env)
     journal_give(env)
@@ -262,7 +264,8 @@ cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) n
         error_set(error, E_BUSY, "too many readers for a checkpoint")
         return E_BUSY
     result = OK
-    if header.checkpoint_txn != env.header.checkpoint_txn:
+    if header.checkpoint_txn != env.header.checkpoint_txn or header.log_journal != env.header.log_journal \
+            or header.features_incompatible != env.header.features_incompatible:
         result = wait_for_readers(env, epoch, reader_wait_ms, error)
         if result == OK:
             result = write_all(env, &header, &pages, error)
@@ -270,7 +273,7 @@ cdef int checkpoint_run(Env* env, uint64_t reader_wait_ms, ErrorDetail* error) n
             memcpy(&env.header, &header, sizeof(FileHeader))
             atomic_store64(&env.checkpoint_txn, header.checkpoint_txn)
             release_flushed(env, header.checkpoint_txn)
-            journal_recycle(&env.journal, header.journal_first)
+            journal_recycle(&env.journal, header.log_journal or header.journal_first)
             threshold = pages * 8192 * BYTES_PER_CHECKPOINTED_BYTE
             threshold = threshold if threshold < CHECKPOINT_BYTES_MAX else CHECKPOINT_BYTES_MAX
             atomic_store64(&env.checkpoint_threshold,

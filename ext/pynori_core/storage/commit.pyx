@@ -160,11 +160,16 @@ cdef void env_abort(Txn* txn) noexcept nogil:
     writer_give(env)
 
 
+cdef inline uint64_t log_pages(uint64_t log_size) noexcept nogil:
+    """So many pages take as much room in a record."""
+    return (log_size + PAGE_SIZE - 1) >> PAGE_SHIFT
+
+
 cdef int seal_room(Txn* txn, uint64_t pages, SealedTxn* sealed) noexcept nogil:
     """Room in the journal; from here on only a failing disk can keep the transaction from becoming durable."""
     cdef Env* env = <Env*>txn.env
     cdef int result
-    sealed.bound_bytes = record_bound(pages)
+    sealed.bound_bytes = record_bound(pages + log_pages(sealed.log_size))
     result = journal_prepare(&env.journal, sealed.bound_bytes, &txn.error)
     if result == E_BUSY:
         result = env_flush(env, &txn.error)
@@ -216,16 +221,21 @@ cdef int seal(Txn* txn, SealedTxn* sealed) noexcept nogil:
 cdef int env_commit(Txn* txn, ErrorDetail* error) noexcept nogil:
     cdef Env* env = <Env*>txn.env
     cdef SealedTxn sealed
-    cdef ErrorDetail outcome
-    cdef bint done = False
     memset(&sealed, 0, sizeof(sealed))
-    error_clear(&outcome)
     if env != NULL and nothing_to_write(txn):
         env_abort(txn)
         return OK
+    return commit_sealed(txn, &sealed, error)
+
+
+cdef int commit_sealed(Txn* txn, SealedTxn* sealed, ErrorDetail* error) noexcept nogil:
+    cdef Env* env = <Env*>txn.env
+    cdef ErrorDetail outcome
+    cdef bint done = False
+    error_clear(&outcome)
     sealed.done = &done
     sealed.outcome = &outcome
-    if seal(txn, &sealed) != OK:
+    if seal(txn, sealed) != OK:
         error[0] = txn.error
         return error.code
     mutex_lock(&env.mutex)
@@ -317,7 +327,7 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
     cdef int result
     error_clear(&cause)
     memset(&header, 0, sizeof(header))
-    if record_reserve(&env.encoder, sealed.pages) != OK:
+    if record_reserve(&env.encoder, sealed.pages + log_pages(sealed.log_size)) != OK:
         error_set(outcome, E_NO_MEMORY, "no memory for the journal record of transaction %llu",
                   <unsigned long long>sealed.txn_id)
         return E_NO_MEMORY
@@ -326,7 +336,10 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
                   cause.text)
         outcome.errno_ = cause.errno_
         return E_POISONED
-    record = record_encode(&env.encoder, sealed.first, env.whole_limit, &header)
+    if sealed.log != NULL:
+        record = record_encode_log(&env.encoder, sealed.log, sealed.log_size, &header)
+    else:
+        record = record_encode(&env.encoder, sealed.first, env.whole_limit, &header)
     if record == NULL:
         error_set(outcome, E_ASSERTION, "the record of transaction %llu cannot be compressed to its end",
                   <unsigned long long>sealed.txn_id)
@@ -343,6 +356,8 @@ cdef int write_record(Env* env, SealedTxn* sealed, ErrorDetail* outcome) noexcep
         outcome.errno_ = cause.errno_
         outcome.offset = cause.offset
         return E_UNKNOWN_OUTCOME
+    if sealed.log != NULL:
+        log_note(&env.journal, sealed.txn_id, sealed.log_position)
     atomic_add64(&env.commits, 1)
     atomic_add64(&env.journal_plain_bytes, header.plain_size)
     atomic_add64(&env.pages_whole, env.encoder.pages_whole)

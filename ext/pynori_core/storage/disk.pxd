@@ -87,6 +87,8 @@ cdef int disk_error(ErrorDetail* error, int errno_value, const char* action, con
                     uint64_t offset) noexcept nogil
 # One plain buffer instead of vectors.
 cdef int disk_write(DiskFile* file, const void* buffer, size_t size, uint64_t offset) noexcept nogil
+# As `read`, but EAGAIN unless the bytes are known to be in the system's cache.
+cdef int disk_read_cached(DiskFile* file, void* buffer, size_t size, uint64_t offset) noexcept nogil
 
 # A disk in Python's hands, to be passed to Env.create and Env.open in place of a directory.
 cdef class DiskHandle:

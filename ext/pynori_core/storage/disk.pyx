@@ -24,6 +24,7 @@ cdef extern from "pynori_disk.h" nogil:
     int PYN_MAP_FLAGS
     int sync_descriptor "pyn_sync"(int descriptor, int full) noexcept
     int read_descriptor "pyn_read"(int descriptor, void* buffer, size_t size, uint64_t offset) noexcept
+    int read_descriptor_cached "pyn_read_cached"(int descriptor, void* buffer, size_t size, uint64_t offset) noexcept
     int write_descriptor "pyn_write"(int descriptor, iovec* vectors, int count, uint64_t offset) noexcept
     int allocate_descriptor "pyn_allocate"(int descriptor, uint64_t size) noexcept
     int memory_file "pyn_memory_file"() noexcept
@@ -154,6 +155,14 @@ cdef int file_size(DiskFile* file, uint64_t* size_bytes) noexcept nogil:
 
 cdef int file_read(DiskFile* file, void* buffer, size_t size, uint64_t offset) noexcept nogil:
     return read_descriptor(file.descriptor, buffer, size, offset)
+
+
+cdef int disk_read_cached(DiskFile* file, void* buffer, size_t size, uint64_t offset) noexcept nogil:
+    if file.disk.read != file_read:
+        return EAGAIN
+    if not file.disk.lasting:
+        return file_read(file, buffer, size, offset)
+    return read_descriptor_cached(file.descriptor, buffer, size, offset)
 
 
 cdef int file_write(DiskFile* file, iovec* vectors, int count, uint64_t offset) noexcept nogil:

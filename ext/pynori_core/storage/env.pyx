@@ -302,6 +302,9 @@ cdef int close_begin(Env* env, ErrorDetail* error) noexcept nogil:
     if env.closing:
         result = E_CLOSED
         error_set(error, E_CLOSED, "the environment is already closing")
+    elif atomic_load_pointer(&env.stores) != NULL:
+        result = E_BUSY
+        error_set(error, E_BUSY, "its log-structured stores are still open")
     elif env.writer_active:
         result = E_BUSY
         error_set(error, E_BUSY, "a write transaction is still open")

@@ -23,6 +23,8 @@ cdef enum:
     JOURNAL_FLAG_LZ4 = 1           # RecordHeader.flags: the payload is LZ4-compressed
     JOURNAL_FLAG_NEXT = 2          # RecordHeader.flags: no payload; the chain goes on in journal + 1, which must exist
     JOURNAL_FLAG_SEALED = 4        # RecordHeader.flags: the payload is encrypted, and ends with its Seal
+    JOURNAL_FLAG_LOG = 8           # RecordHeader.flags: the payload is a piece of the stores' log, and has no pages
+    FEATURE_STORES = 1             # FileHeader.features_incompatible: log-structured stores
     ENTRY_WHOLE = 1                # PageEntry.flags: ranges are laid over zeros, not over the page's old bytes
     ENTRY_RAW = 2                  # a page inside a run: it has no PageHeader of its own
 
@@ -118,7 +120,9 @@ cdef packed struct FileHeader:     # 512 bytes, the first sector of page 0 and o
     uint64_t created_ms            # Unix time
     uint64_t page_hashes_root      # reserved: side table of page hashes
     uint8_t encryption[64]         # zero; in FORMAT_VERSION_SEALED it begins with the Seal of the bytes before it
-    uint8_t reserved[320]
+    uint64_t log_journal           # 0, or the oldest journal that the stores' log needs; all later ones exist too
+    uint64_t log_txn               # its first record with JOURNAL_FLAG_LOG that is needed, or an earlier one
+    uint8_t reserved[304]
     uint64_t hash                  # XXH3-64 of the bytes before it
 
 cdef packed struct RecordHeader:   # 128 bytes, at a multiple of SECTOR_SIZE in a journal

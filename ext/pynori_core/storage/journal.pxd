@@ -19,9 +19,11 @@ cdef enum:
 
 cdef struct JournalFile:
     JournalFile* next
-    DiskFile* file                         # NULL for a spare
+    DiskFile* file                         # NULL for a spare, and for one that a recovery has kept
     uint64_t number
     uint64_t size_bytes
+    uint64_t log_txn                       # 0, or its first record of the stores' log
+    uint64_t log_position                  # it is needed until the log is released up to here
 
 cdef struct Journal:
     Disk* disk
@@ -38,6 +40,7 @@ cdef struct Journal:
     uint64_t finished_bytes                # sizes of `finished`
     uint64_t syncs                         # counted
     uint64_t bytes_written                 # counted, padding included
+    uint64_t log_released                  # position up to which the stores' log is not needed; under the mutex
     uint8_t* marker                        # a sector for records without a payload
     bint allocates_only                    # for few, large commits: a large new file is not written before its records
 

@@ -401,7 +401,8 @@ cdef void journal_recycle(Journal* journal, uint64_t number) noexcept nogil:
         if entry.size_bytes > size_limit or entry.size_bytes < wanted_bytes:
             drop_file(journal, entry)
         else:
-            journal.disk.close(entry.file)
+            if entry.file != NULL:
+                journal.disk.close(entry.file)
             journal_add_spare(journal, entry.number, entry.size_bytes)
             free(entry)
 

@@ -463,9 +463,9 @@ cdef int pager_load_header(Pager* pager, FileHeader* header, ErrorDetail* error)
         error_set(error, E_VERSION, "%s: format version %u with pages of %u bytes; this build supports 1 to %d",
                   DATA_NAME, header.version, header.page_size, FORMAT_VERSION_SEALED)
         return E_VERSION
-    if header.features_incompatible != 0:
+    if header.features_incompatible & ~<uint32_t>FEATURE_STORES:
         error_set(error, E_VERSION, "%s: needs features 0x%x, which this build does not know", DATA_NAME,
-                  header.features_incompatible)
+                  header.features_incompatible & ~<uint32_t>FEATURE_STORES)
         return E_VERSION
     return OK
 

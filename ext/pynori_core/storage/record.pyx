@@ -327,6 +327,16 @@ cdef uint8_t* record_encode(RecordEncoder* encoder, PageVersion* first, uint64_t
     return data
 
 
+cdef uint8_t* record_encode_log(RecordEncoder* encoder, const uint8_t* log, uint64_t size,
+                                RecordHeader* header) noexcept nogil:
+    encoder.pages_whole = encoder.pages_diff = 0
+    header.flags = JOURNAL_FLAG_LOG
+    header.plain_size = header.stored_size = size
+    memcpy(encoder.plain.data + sizeof(RecordHeader), log, size)
+    encode_hash(header, encoder.plain.data + sizeof(RecordHeader))
+    return encoder.plain.data
+
+
 cdef void encode_hash(RecordHeader* header, uint8_t* payload) noexcept nogil:
     hash128(payload, header.stored_size, 0, &header.payload_hash_low, &header.payload_hash_high)
     memset(payload + header.stored_size, 0, record_size(header.stored_size) - sizeof(RecordHeader) - header.stored_size)
@@ -402,7 +412,7 @@ cdef int record_open(RecordCursor* cursor, const RecordHeader* header, const uin
             return E_CORRUPT
         stored = plain.data
     cursor.position = stored
-    cursor.end = stored + header.plain_size
+    cursor.end = stored + (0 if header.flags & JOURNAL_FLAG_LOG else header.plain_size)
     cursor.pages_left = header.page_count
     cursor.file_pages = header.file_pages
     return OK

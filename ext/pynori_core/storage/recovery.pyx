@@ -34,6 +34,8 @@ cdef struct Recovery:
     uint64_t user_txn
     uint64_t file_pages
     uint64_t limit_txn             # accept_loss_after, or UINT64_MAX
+    uint64_t log_journal           # as in the file header
+    uint64_t log_txn
     bint tail_clean                # behind the last record there are zeros only
     uint8_t* page                  # PAGE_SIZE bytes
 
@@ -49,6 +51,8 @@ cdef int recovery_run(Env* env, uint64_t accept_loss_after, ErrorDetail* error) 
     recovery.user_txn = env.header.user_txn
     recovery.file_pages = env.header.file_pages
     recovery.limit_txn = accept_loss_after if accept_loss_after else UINT64_MAX
+    recovery.log_journal = env.header.log_journal
+    recovery.log_txn = env.header.log_txn
     recovery.tail_clean = True
     recovery.page = <uint8_t*>calloc(1, PAGE_SIZE)
     if recovery.page == NULL:
@@ -69,6 +73,8 @@ cdef int recovery_run(Env* env, uint64_t accept_loss_after, ErrorDetail* error) 
             keep_spares(&recovery, recovery.reader.number)
         else:
             result = make_break(&recovery, error)
+    if result == OK and recovery.log_journal != 0:
+        result = log_keep(&env.journal, recovery.log_journal, recovery.log_txn, recovery.reader.number, error)
     if result == OK:
         env.published_txn = recovery.last_txn
         env.published_user_txn = recovery.user_txn
@@ -182,7 +188,8 @@ cdef bint continues(Recovery* recovery, const RecordHeader* header) noexcept nog
 cdef int refuse_unknown(Recovery* recovery, const RecordHeader* header, ErrorDetail* error) noexcept nogil:
     """A whole record in its place that a newer build wrote must not be taken for a torn one."""
     cdef unsigned int sealed = 0 if recovery.env.pager.cipher == NULL else JOURNAL_FLAG_SEALED
-    cdef unsigned int flags = header.flags & ~(JOURNAL_FLAG_LZ4 | JOURNAL_FLAG_NEXT | sealed)
+    cdef unsigned int log = JOURNAL_FLAG_LOG if recovery.env.header.features_incompatible & FEATURE_STORES else 0
+    cdef unsigned int flags = header.flags & ~(JOURNAL_FLAG_LZ4 | JOURNAL_FLAG_NEXT | sealed | log)
     if header.previous_hash != recovery.chain or not record_header_valid(header, recovery.env.pager.env_id) \
             or (header.version == FORMAT_VERSION and flags == 0):
         return OK
@@ -269,6 +276,8 @@ cdef int replay(Recovery* recovery, const RecordHeader* header, const uint8_t* s
     recovery.chain = header.header_hash
     recovery.last_txn = header.txn_id
     recovery.file_pages = header.file_pages
+    if header.flags & JOURNAL_FLAG_LOG and recovery.log_journal == 0:
+        recovery.log_journal, recovery.log_txn = header.journal, header.txn_id
     if header.user_txn_last >= header.user_txn_first:
         recovery.user_txn = header.user_txn_last
     if env.scratch.used_bytes > RECOVERY_BYTES_MAX and not env.read_only:
@@ -574,7 +583,7 @@ cdef void keep_spares(Recovery* recovery, uint64_t current) noexcept nogil:
     cdef uint64_t size_bytes
     cdef int i
     for i in range(recovery.listing.count):
-        if recovery.listing.numbers[i] == current:
+        if (recovery.log_journal or current) <= recovery.listing.numbers[i] <= current:
             continue
         error_clear(&ignored)
         size_bytes = 0
@@ -615,6 +624,7 @@ cdef int make_break(Recovery* recovery, ErrorDetail* error) noexcept nogil:
     header.journal_first = recovery.reader.number + 1
     header.journal_offset = 0
     header.journal_chain = recovery.chain
+    header.log_journal, header.log_txn = recovery.log_journal, recovery.log_txn
     result = pager_store_header(&env.pager, &header, error)
     if result != OK:
         return result

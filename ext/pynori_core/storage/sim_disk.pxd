@@ -5,7 +5,7 @@ from pynori_core.base cimport Condition
 
 cdef enum:
     BLOCK_SIZE = 4096
-    NAMES_MAX = 64                 # files in a directory
+    NAMES_MAX = 128                # files in a directory
     FILES_MAX = 1024               # files that one life may make, those removed again included
 
 cdef enum CallKind:

@@ -53,6 +53,9 @@ cdef struct SealedTxn:             # on its way to the journal
     uint64_t free_pages
     uint64_t user_txn_first
     uint64_t user_txn_last
+    const uint8_t* log             # NULL, or what the record holds in place of pages
+    uint64_t log_size
+    uint64_t log_position
     CommitCallback callback        # NULL: a caller of env_commit waits
     void* context
     ErrorDetail* outcome           # of the caller that waits
@@ -68,6 +71,8 @@ cdef struct Env:
     Journal journal
     RecordEncoder encoder
     FileHeader header              # as last written, or read at opening
+    uint32_t features_wanted       # the next checkpoint adds them to features_incompatible; atomic
+    void* stores                   # the open Lsm, or NULL; atomic
     uint64_t scratch_bytes_max
     uint64_t collect_bytes         # scratch memory beyond which the writer collects
     uint64_t spill_bytes_max

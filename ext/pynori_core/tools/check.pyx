@@ -4,15 +4,16 @@ Opens for reading only: what the journals hold is replayed in memory, nothing is
 invariant of FORMAT.md that is broken and where.
 """
 
+import importlib
 import os
 
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport error_clear, hash64
 from pynori_core.storage cimport (
-    BITMAP_PAGES, MAGIC_FILE, PAGE_BITMAP_FIRST, PAGE_CATALOG, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT, SECTOR_SIZE,
-    SEAL_BLOCK_PAGES, DiskHandle, Environment, FileHeader, Transaction, bitmap_page, bitmap_test, pager_seals_whole,
-    txn_page,
+    BITMAP_PAGES, FEATURE_STORES, MAGIC_FILE, PAGE_BITMAP_FIRST, PAGE_CATALOG, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT,
+    SECTOR_SIZE, SEAL_BLOCK_PAGES, DiskHandle, Environment, FileHeader, Transaction, bitmap_page, bitmap_test,
+    pager_seals_whole, txn_page,
 )
 from pynori_core.base import CorruptError
 
@@ -31,7 +32,13 @@ def check(directory, key=None):
         return [*findings, f"I7 violated: {error}" if "journal" in str(error) else f"I4 violated: {error}"]
     with env:
         findings += check_seals(env) + check_environment(env)
+        if has_stores(env):
+            findings += importlib.import_module("pynori_core.lsm").check(env)
     return findings[:FINDINGS_MAX]
+
+
+cdef bint has_stores(Environment owner):
+    return owner.env.header.features_incompatible & FEATURE_STORES
 
 
 def check_environment(env):

@@ -1,0 +1,62 @@
+"""Which journals the stores' log still needs."""
+
+from libc.errno cimport ENOMEM
+from libc.stdint cimport UINT64_MAX, uint64_t
+from libc.stdlib cimport calloc
+
+from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, OK, ErrorDetail, error_clear, mutex_lock, mutex_unlock
+
+
+cdef void log_note(Journal* journal, uint64_t txn_id, uint64_t position) noexcept nogil:
+    """The current journal has got a piece."""
+    mutex_lock(&journal.mutex)
+    journal.current.log_txn = journal.current.log_txn or txn_id
+    journal.current.log_position = position
+    mutex_unlock(&journal.mutex)
+
+
+cdef inline bint log_needs(const Journal* journal, const JournalFile* entry) noexcept nogil:
+    return entry != NULL and entry.log_position > journal.log_released
+
+
+cdef (uint64_t, uint64_t) log_oldest(Journal* journal) noexcept nogil:
+    """FileHeader.log_journal and log_txn."""
+    cdef (uint64_t, uint64_t) oldest = (0, 0)
+    cdef JournalFile* entry
+    mutex_lock(&journal.mutex)
+    if log_needs(journal, journal.current):
+        oldest = (journal.current.number, journal.current.log_txn)
+    entry = journal.finished
+    while entry != NULL:
+        if log_needs(journal, entry):
+            oldest = (entry.number, entry.log_txn)
+        entry = entry.next
+    mutex_unlock(&journal.mutex)
+    return oldest
+
+
+cdef int log_keep(Journal* journal, uint64_t first, uint64_t txn_id, uint64_t last, ErrorDetail* error) noexcept nogil:
+    """After a recovery. The first journal holds back the others, at a position that only the replay will know."""
+    cdef JournalFile* entry
+    cdef JournalReader reader
+    cdef ErrorDetail cause
+    cdef uint64_t number = first
+    while number <= last:
+        entry = journal.current
+        if entry == NULL or entry.number != number:
+            error_clear(&cause)
+            if reader_open(&reader, journal.disk, number, &cause) != OK:
+                error[0] = cause
+                error.code = E_CORRUPT if cause.code == E_NOT_FOUND else cause.code
+                return error.code
+            reader_close(&reader)
+            entry = <JournalFile*>calloc(1, sizeof(JournalFile))
+            if entry == NULL:
+                return disk_error(error, ENOMEM, b"open", b"the journals", 0)
+            entry.number, entry.size_bytes, entry.next = number, reader.size_bytes, journal.finished
+            journal.finished = entry
+            journal.finished_bytes += entry.size_bytes
+        if number == first:
+            entry.log_txn, entry.log_position = txn_id, UINT64_MAX
+        number += 1
+    return OK
