@@ -52,7 +52,11 @@ class Lineage:
         self.is_recovering = bool(database.position(_RECOVERING))
         self.is_renewed = self.is_recovering  # it stays so when the instance has been fed
         self.published = database.last_etag  # no receiver can have more of this id
-        self.is_set_back = False  # one has more: nothing is sent until the instance has a new id
+        # Up to here the receivers know this very history. A process that resumes from a snapshot of its memory sends
+        # into dead connections, so what it has merely sent proves nothing.
+        self.accepted = database.last_etag
+        self._unconfirmed: set[int] = set()  # the positions above that which were sent
+        self.is_set_back = False  # a receiver has another history: nothing is sent until the instance has a new id
         self.on_publish: Callable[[int], None] = lambda etag: None
         self._tell_id_tag()
 
@@ -63,7 +67,8 @@ class Lineage:
     def check(self, start: Accepted, is_sibling: bool) -> None:
         """Look at a receiver's first message. Raises: SetBack."""
         database = self._database
-        if start.position > self.published or counts_of(start.vector).get(database.id, 0) > database.last_etag:
+        is_foreign = start.position > self.accepted and start.position not in self._unconfirmed
+        if is_foreign or counts_of(start.vector).get(database.id, 0) > database.last_etag:
             # Another database must not be able to make this one take id after id.
             self.is_set_back = self.is_set_back or is_sibling or not self.is_renewed
             raise SetBack(_SET_BACK)
@@ -73,7 +78,14 @@ class Lineage:
         if self.is_set_back:
             raise SetBack(_SET_BACK)
         self.published = max(self.published, etag)
+        self._unconfirmed.add(etag)
         self.on_publish(self.published)
+
+    def confirm(self, etag: int) -> None:
+        """A receiver has accepted a position."""
+        if not self.is_set_back:
+            self.accepted = max(self.accepted, etag)
+            self._unconfirmed = {each for each in self._unconfirmed if each > self.accepted}
 
     async def set_recovering(self, is_recovering: bool) -> None:
         batch = self._database.batch()

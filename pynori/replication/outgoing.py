@@ -303,6 +303,7 @@ class OutgoingLink:
 
     def _note(self, sender: Sender) -> None:
         self.accepted = sender.accepted
+        self._lineage.confirm(sender.accepted)
         self._database.tombstones.hold(self._owner, sender.accepted)
         self._on_accepted()
 

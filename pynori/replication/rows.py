@@ -75,7 +75,7 @@ def item_key(head: StreamItem) -> ItemKey:
 
 
 def can_be_published(head: StreamItem) -> bool:
-    """A revision is named by its change vector, so it cannot get a new one; the others never travel."""
+    """As a new version. A revision is named by its change vector, and keeps it; the others never travel."""
     return item_key(head).kind not in (Kind.REVISION, Kind.CONTENT, Kind.NOTE) and not head.item_flags & _FROM_INDEX
 
 

@@ -77,7 +77,7 @@ def test_an_original_that_cannot_be_asked(tmp_path: Path, monkeypatch: pytest.Mo
     async def steps(cluster: Cluster) -> None:
         _, trial = await production(cluster, folder := tmp_path / "b"), await cluster.add()
         backup, replication = await paused(trial, folder, "one")
-        assert "may still back up" in backup and "may still replicate" in replication
+        assert "may still back up" in backup and "may still run this task" in replication
         assert await paused(trial, folder.rename(tmp_path / "moved"), "two") == [None, replication]
 
     run(tmp_path, steps)

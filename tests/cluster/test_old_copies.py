@@ -267,8 +267,11 @@ def test_new_owners_and_a_new_container_beside_a_dead_node(tmp_path: Path, monke
     run(tmp_path, steps, **QUICK)
 
 
-def test_a_copy_that_no_mark_gives_away_is_found_by_its_links(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """As after the rollback of a machine's memory: the documents that it took meanwhile are kept."""
+@pytest.mark.parametrize("lost_count", (0, 1, 9))
+def test_a_copy_that_no_mark_gives_away_is_found_by_its_links(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lost_count: int
+) -> None:
+    """As after the rollback of a machine's memory: its new documents are kept, also if it sent some to nobody."""
     monkeypatch.setattr(HighWater, "read", lambda _: 0)
 
     async def steps(cluster: Cluster) -> None:
@@ -280,6 +283,7 @@ def test_a_copy_that_no_mark_gives_away_is_found_by_its_links(tmp_path: Path, mo
         await cluster.stop(a)
         await start(cluster, b)
         written |= await put(b, *(f"new/{n}" for n in range(9)))
+        b.server.databases.find("db").replication.lineage.publish(database(b).last_etag - 9 + lost_count)
         await start(cluster, a)
         await settled(nodes, written)
 

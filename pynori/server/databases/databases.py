@@ -23,7 +23,6 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import DatabaseOptions
 from pynori.errors import (
     AlreadyExists,
-    DatabaseClosed,
     InvalidArgument,
     OperationFailed,
     PynoriError,
@@ -367,7 +366,7 @@ class Databases(OpenDatabases):
             if self._outvoted != before:
                 each.follow()
             each.tasks.look()
-            with contextlib.suppress(DatabaseClosed):
+            with contextlib.suppress(PynoriError):
                 each.database.limit_time(margin_ms)
 
     async def close_all(self) -> None:

@@ -139,7 +139,7 @@ class Instances:
         for each in self._databases.open_databases():
             lineage = each.replication.lineage
             if lineage.is_set_back and each.database.directory is not None and not self._databases.has_turn(each.name):
-                self._files.copies.shared[each.group_id] = lineage.published
+                self._files.copies.shared[each.group_id] = lineage.accepted
                 self._tasks.start(f"new id of {each.name}", self._follow(each.name.lower()))
 
     # ------------------------------------------------------------ one instance; the turn is the caller's

@@ -1,8 +1,9 @@
 """Decides which ongoing tasks of a restored database start, and which stay paused.
 
 A backup contains the tasks of its database, the original. If a trial copy ran them, it would write into the original's
-replicas and backup folders. So a task starts only on evidence that nobody else feeds its destination: the original was
-deleted, this server has taken its place, or the folder has none of its backups. An original that is down may come back.
+replicas, backup folders and ETL targets. So a task starts only on evidence that nobody else feeds its destination: the
+original was deleted, this server has taken its place, or the folder has none of its backups. An original that is down
+may come back.
 """
 
 from __future__ import annotations
@@ -24,6 +25,7 @@ from pynori.runtime.net.address import Address, without_users
 from pynori.server.server import Server
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups.definition import LOCAL, configuration_of, destination_kinds
+from pynori.server.tasks.etl.kinds import etl_tasks
 
 BACKUP, REPLICATION = "Backup", "Replication"
 _LOCAL_HOSTS: Final = ("localhost", "127.", "::", "0.0.0.0")
@@ -50,6 +52,7 @@ def tasks_in(record: Record) -> list[tuple[RestoredTask, Mapping[str, Any]]]:
     for task in record.get(external_replication.LIST_NAME) or ():
         target = external_replication.destination_of(record, task)
         found.append((REPLICATION, f"{without_users(next(iter(target.urls), ''))}/{target.database}", task))
+    found += [(kind.name, kind.code.address(kind, kind.string(record, task)), task) for kind, task in etl_tasks(record)]
     return [
         (RestoredTask(task["TaskId"], task["Name"], kind, to, "it is disabled" if task.get("Disabled") else None), task)
         for kind, to, task in found
@@ -86,8 +89,8 @@ class Original:
                 each.paused = f"database '{twin}' of this cluster has the same task"
             elif running is not None and each.type in running:
                 each.paused = f"the original database '{self._name}' is still running at {running[each.type]}"
-            elif running is None and each.type == REPLICATION:
-                each.paused = "the original database cannot be reached, and may still replicate to this destination"
+            elif running is None and each.type != BACKUP:
+                each.paused = "the original database cannot be reached, and may still run this task"
             elif running is None:
                 each.paused = await asyncio.to_thread(self._why_not_back_up, definition)
         return [each for each, _ in tasks]
