@@ -465,6 +465,13 @@ class SqlFailed(OperationFailed):
     code = "sql_failed"
 
 
+class StatementFailed(SqlFailed):
+    """PostgreSQL has refused a statement."""
+
+    code = "statement_failed"
+    sqlstate = ""
+
+
 class NamedDatabaseDoesNotExist(OperationFailed):
     """A request to the server names a database that no node has. `Database-Missing` would send clients on in vain."""
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import stat
 import sys
 import tempfile
@@ -28,6 +29,7 @@ from pynori.documents.export.versions import is_archived
 from pynori.documents.numbers import id_prefix
 from pynori.dumps.options import DumpOptions
 from pynori.dumps.result import DumpResult
+from pynori.errors import BadRequest, InvalidArgument, SqlFailed
 from pynori.importer.cover import NO_COVER, Cover
 from pynori.importer.options import OPTIONS, ImportOptions, parse_options
 from pynori.importer.other_kinds import is_dump
@@ -36,6 +38,7 @@ from pynori.importer.reader import Reader, open_reader
 from pynori.importer.resume import Place, State, digest
 from pynori.importer.run import run_import
 from pynori.importer.source import Source
+from pynori.importer.sql_rows import SQL_OPTIONS, SQLITE_MAGIC, Selection, SqlReader
 from pynori.importer.target import REFUSING_STATUSES, DatabaseFacts, Refused, Target
 from pynori.security.sealed import is_sealed
 
@@ -53,16 +56,29 @@ def _import_options(function: Callable[..., None]) -> Callable[..., None]:
     return function
 
 
+class _FileOrUrl(click.Path):
+    """A URL stays a string."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        is_url = isinstance(value, str) and re.match(r"[\w+:]+://", value) and not os.path.exists(value)
+        return value if is_url else super().convert(value, param, ctx)
+
+
 @click.command
-@click.argument("file", type=click.Path(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
+@click.argument("file", type=_FileOrUrl(exists=True, dir_okay=False, allow_dash=True, path_type=Path))
 @click.option("--database", help="The target database. Not needed with --dry-run.")
 @URL
 @click.option("--create", is_flag=True, help="Create the database if it does not exist.")
 @click.option("--dry-run", is_flag=True, help="Show how the beginning of the file is read, and store nothing.")
+@click.option("--table", metavar="NAME", help="The table or view of a SQL database; it may have a schema.")
+@click.option("--query", metavar="SQL", help="A query on a SQL database, instead of --table.")
 @_import_options
 @dumps.dump_options
-def command(file: Path, database: str | None, url: str, create: bool, dry_run: bool = False, **given: Any) -> None:
-    """Import a CSV, JSON or Excel file, or a RavenDB dump. FILE may be compressed; - is standard input.
+def command(
+    file: Path | str, database: str | None, url: str, create: bool, dry_run: bool = False, table: str | None = None,
+    query: str | None = None, **given: Any,
+) -> None:  # fmt: skip
+    """Import a CSV, JSON or Excel file, a RavenDB dump, or a SQL table. FILE may be compressed; - is standard input.
 
     \b
     pynori import people.csv --collection People --dry-run
@@ -70,6 +86,8 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
     pynori import orders.jsonl.gz --database shop --collection Orders --create
     pynori import export.jsonl --database shop                     rows with @metadata
     pynori import shop.ravendbdump --folder shop --create          into an embedded database
+    pynori import postgresql://app@db/shop --table orders --database shop
+    pynori import shop.sqlite --query 'select * from orders' --collection Orders --database shop
 
     \b
     The format is detected unless options set it. After an interruption, the same command resumes the import.
@@ -82,6 +100,10 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
     except ValueError as error:
         raise click.UsageError(str(error)) from None
     try:
+        if isinstance(file, str) or table or query or _is_sqlite(file):
+            source_url, file = file, Path("the source") if isinstance(file, str) else file
+            _import_sql(source_url, Selection(table, query), options, dry_run, database, url, create, given)
+            return
         with (
             nullcontext(sys.stdin.buffer) if file == STANDARD_INPUT else file.open("rb") as stream,
             closing(Source(stream, file.name, encrypted=dumps.has_folder_key())) as source,
@@ -108,6 +130,37 @@ def command(file: Path, database: str | None, url: str, create: bool, dry_run: b
         end(exit_codes.FAILED, f"{error.filename or file}: {error.strerror}")
     except KeyboardInterrupt:
         end(exit_codes.INTERRUPTED, "interrupted. Run the same command to resume.")
+
+
+def _is_sqlite(file: Path) -> bool:
+    if not file.is_file():
+        return False
+    with file.open("rb") as stream:
+        return os.pread(stream.fileno(), len(SQLITE_MAGIC), 0) == SQLITE_MAGIC
+
+
+def _import_sql(
+    source: Path | str, selection: Selection, options: ImportOptions, dry_run: bool, database: str | None, url: str,
+    create: bool, given: dict[str, Any],
+) -> None:  # fmt: skip
+    dumps.refuse_options(given, dumps.DUMP_ONLY, "a SQL database")
+    for option in OPTIONS:
+        if given.get(option.field) and option.name not in SQL_OPTIONS:
+            raise click.UsageError(f"--{option.name} does not apply to a SQL database")
+    if selection.table and selection.query:
+        raise click.UsageError("--table and --query cannot be used together")
+    if selection.query and options.collection is None:
+        raise click.UsageError("--query requires --collection")
+    try:
+        with closing(SqlReader(source, selection, options)) as reader:
+            if dry_run:
+                show_preview(preview(reader))
+            else:
+                _import_rows(STANDARD_INPUT, reader, database, url, create, given)
+    except InvalidArgument as error:
+        raise click.UsageError(str(error)) from None
+    except (BrokenFile, SqlFailed, BadRequest) as error:
+        end(exit_codes.FAILED, str(error))
 
 
 def _is_dump(file: Path, source: Source) -> bool:
@@ -201,6 +254,8 @@ class ImportRun:
     def _place(self, reader: Reader) -> Place:
         """Beside the file. For a pipe, and for a file beside which nothing can be written, in the user's own folder."""
         file = self._file
+        if isinstance(reader, SqlReader):
+            return Place(_state_folder() / f"sql-{digest(self._database.lower(), reader.kind, reader.statement)}")
         if file == STANDARD_INPUT or not file.is_file() or file.parent in (Path("/dev"), Path("/dev/fd")):
             name = digest(self._database.lower(), self._options.collection, reader.first_row())
             return Place(_state_folder() / f"pipe-{name}")

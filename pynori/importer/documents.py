@@ -50,6 +50,8 @@ class DocumentMaker:
         if row.reason:
             raise Rejected(row.reason)
         text = row.text
+        if row.key is not None:
+            return self._of_sql(row, row.key)
         try:
             found = self._decode_essentials(text)
         except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
@@ -64,6 +66,18 @@ class DocumentMaker:
         if id:
             _check_id(id)
         return id, body
+
+    def _of_sql(self, row: Row, key: str) -> tuple[str, bytes]:
+        """Its text is sound, and no name in it has a meaning."""
+        if key:
+            if _CONTROL.search(key):
+                raise Rejected(f"the id {excerpt(key)} contains a control character")
+            _check_id(id := self.prefix + key)
+        elif self._options.id_field is not None:
+            _check_id(id := self._id_from_field(_decode_members(row.text).get(self._id_name), self.prefix))
+        else:
+            id = ""
+        return id, row.text[:-1] + self._ending
 
     def notes(self) -> list[str]:
         """What was done to the rows so far without being asked for."""

@@ -10,6 +10,7 @@ from pynori.importer.options import SEPARATOR_NAMES
 from pynori.importer.reader import CsvReader, JsonReader, Reader, TableReader, WorkbookReader
 from pynori.importer.rejected import Rejection, rejection
 from pynori.importer.rows import EMPTY, BrokenFile, Row
+from pynori.importer.sql_rows import SqlReader
 from pynori.importer.tables.layout import UNUSED
 from pynori.text.filters import lower
 
@@ -48,6 +49,8 @@ class Preview(msgspec.Struct, rename="pascal"):
 
 
 def describe(reader: Reader) -> Description:
+    if isinstance(reader, SqlReader):
+        return Description(reader.kind, columns=reader.columns)
     found = Description(reader.kind, reader.source.compression, reader.encoding)
     if isinstance(reader, TableReader):
         found.heading_line = reader.table.heading.line

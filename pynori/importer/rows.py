@@ -24,6 +24,7 @@ class Row:
     reason: str = ""
     source: bytes = field(default=b"", compare=False)  # the row as the file has it, where that is not `text`
     cells: Sequence[str] = field(default=(), compare=False, kw_only=True)  # of a row of a table
+    key: str | None = field(default=None, compare=False, kw_only=True)  # of a SQL row: what follows its id's prefix
 
 
 class BrokenFile(Exception):

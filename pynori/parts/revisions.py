@@ -83,6 +83,7 @@ def revision_rules(record: Record) -> RevisionRules:
     default = None if found["Default"] is None else _rule(found["Default"])
     if default is not None:
         collections.setdefault(b"@hilo", RevisionRule(enabled=False))  # a revert must not give ids out again
+        collections.setdefault(b"@cdc-states", RevisionRule(enabled=False))  # nor move the position of a CDC sink
     conflicts = checked_rule(record.get("RevisionsForConflicts") or CONFLICTS_DEFAULT)
     return RevisionRules(default, collections, _rule(conflicts))
 

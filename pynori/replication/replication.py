@@ -199,6 +199,10 @@ class Replication:
             )
         return confirmed
 
+    def accepted_etags(self) -> dict[str, int]:
+        """By node tag, the etag up to which another instance of the group has everything on disk."""
+        return {link.destination.name: link.accepted for link in self.outgoing if link.destination.is_internal}
+
     def _needed(self, count: int | None) -> int:
         return (len(self._holders) + 1) // 2 if count is None else count
 

@@ -55,6 +55,7 @@ from pynori.server.services.imports import Imports
 from pynori.server.services.scrubber import Scrubber
 from pynori.server.services.subscriptions import SubscriptionService
 from pynori.server.services.supervision import Supervision
+from pynori.server.tasks.cdc_slots import CdcSlots
 from pynori.vectors.embedder import Embedder
 from pynori.vectors.service import EmbeddingService
 
@@ -159,6 +160,7 @@ class Server:
             DatabaseService(self.databases, self.state),
             SubscriptionService(self.databases, self.state),
             EtlService(self.databases, self.state),
+            CdcSlots(self.state),
             self.scrubber,
             self.backups,
             self.supervision,

@@ -11,6 +11,7 @@ from typing import Any
 
 from pynori.cluster.commands import (
     backups,
+    cdc_slots,
     certificates,
     compare_exchange,
     configuration,
@@ -62,6 +63,7 @@ COMMANDS: dict[tuple[str, int], Command] = {
     for command in (
         Command("backup.delete_server_wide", 1, backups.delete_server_wide),
         Command("backup.put_server_wide", 1, backups.put_server_wide),
+        Command("cdc_slot.put", 1, cdc_slots.put),
         Command("certificate.put", 1, certificates.put),
         Command("certificate.renewed", 1, certificates.renewed),
         Command("certificate.edit", 1, certificates.edit),

@@ -2,11 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from typing import Any
+
 from pynori.cluster.commands.view import Fields, View
 from pynori.cluster.model.records import all_tasks, group_id
 
 STATUSES = "task_statuses"  # a table
 ONE_TIME = 0  # in the place of a task's id: the last backup by hand
+FIRST_ID = "FirstTaskId"  # of an ETL task, which gets a new id with each update and keeps its status
+
+
+def status_id(task: Mapping[str, Any]) -> Any:
+    """The id under which a task has its status."""
+    return task.get(FIRST_ID) or task["TaskId"]
 
 
 def put(view: View, fields: Fields, index: int) -> None:
@@ -14,6 +23,6 @@ def put(view: View, fields: Fields, index: int) -> None:
     key = fields["name"].lower()
     record = view.get("records", key)
     if record is not None and group_id(record) == fields["group"]:
-        ids = {str(ONE_TIME), *(str(task["TaskId"]) for task in all_tasks(record))}
+        ids = {str(ONE_TIME), *(str(status_id(task)) for task in all_tasks(record))}
         statuses = {**(view.get(STATUSES, key) or {}), str(fields["task"]): fields["status"]}
         view.put(STATUSES, key, {id: status for id, status in statuses.items() if id in ids})

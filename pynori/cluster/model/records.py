@@ -51,6 +51,7 @@ DEFAULTS: dict[str, Any] = {
     "QueueEtls": [],
     "SnowflakeEtls": [],
     "QueueSinks": [],
+    "CdcSinks": [],
     "TruncatedClusterTransactionCommandsCount": 0,
     "UnusedDatabaseIds": [],
 }

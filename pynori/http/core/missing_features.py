@@ -14,7 +14,7 @@ from pynori.errors import RouteNotFound
 FEATURES: dict[str, tuple[str, str]] = {
     "ETL tasks": ("", "~/admin/etl ~/etl /admin/etl"),
     "queue sinks (Kafka, RabbitMQ)": ("", "~/admin/queue-sink ~/queue-sink"),
-    "CDC sinks": ("", "~/admin/cdc-sink ~/cdc-sink"),
+    "performance reports of CDC sinks": ("/databases/{db}/etl/stats", "~/cdc-sink"),
     "AI agents and GenAI tasks": ("", "~/admin/ai ~/ai /admin/ai /assistant"),
     "sharded databases": (
         "",

@@ -217,6 +217,8 @@ def shape(request: Request, record: Record, kind: TaskType, task: dict[str, Any]
         status = request.server.databases.find(record["DatabaseName"]).tasks.status(task["TaskId"])
     connection, error = status or ("None" if disabled else "NotOnThisNode", None)
     working = request.server.backups.shape(record["DatabaseName"], task["TaskId"]) if kind is BACKUP else {}
+    if kind.name == "CdcSink" and (opened := request.server.databases.look_up(record["DatabaseName"])[0]):
+        working = next((each.details() for each in opened.etl.pipelines() if each.id == task["TaskId"]), {})
     url = request.server.state.node_urls(request.base_url()).get(node)
     return {
         "TaskId": task["TaskId"],

@@ -80,7 +80,7 @@ class OpenDatabase:
         self.operations = parts.add(Operations(clock, self.changes.operation_changed))
         self.backups = parts.add(DatabaseBackups(database, state))
         self.subscriptions = parts.add(Subscriptions(database, self.tasks, ClusterSubscriptions(state, self.name)))
-        site = Site(database, self.group_id, state, clock, etl_folders or Folders())
+        site = Site(database, self.group_id, state, clock, etl_folders or Folders(), self.replication.accepted_etags)
         self.etl = parts.add(DatabaseEtl(site, self.tasks))
 
     async def open(self) -> None:

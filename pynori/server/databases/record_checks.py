@@ -31,7 +31,7 @@ from pynori.server.parts.tenants.settings import check_limits
 MISSING_TASKS = {
     **dict.fromkeys(("SinkPullReplications", "HubPullReplications"), "pull replication"),
     **dict.fromkeys(("RavenEtls", "SqlEtls", "OlapEtls", "ElasticSearchEtls", "QueueEtls", "SnowflakeEtls"), "ETL"),
-    **dict.fromkeys(("QueueSinks", "CdcSinks"), "sinks"),
+    "QueueSinks": "sinks",
 }
 RECORD_TYPES = {
     **dict.fromkeys(("Disabled", "Encrypted"), SWITCH),

@@ -78,5 +78,9 @@ class EtlKind:
 KINDS: tuple[EtlKind, ...] = ()
 
 
+CDC_SINK = EtlKind("CdcSink", "CdcSinks", "Sql", "CDC Sink", "pynori.server.tasks.etl.cdc_sinks")
+KINDS += (CDC_SINK,)
+
+
 def etl_tasks(record: Definition) -> list[tuple[EtlKind, dict[str, Any]]]:
     return [(kind, task) for kind in KINDS for task in kind.tasks(record)]

@@ -10,7 +10,7 @@ reset gives it another generation, which voids its stored progress. A retry rais
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, Final
 
@@ -62,6 +62,7 @@ class Site:
     state: ClusterState
     clock: Clock
     folders: Folders
+    replicated: Callable[[], dict[str, int]] = dict  # by node tag, the etag up to which its instance has these writes
     saving: asyncio.Lock = field(default_factory=asyncio.Lock)  # the pipelines of a task share one status
 
 
@@ -113,6 +114,10 @@ class Pipeline(Task):
 
     def backlog(self) -> dict[str, Any]:
         """As last measured. Known fields: LagDocuments, IsLagExact, LagSeconds, HeldTombstones, HeldWalBytes."""
+        return {}
+
+    def details(self) -> dict[str, Any]:
+        """What clients read of the task's activity, beside its definition."""
         return {}
 
     async def tend(self) -> None:

@@ -1,0 +1,286 @@
+"""Applies changes of rows to the documents of a workspace. Applying a change again gives the same documents.
+
+A root row is a document, and an embedded row an item within its parent. Rows whose parent does not exist, not yet or no
+longer, are kept in a document of `@cdc-orphans` that stands in for it. So the documents depend only on the rows that
+the source has, and not on the order in which they came and went.
+"""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Callable
+
+from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, RowFailed, Values, decode, document_id, encode
+from pynori.cdc.workspace import Draft, Workspace
+from pynori.documents.view import can_be_stored
+from pynori.text.filters import lower
+
+ORPHANS = "@cdc-orphans"
+PLACE = "Cdc-Place"  # in the metadata of such a document: the path of the missing row's table, and its keys
+
+Fetch = Callable[[MappedTable, Keys], Values | None]  # the row as the source has it now
+
+
+class Assembly:
+    """Its methods raise RowFailed."""
+
+    def __init__(self, space: Workspace, fetch: Fetch, *, is_repeat: bool = False) -> None:
+        """is_repeat: another instance may have applied these changes already."""
+        self._space, self._fetch, self._is_repeat = space, fetch, is_repeat
+        self.doubtful: set[tuple[MappedTable, Key]] = set()  # documents that should be read from the source again
+        self._indexes: dict[int, tuple[object, dict[str, Body]]] = {}  # by the id of an array or map: it, and its items
+
+    def apply(self, change: Change) -> None:
+        table = change.table
+        if (keys := change.keys or table.keys(change.values)) is None:
+            return
+        if change.is_delete:
+            try:
+                self._document(table.root, keys[0])
+            except RowFailed:  # no document can have its id
+                return
+        if change.is_delete and not table.is_unique and change.keys is None:
+            self.doubtful.add((table.root, keys[0]))  # another row may have taken the key
+        if table.parent is None:
+            (self._delete_root if change.is_delete else self._put_root)(change, keys)
+        else:
+            (self._delete_item if change.is_delete else self._put_item)(change, table.parent, keys)
+
+    # ---- documents
+
+    def _document(self, root: MappedTable, key: Key) -> tuple[Draft, str]:
+        """With the reason why it is not the row's, if it is not."""
+        id = document_id(root.collection, key)
+        if not can_be_stored(id):
+            raise RowFailed("a document id cannot end with '/' or '|'")
+        draft = self._space.get(id)
+        if draft.change_vector is None:
+            self.doubtful.add((root, key))
+        if draft.body is None:
+            draft.id = id
+            return draft, ""
+        collection = str((draft.body.get("@metadata") or {}).get("@collection"))
+        if collection != root.collection and lower(collection) != lower(root.collection):
+            return draft, f"a document of the collection '{collection}' has its id"
+        if not root.is_caseless and draft.id[len(root.collection) :] != id[len(root.collection) :]:
+            return draft, f"the document '{draft.id}' of another row has its id, since ids are case-insensitive"
+        return draft, ""
+
+    def _put_root(self, change: Change, keys: Keys) -> None:
+        table = change.table
+        draft, obstacle = self._document(table, keys[0])
+        if obstacle:
+            raise RowFailed(obstacle)
+        old = draft.body
+        old_json = encode(old if table.definition.patch else None)
+        values = self._completed(change, keys, is_new=old is None)
+        if old is None:
+            draft.body = self._new_item(draft, table, keys, values)
+            draft.body["@metadata"] = {"@collection": table.collection}
+        else:
+            if change.is_load:
+                self._clear_embedded(draft, old, table)
+            old.update(table.fields(values))
+        self._finish(draft, table, keys, values, old_json)
+
+    def _clear_embedded(self, draft: Draft, body: Body, root: MappedTable) -> None:
+        """They are loaded again. What their scripts have added up goes too."""
+        if any(table.definition.patch for table in root.walk() if table is not root):
+            for name in body.keys() - {"@metadata", *(child.name for child in root.children)}:
+                del body[name]
+        for child in root.children:
+            if not child.definition.on_delete.ignore_deletes or child.name not in body:
+                body[child.name] = child.empty()
+                draft.attachments |= dict.fromkeys(draft.attachment_names(f"{child.name}/"))
+
+    def _delete_root(self, change: Change, keys: Keys) -> None:
+        table = change.table
+        draft, obstacle = self._document(table, keys[0])
+        on_delete = table.definition.on_delete
+        if obstacle or draft.body is None:
+            if self._is_repeat and not obstacle and not on_delete.ignore_deletes:
+                draft.deleted, draft.is_changed = {"@metadata": {"@collection": table.collection}}, True
+            return
+        if on_delete.patch and not change.is_move:
+            self._space.patch(draft, on_delete.patch, _deleted_row(change, draft.body), encode(draft.body))
+        if draft.body is not None and (change.is_move or not on_delete.ignore_deletes):
+            self._orphan(draft, draft.body, table, keys, change.dropped)
+            draft.delete()
+
+    # ---- items
+
+    def _parent(self, table: MappedTable, keys: Keys) -> tuple[Draft, Body | None]:
+        """The document that holds the embedded rows of this row, and their parent within it, if there is one."""
+        if table.parent is None:
+            draft, obstacle = self._document(table, keys[0])
+            found = None if obstacle else draft.body
+        else:
+            draft, parent = self._parent(table.parent, keys[:-1])
+            found = None if parent is None else self._occupant(parent, table, keys[-1])
+            found = found if found is not None and _is_same(table, found, keys[-1]) else None
+        if found is not None:
+            return draft, found
+        draft = self._space.get(orphans_id(table, keys))
+        return draft, draft.body
+
+    def _put_item(self, change: Change, above: MappedTable, keys: Keys) -> None:
+        table = change.table
+        draft, parent = self._parent(above, keys[:-1])
+        if parent is None:
+            parent = draft.body = _stand_in(above, keys[:-1])
+        item = self._occupant(parent, table, keys[-1])
+        old_json = encode(item if table.definition.patch else None)
+        if item is not None and not _is_same(table, item, keys[-1]):
+            if table.definition.type != "Value":
+                raise RowFailed(f"the item {encode(table.key_of(item)).decode()} has its key. Set 'CaseSensitiveKeys'.")
+            self._remove(draft, parent, table, (*keys[:-1], table.key_of(item)), item, frozenset())
+            item = None
+        values = self._completed(change, keys, is_new=item is None)
+        if item is not None:
+            item.update(table.fields(values))
+        elif table.definition.type == "Value":
+            parent[table.name] = self._new_item(draft, table, keys, values)
+        else:
+            item = self._index(parent, table)[_slot(table, keys[-1])] = self._new_item(draft, table, keys, values)
+            if table.definition.type == "Map":
+                parent[table.name][",".join(keys[-1])] = item
+            else:
+                parent[table.name].append(item)
+        self._finish(draft, table, keys, values, old_json)
+
+    def _delete_item(self, change: Change, above: MappedTable, keys: Keys) -> None:
+        table, on_delete = change.table, change.table.definition.on_delete
+        draft, parent, item = self._find(table, above, keys)
+        draft.is_changed |= self._is_repeat and draft.body is not None
+        if item is not None and on_delete.patch and not (change.is_move and on_delete.ignore_deletes):
+            self._space.patch(draft, on_delete.patch, _deleted_row(change, item), encode(item))
+            draft, parent, item = self._find(table, above, keys)
+        if parent is not None and item is not None and (change.is_move or not on_delete.ignore_deletes):
+            self._remove(draft, parent, table, keys, item, change.dropped)
+            is_stand_in = parent is draft.body and draft.id.startswith(ORPHANS)
+            if is_stand_in and not any(parent.get(child.name) for child in above.children):
+                draft.delete()
+
+    def _find(self, table: MappedTable, above: MappedTable, keys: Keys) -> tuple[Draft, Body | None, Body | None]:
+        draft, parent = self._parent(above, keys[:-1])
+        item = None if parent is None else self._occupant(parent, table, keys[-1])
+        return draft, parent, item if item is not None and _is_same(table, item, keys[-1]) else None
+
+    def _remove(
+        self, draft: Draft, parent: Body, table: MappedTable, keys: Keys, item: Body, dropped: frozenset[MappedTable]
+    ) -> None:
+        self._orphan(draft, item, table, keys, dropped)
+        if table.definition.type == "Value":
+            parent[table.name] = None
+        else:
+            del self._index(parent, table)[_slot(table, keys[-1])]
+            if table.definition.type == "Map":
+                parent[table.name].pop(",".join(table.key_of(item)), None)
+            else:
+                parent[table.name].remove(item)
+        draft.attachments |= dict.fromkeys(draft.attachment_names(_attachment_prefix(table, keys)))
+        draft.is_changed = True
+
+    def _occupant(self, parent: Body, table: MappedTable, key: Key) -> Body | None:
+        """The item that has the place of this key. It may be another row's."""
+        if table.definition.type == "Value":
+            return next(iter(table.items(parent)), None)
+        return self._index(parent, table).get(_slot(table, key))
+
+    def _index(self, parent: Body, table: MappedTable) -> dict[str, Body]:
+        if type(value := parent.get(table.name)) is not type(table.empty()):
+            value = parent[table.name] = table.empty()
+        if id(value) not in self._indexes:
+            self._indexes[id(value)] = value, {_slot(table, table.key_of(item)): item for item in table.items(parent)}
+        return self._indexes[id(value)][1]
+
+    # ---- both
+
+    def _completed(self, change: Change, keys: Keys, *, is_new: bool) -> Values:
+        """The values of a change, with those that it lacks unless the document has them."""
+        table, values = change.table, change.values
+        is_needed = is_new or change.is_incomplete or change.is_move or "$row" in table.definition.patch
+        if not is_needed or all(column in values for column in table.read_columns):
+            return values
+        if (current := self._fetch(table, keys)) is None:
+            self.doubtful.add((table.root, keys[0]))
+        return (current or {}) | values
+
+    def _new_item(self, draft: Draft, table: MappedTable, keys: Keys, values: Values) -> Body:
+        item = table.fields(values) | {child.name: child.empty() for child in table.children}
+        if table.children and (orphans := self._space.get(orphans_id(table, keys))).body is not None:
+            item |= {name: value for name, value in orphans.body.items() if name != "@metadata"} | table.fields(values)
+            self._carry(orphans, draft, "")
+            orphans.delete()
+        return item
+
+    def _orphan(
+        self, draft: Draft, item: Body, table: MappedTable, keys: Keys, dropped: frozenset[MappedTable]
+    ) -> None:
+        """Keep the embedded rows of an item that goes."""
+        for child in table.children:
+            is_dropped = all(each in dropped for each in child.walk()) or child.definition.on_delete.ignore_deletes
+            if child.items(item) and not is_dropped:
+                orphans = self._space.get(orphans_id(table, keys))
+                orphans.body, orphans.is_changed = orphans.body or _stand_in(table, keys), True
+                orphans.body[child.name] = item[child.name]
+                self._carry(draft, orphans, f"{_attachment_prefix(table, keys)}{child.name}/")
+
+    def _carry(self, source: Draft, target: Draft, prefix: str) -> None:
+        target.attachments |= {name: self._space.content(source, name) for name in source.attachment_names(prefix)}
+
+    def _finish(self, draft: Draft, table: MappedTable, keys: Keys, values: Values, old_json: bytes) -> None:
+        draft.is_changed = True
+        for each in table.attachments:
+            if each.column in values:
+                value = values[each.column]
+                content = None if value is None else table.content(each.column, value)
+                draft.attachments[_attachment_prefix(table, keys) + each.name] = content
+        if table.definition.patch:
+            self._space.patch(draft, table.definition.patch, table.row_json(values), old_json)
+            self._indexes.clear()  # the document consists of new objects
+
+
+def orphans_prefix(root: MappedTable, key: Key | None = None) -> str:
+    """Of the ids of all stand-ins of a collection, or of one document."""
+    prefix = f"{ORPHANS}/{_hash(lower(root.collection))}/"
+    return prefix if key is None else f"{prefix}{_hash(_normal(root, key))}/"
+
+
+def orphans_id(table: MappedTable, keys: Keys) -> str:
+    place = [(each.name, _normal(each, key)) for each, key in zip(table.chain, keys, strict=True)]
+    return orphans_prefix(table.root, keys[0]) + _hash(place)
+
+
+def _hash(value: object) -> str:
+    return hashlib.blake2b(encode(value), digest_size=12).hexdigest()
+
+
+def _normal(table: MappedTable, key: Key) -> Key:
+    return tuple(map(lower, key)) if table.is_caseless else key
+
+
+def _is_same(table: MappedTable, item: Body, key: Key) -> bool:
+    return (stored := table.key_of(item)) == key or _normal(table, stored) == _normal(table, key)
+
+
+def _slot(table: MappedTable, key: Key) -> str:
+    name = ("," if table.definition.type == "Map" else "\0").join(key)
+    return name if table.definition.case_sensitive_keys else lower(name)
+
+
+def _stand_in(table: MappedTable, keys: Keys) -> Body:
+    metadata = {"@collection": ORPHANS, PLACE: [table.path, keys]}
+    return {child.name: child.empty() for child in table.children} | {"@metadata": metadata}
+
+
+def _attachment_prefix(table: MappedTable, keys: Keys) -> str:
+    return "".join(f"{document_id(each.name, key)}/" for each, key in zip(table.chain[1:], keys[1:], strict=True))
+
+
+def _deleted_row(change: Change, item: Body) -> bytes:
+    """PostgreSQL may send only the key, and nothing for TRUNCATE. The stored item has the mapped columns."""
+    table = change.table
+    sent = decode(table.row_json({name: value for name, value in change.values.items() if value is not None}))
+    stored = {each.column: item.get(each.name) for each in table.definition.columns if each.type == "Default"}
+    return encode(dict.fromkeys(table.types) | stored | sent)

@@ -1,0 +1,138 @@
+"""The definition of a CDC sink as RavenDB's clients send it, and the checks that need no source."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any, Literal
+
+import msgspec
+
+from pynori.errors import InvalidArgument
+from pynori.text.filters import lower
+
+TABLES_MAX = 1_000  # with the embedded ones; the definition travels in the database record
+DEPTH_MAX = 16
+_POSTGRES_NAME = re.compile(r"[a-z0-9_]{1,63}")
+
+
+class Column(msgspec.Struct, rename="pascal", frozen=True):
+    column: str
+    name: str
+    type: Literal["Default", "Json", "Attachment"] = "Default"
+
+
+class Link(msgspec.Struct, rename="pascal", frozen=True):
+    property_name: str
+    join_columns: tuple[str, ...]
+    linked_collection_name: str
+
+
+class OnDelete(msgspec.Struct, rename="pascal", frozen=True):
+    patch: str = ""
+    ignore_deletes: bool = False
+
+
+class Table(msgspec.Struct, rename="pascal", frozen=True):
+    """A root table has a collection; an embedded one has a property and join columns."""
+
+    source_table_name: str
+    source_table_schema: str = ""
+    columns: tuple[Column, ...] = ()
+    primary_key_columns: tuple[str, ...] = ()
+    patch: str = ""
+    on_delete: OnDelete = OnDelete()
+    embedded_tables: tuple[Table, ...] = ()
+    linked_tables: tuple[Link, ...] = ()
+    collection_name: str = ""
+    disabled: bool = False
+    property_name: str = ""
+    join_columns: tuple[str, ...] = ()
+    type: Literal["Array", "Map", "Value"] = "Array"
+    case_sensitive_keys: bool = False
+
+    @property
+    def source(self) -> tuple[str, str]:
+        return self.source_table_schema or "public", self.source_table_name
+
+    def walk(self) -> Iterator[Table]:
+        yield self
+        for each in self.embedded_tables:
+            yield from each.walk()
+
+
+class Postgres(msgspec.Struct, rename="pascal", frozen=True):
+    publication_name: str = ""
+    slot_name: str = ""
+
+
+class Sink(msgspec.Struct, rename="pascal", frozen=True):
+    tables: tuple[Table, ...] = ()
+    postgres: Postgres = Postgres()
+    skip_initial_load: bool = False
+
+    @property
+    def enabled_tables(self) -> list[Table]:
+        return [table for table in self.tables if not table.disabled]
+
+
+def parse_sink(given: Mapping[str, Any]) -> Sink:
+    """Raises: InvalidArgument."""
+    try:
+        sink = msgspec.convert(_without_nulls(given, 0), Sink, strict=False)
+    except msgspec.ValidationError as error:
+        raise InvalidArgument(f"the definition of the CDC sink is invalid: {error}") from None
+    count = sum(1 for root in sink.tables for _ in root.walk())
+    if not 1 <= count <= TABLES_MAX:
+        raise InvalidArgument(f"a CDC sink must have between 1 and {TABLES_MAX} 'Tables', got {count}")
+    if sink.postgres.slot_name and not _POSTGRES_NAME.fullmatch(sink.postgres.slot_name):
+        raise InvalidArgument("'SlotName' must have at most 63 lower-case letters, digits and underscores")
+    if len(sink.postgres.publication_name.encode()) > 63:
+        raise InvalidArgument("'PublicationName' must have at most 63 bytes")
+    _check_unique("the collection", [lower(table.collection_name) for table in sink.enabled_tables], "the CDC sink")
+    for table in sink.tables:
+        if not table.collection_name.strip() or table.collection_name.startswith("@"):
+            raise InvalidArgument(f"table '{table.source_table_name}' needs a 'CollectionName' that has no leading @")
+        _check_table(table, None)
+    return sink
+
+
+def _without_nulls(value: Any, depth: int) -> Any:
+    """Clients send null for what is not given."""
+    if depth > 2 * DEPTH_MAX + 6:
+        raise InvalidArgument(f"tables must be embedded at most {DEPTH_MAX} levels deep")
+    if isinstance(value, Mapping):
+        return {name: _without_nulls(each, depth + 1) for name, each in value.items() if each is not None}
+    return [_without_nulls(each, depth + 1) for each in value] if isinstance(value, list) else value
+
+
+def _check_table(table: Table, parent: Table | None) -> None:
+    title = f"table '{'.'.join(table.source)}'"
+    if not table.source_table_name or not table.primary_key_columns:
+        raise InvalidArgument(f"{title} must have a 'SourceTableName' and 'PrimaryKeyColumns'")
+    plain = {each.column for each in table.columns if each.type == "Default"}
+    for column in table.primary_key_columns:
+        if column not in plain:
+            raise InvalidArgument(f"the primary key column '{column}' of {title} must be among its 'Columns'")
+    if parent is not None and len(table.join_columns) < len(parent.primary_key_columns):
+        raise InvalidArgument(f"{title} needs one of 'JoinColumns' for each primary key column of its parent")
+    if not all(each.join_columns and each.linked_collection_name for each in table.linked_tables):
+        raise InvalidArgument(f"each linked table of {title} must have 'JoinColumns' and a 'LinkedCollectionName'")
+    properties = [each.name for each in table.columns if each.type != "Attachment"]
+    properties += [each.property_name for each in table.linked_tables]
+    properties += [each.property_name for each in table.embedded_tables]
+    attachments = [lower(each.name) for each in table.columns if each.type == "Attachment"]
+    if "" in properties + attachments or "@metadata" in properties:
+        raise InvalidArgument(f"each property and attachment of {title} must have a name other than @metadata")
+    _check_unique("the property", properties, title)
+    _check_unique("the attachment", attachments, title)
+    for each in table.embedded_tables:
+        _check_table(each, table)
+
+
+def _check_unique(kind: str, names: list[str], owner: str) -> None:
+    seen: set[str] = set()
+    for name in names:
+        if name in seen:
+            raise InvalidArgument(f"{owner} has {kind} '{name}' twice")
+        seen.add(name)

@@ -1,0 +1,206 @@
+"""Reads rows from the tables themselves: the initial load, and single documents whose content is in doubt."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from concurrent.futures import Future
+from contextlib import suppress
+from json.encoder import encode_basestring
+
+from pynori_core.base import EngineError
+from pynori_core.documents import Batch
+
+from pynori import limits
+from pynori.cdc.assembly import orphans_prefix
+from pynori.cdc.mapping import Change, Key, Keys, MappedTable, RowFailed, Values, document_id, encode, sql_names
+from pynori.cdc.state import CollectionState, TableState
+from pynori.cdc.stored import delete_all, documents, key_of_document
+from pynori.cdc.writer import REFUSALS, Writer
+from pynori.errors import Conflict, StatementFailed
+from pynori.sql.postgresql import Cells, Session
+from pynori.sql.postgresql_types import json_column
+
+Piece = list[Cells]  # rows, by column
+
+
+class Loader:
+    def __init__(self, session: Session, writer: Writer, roots: Sequence[MappedTable]) -> None:
+        self._session, self._writer, self._roots = session, writer, roots
+        # RavenDB's name for the state of a table, unless the table is mapped twice.
+        tables = [table for root in roots for table in root.walk()]
+        titles = [table.source.title for table in tables]
+        self.names = {
+            table: title if titles.count(title) == 1 else f"{title} as {table.path}"
+            for table, title in zip(tables, titles, strict=True)
+        }
+
+    def load(self, root: MappedTable) -> None:
+        """Load what is missing of a root table and of those embedded in it."""
+        writer = self._writer
+        collection = writer.state.collections[root.collection]
+        for table in root.walk():
+            progress = writer.state.tables[self.names[table]]
+            if progress.initial_load_completed:
+                continue
+            if table is root:
+                self._begin(root, collection, progress)
+            self._load_table(table, progress)
+            if table is root and collection.sweep is not None:
+                self._sweep(root, collection.sweep[1])
+                collection.is_reload, collection.sweep = False, None
+            progress.initial_load_completed = True
+            writer.commit()
+
+    def fetch(self, table: MappedTable, keys: Keys) -> Values | None:
+        places = zip(table.places, keys, strict=True)
+        parts = {column: part for place, key in places for column, part in zip(place, key, strict=True)}
+        condition = " AND ".join(f"{sql_names([column])} = ${number}" for number, column in enumerate(parts, 1))
+        printed = [table.printed(column, part) for column, part in parts.items()]
+        rows = self._session.query(table.select(table.read_columns, condition) + " LIMIT 1", *printed, patient=True)
+        return dict(zip(table.read_columns, rows[0], strict=True)) if rows else None
+
+    def refresh(self) -> None:
+        """Read some of the documents in doubt from the source again, with all their rows."""
+        writer = self._writer
+        taken = writer.state.refreshing[: limits.CDC_REFRESH_DOCUMENTS_MAX]
+        for root in self._roots:
+            if keys := [key for collection, key in taken if collection == root.collection]:
+                for key in keys:
+                    writer.failures.pop(document_id(root.collection, key), None)
+                self._refresh(root, keys)
+        done = set(taken)
+        writer.state.refreshing = [each for each in writer.state.refreshing if each not in done]
+        writer.commit()
+
+    def _refresh(self, root: MappedTable, keys: list[Key]) -> None:
+        if not self._are_valid(root, keys):  # a key that no row can have is the application's
+            keys = [key for key in keys if self._are_valid(root, [key])]
+        if not keys:
+            return
+        found: set[Key | None] = set()
+        for table in root.walk():
+            for piece in self._read(table, self._among(table, keys)):
+                changes = _changes(table, piece)
+                found.update(root.key(each.values, root.places[0]) for each in changes if table is root)
+                self._writer.write(changes)
+            if table is root:
+                dropped = frozenset(root.walk())
+                gone = (key for key in keys if key not in found)
+                self._writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in gone])
+                delete_all(self._writer, [orphans_prefix(root, key) for key in keys if root.children])
+
+    def _are_valid(self, root: MappedTable, keys: list[Key]) -> bool:
+        try:
+            self._session.query(root.select(root.places[0], self._among(root, keys)) + " LIMIT 0", patient=True)
+        except StatementFailed as error:
+            if not error.sqlstate.startswith("22"):  # data exception
+                raise
+            return False
+        except ValueError:
+            return False
+        return True
+
+    def _among(self, table: MappedTable, keys: list[Key]) -> str:
+        columns = table.places[0]
+        rows = (", ".join(map(self._session.literal, map(table.printed, columns, key))) for key in keys)
+        return f"({sql_names(columns)}) IN (({'), ('.join(rows)}))"
+
+    def _begin(self, root: MappedTable, collection: CollectionState, progress: TableState) -> None:
+        """A reload knows the documents that it has not written by their etags, which hold on one instance only."""
+        database = self._writer.database
+        if collection.is_reload and (collection.sweep is None or collection.sweep[0] != database.id):
+            collection.sweep, progress.last_key_values = (database.id, database.last_etag), None
+        if progress.last_key_values is None:
+            delete_all(self._writer, [orphans_prefix(root)])
+
+    def _sweep(self, root: MappedTable, etag: int) -> None:
+        writer, dropped = self._writer, frozenset(root.walk())
+        failed = {id.lower() for id in writer.failures}
+        for page in documents(writer.database, f"{root.collection}/", etag):
+            keys = (key_of_document(root, id, body) for id, body in page if id.lower() not in failed)
+            writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys if key])
+
+    def _read(self, table: MappedTable, condition: str) -> Iterator[Piece]:
+        """In the order of their places, so that a document is written once for each embedded table."""
+        parents = [f"{sql_names([column])} IS NOT NULL" for place in table.places[:-1] for column in place]
+        statement = table.select(table.read_columns, " AND ".join([condition, *parents]))
+        statement += f" ORDER BY {sql_names(table.place_columns)}"
+        width = len(table.read_columns)
+        return self._session.copy(statement, width, limits.CDC_BATCH_ROWS_MAX, limits.CDC_BATCH_SIZE_BYTES)
+
+    def _load_table(self, table: MappedTable, progress: TableState) -> None:
+        """The next piece is read and converted while the last one is committed."""
+        writer, condition = self._writer, "true"
+        progress.key_columns = table.place_columns
+        if progress.last_key_values is not None:
+            last = ", ".join(map(self._session.literal, progress.last_key_values))
+            condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
+        is_plain = table.parent is None and not table.definition.patch and not table.attachments
+        running: tuple[Future[int], Piece, list[str] | None] | None = None
+        for piece in self._read(table, condition):
+            batch = _plain_batch(table, piece) if is_plain else None
+            self._settle(table, progress, running)
+            running = None
+            if batch is None:
+                self._write(table, progress, piece)
+            else:
+                before = progress.last_key_values
+                _advance(table, progress, piece, len(piece[0]))
+                running = writer.begin(batch), piece, before
+        self._settle(table, progress, running)
+
+    def _settle(
+        self, table: MappedTable, progress: TableState, running: tuple[Future[int], Piece, list[str] | None] | None
+    ) -> None:
+        if running is not None:
+            commit, piece, before = running
+            try:
+                self._writer.finish(commit)
+                self._writer.row_count += len(piece[0])
+            except (Conflict, *REFUSALS):
+                progress.last_key_values = before
+                self._write(table, progress, piece)
+
+    def _write(self, table: MappedTable, progress: TableState, piece: Piece) -> None:
+        self._writer.write(_changes(table, piece), lambda count: _advance(table, progress, piece, count))
+
+
+def _changes(table: MappedTable, piece: Piece) -> list[Change]:
+    names = table.read_columns
+    return [Change(table, dict(zip(names, row, strict=True)), is_load=True) for row in zip(*piece, strict=True)]
+
+
+def _advance(table: MappedTable, progress: TableState, piece: Piece, count: int) -> None:
+    last = [piece[table.read_columns.index(column)][count - 1] for column in table.place_columns]
+    if None not in last:
+        progress.last_key_values = [value or "" for value in last]
+
+
+def _plain_batch(root: MappedTable, piece: Piece) -> Batch | None:
+    """The fast path, column by column, for documents that do not exist yet. None: a row is unusual."""
+    cells = dict(zip(root.read_columns, piece, strict=True))
+    ids = _ids(root, root.collection, root.places[0], cells)
+    if None in ids or (not root.is_caseless and any(id and id[-1] in "/|" for id in ids)):
+        return None
+    with suppress(RowFailed, EngineError):
+        members = {name: json_column(to_json, cells[column]) for column, name, to_json in root.properties}
+        for link in root.definition.linked_tables:
+            linked = _ids(root, link.linked_collection_name, link.join_columns, cells)
+            members[link.property_name] = json_column(encode_basestring, linked)
+        rest = {child.name: child.empty() for child in root.children} | {"@metadata": {"@collection": root.collection}}
+        template = "{" + "".join(encode_basestring(name).replace("%", "%%") + ":%s," for name in members)
+        template += encode(rest).decode()[1:].replace("%", "%%")
+        batch = Batch()
+        put = batch.put
+        for id, values in zip(ids, zip(*members.values(), strict=True), strict=True):
+            put(id or "", (template % values).encode(), "")
+        return batch
+    return None
+
+
+def _ids(table: MappedTable, collection: str, columns: Sequence[str], cells: dict[str, Cells]) -> Cells:
+    if len(columns) == 1 and table.types[columns[0]].name in ("int2", "int4", "int8", "uuid"):
+        prefix = f"{collection}/"
+        return [value and prefix + value for value in cells[columns[0]]]
+    parts = [[value and table.key_part(column, value) for value in cells[column]] for column in columns]
+    return [None if None in key else document_id(collection, key) for key in zip(*parts, strict=True)]

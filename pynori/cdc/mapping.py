@@ -1,0 +1,236 @@
+"""A table of a definition, bound to its source: which properties a row has, and where in which document it belongs.
+
+The place of a row is its `Keys`: the primary key of the root row, of each embedded row on the way, and its own. A key
+consists of strings, which are made from the JSON of its values. So a stored item gives the same key as its row.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from json.encoder import encode_basestring
+from typing import Any
+
+import msgspec
+
+from pynori.cdc.catalog import SourceTable, read_tables
+from pynori.cdc.definition import Column, Table
+from pynori.errors import OperationFailed
+from pynori.sql.connections import quote_name
+from pynori.sql.postgresql import Session
+from pynori.sql.postgresql_types import ColumnType, ToJson, column_types
+
+Key = tuple[str, ...]
+Keys = tuple[Key, ...]
+Values = dict[str, str | None]  # by column, as PostgreSQL prints them
+Body = dict[str, Any]
+
+encode = msgspec.json.Encoder().encode
+decode = msgspec.json.Decoder(float_hook=lambda text: msgspec.Raw(text.encode())).decode  # numbers keep their digits
+_CASELESS_TYPES = ("citext", "uuid", "bool", "int2", "int4", "int8")
+
+
+class RowFailed(Exception):
+    """Why a row cannot be applied."""
+
+
+@dataclass(slots=True)
+class Change:
+    """A row as it is now, or one that is gone."""
+
+    table: MappedTable
+    values: Values  # may lack columns
+    keys: Keys | None = None  # None: they follow from the values
+    is_delete: bool = False
+    is_load: bool = False  # the embedded rows of its document follow
+    is_move: bool = False  # one half of an update that has changed the place
+    is_incomplete: bool = False  # what `values` lacks may have changed
+    dropped: frozenset[MappedTable] = frozenset()  # tables whose rows go together with this one
+    position: Any = None  # its producer's
+
+
+class MappedTable:
+    """Raises OperationFailed if the source does not fit the definition."""
+
+    def __init__(
+        self, definition: Table, parent: MappedTable | None, sources: Mapping[tuple[str, str], SourceTable],
+        types: Mapping[int, ColumnType],
+    ) -> None:  # fmt: skip
+        if definition.source not in sources:
+            raise OperationFailed(f"the source has no table '{'.'.join(definition.source)}'")
+        self.definition, self.parent, self.source = definition, parent, sources[definition.source]
+        self.root: MappedTable = self if parent is None else parent.root
+        self.chain: list[MappedTable] = [self] if parent is None else [*parent.chain, self]
+        self.name = definition.property_name
+        self.path: str = definition.collection_name if parent is None else f"{parent.path}.{self.name}"
+        self.collection = self.root.definition.collection_name
+        self.types = {column.name: types[column.type_oid] for column in self.source.columns}
+        self.places = [*self._parent_places(), definition.primary_key_columns]  # the columns of each of its `Keys`
+        self.place_columns = list(dict.fromkeys(column for place in self.places for column in place))
+        linked = [column for link in definition.linked_tables for column in link.join_columns]
+        self.used_columns = list(dict.fromkeys([*self.place_columns, *(c.column for c in definition.columns), *linked]))
+        self._check_columns()
+        self.read_columns = list(self.types) if "$row" in definition.patch else self.used_columns
+        self.attachments = [each for each in definition.columns if each.type == "Attachment"]
+        self.properties = [(c.column, c.name, self._converter(c)) for c in definition.columns if c.type != "Attachment"]
+        names = {each.column: each.name for each in definition.columns if each.type == "Default"}
+        self._key_properties = [names[column] for column in definition.primary_key_columns]
+        self.is_caseless = all(self.types[each].name in _CASELESS_TYPES for each in definition.primary_key_columns)
+        self.is_unique = any(set(key) <= set(self.place_columns) for key in self.source.unique_keys)
+        self.children = [MappedTable(each, self, sources, types) for each in definition.embedded_tables]
+
+    def walk(self) -> Iterator[MappedTable]:
+        """Parents first."""
+        yield self
+        for child in self.children:
+            yield from child.walk()
+
+    def digest(self) -> str:
+        """Of what the stored documents depend on, apart from scripts."""
+        shape = [
+            (
+                table.path, table.source.oid, table.places, table.definition.type, table.definition.case_sensitive_keys,
+                table.definition.columns, table.definition.linked_tables,
+                [(each.number, each.type_oid) for each in table.source.columns if each.name in table.used_columns],
+            )
+            for table in self.walk()
+        ]  # fmt: skip
+        return hashlib.blake2b(encode(shape), digest_size=8).hexdigest()
+
+    # ---- from a row
+
+    def keys(self, values: Values) -> Keys | None:
+        """None: the row refers to no parent. Raises: RowFailed."""
+        found = [self.key(values, place) for place in self.places]
+        if None in found[:-1]:
+            return None
+        if found[-1] is None:
+            raise RowFailed("its primary key has a NULL")
+        return tuple(filter(None, found))
+
+    def key(self, values: Values, columns: Sequence[str]) -> Key | None:
+        parts = []
+        for column in columns:
+            if (value := values.get(column)) is None:
+                return None
+            parts.append(self.key_part(column, value))
+        return tuple(parts)
+
+    def key_part(self, column: str, value: str) -> str:
+        to_json = self.types[column].to_json
+        return value if to_json is str or to_json is encode_basestring else _key_part(decode(to_json(value)))
+
+    def fields(self, values: Values) -> Body:
+        """The properties of a row, with its links. Raises: RowFailed."""
+        members = [
+            f"{encode_basestring(name)}:{'null' if (value := values[column]) is None else to_json(value)}"
+            for column, name, to_json in self.properties
+            if column in values
+        ]
+        try:
+            fields: Body = decode("{" + ",".join(members) + "}")
+        except (msgspec.DecodeError, RecursionError) as error:
+            raise RowFailed(f"a value cannot be stored as JSON: {error}") from None
+        for link in self.definition.linked_tables:
+            if all(column in values for column in link.join_columns):
+                key = self.key(values, link.join_columns)
+                fields[link.property_name] = key and document_id(link.linked_collection_name, key)
+        return fields
+
+    def row_json(self, values: Values) -> bytes:
+        """The `$row` of scripts."""
+        known = ((name, value) for name, value in values.items() if name in self.types)
+        return encode({name: value and msgspec.Raw(self.types[name].to_json(value)) for name, value in known})
+
+    def content(self, column: str, value: str) -> tuple[bytes, str]:
+        """An attachment and its content type."""
+        if self.types[column].name == "bytea":
+            return bytes.fromhex(value[2:]), "application/octet-stream"
+        return value.encode(), "application/json" if self.types[column].is_json else "text/plain; charset=utf-8"
+
+    # ---- from what is stored
+
+    def key_of(self, item: Body) -> Key:
+        return tuple([_key_part(item.get(name)) for name in self._key_properties])
+
+    def empty(self) -> Any:
+        """The property of a parent that has no rows of this table."""
+        return [] if self.definition.type == "Array" else {} if self.definition.type == "Map" else None
+
+    def items(self, parent: Body) -> list[Body]:
+        value = parent.get(self.name)
+        if self.definition.type == "Map" and isinstance(value, dict):
+            value = list(value.values())
+        return [each for each in (value if isinstance(value, list) else [value]) if isinstance(each, dict)]
+
+    # ---- SQL
+
+    def select(self, columns: Sequence[str], condition: str) -> str:
+        return f"SELECT {sql_names(columns)} FROM {self.source.sql_name} WHERE {condition}"
+
+    def printed(self, column: str, key_part: str) -> str:
+        """The value that a part of a key was made from, for PostgreSQL."""
+        return "\\x" + base64.b64decode(key_part).hex() if self.types[column].name == "bytea" else key_part
+
+    def _parent_places(self) -> list[tuple[str, ...]]:
+        """Join columns end with the key of the parent. They may begin with those of all further ancestors.
+
+        If they do not, the table has the columns by which its parent refers to these.
+        """
+        if self.parent is None:
+            return []
+        joined, widths = self.definition.join_columns, [len(place) for place in self.parent.places]
+        if len(joined) == sum(widths):
+            return [joined[sum(widths[:level]) :][:width] for level, width in enumerate(widths)]
+        if len(joined) != widths[-1]:
+            raise OperationFailed(
+                f"the 'JoinColumns' of '{self.source.title}' must match the primary key of its parent"
+            )
+        return [*self.parent.places[:-1], joined]
+
+    def _check_columns(self) -> None:
+        title = self.source.title
+        inherited = {column for place in self.places[:-2] for column in place}
+        for column in self.used_columns:
+            if column not in self.types:
+                advice = ". A nested table needs the keys of all its ancestors." if column in inherited else ""
+                raise OperationFailed(f"table '{title}' has no column '{column}'{advice}")
+        if generated := [c.name for c in self.source.columns if c.is_generated and c.name in self.place_columns]:
+            raise OperationFailed(f"the generated column '{generated[0]}' of '{title}' cannot be a key")
+        if not self.source.is_logged:
+            raise OperationFailed(f"table '{title}' is unlogged, so its changes cannot be captured")
+
+    def _converter(self, column: Column) -> ToJson:
+        kind = self.types[column.column]
+        if column.type != "Json" or kind.to_json is not encode_basestring:
+            return kind.to_json
+
+        def checked(text: str) -> str:
+            try:
+                msgspec.json.decode(text, type=msgspec.Raw)
+            except (msgspec.DecodeError, RecursionError) as error:
+                raise RowFailed(f"column '{column.column}' is not valid JSON: {error}") from None
+            return text
+
+        return str if kind.is_json else checked
+
+
+def bind(session: Session, tables: Sequence[Table]) -> list[MappedTable]:
+    """Raises: OperationFailed."""
+    sources = read_tables(session, {each.source for table in tables for each in table.walk()})
+    types = column_types(session, (column.type_oid for source in sources.values() for column in source.columns))
+    return [MappedTable(table, None, sources, types) for table in tables]
+
+
+def document_id(collection: str, key: Key) -> str:
+    return "/".join([collection, *[part.replace("\\", "\\\\").replace("/", "\\/") for part in key]])
+
+
+def sql_names(columns: Sequence[str]) -> str:
+    return ", ".join(quote_name("postgresql", column) for column in columns)
+
+
+def _key_part(value: Any) -> str:
+    return str(value) if isinstance(value, str | int) else encode(value).decode()

@@ -1,0 +1,102 @@
+"""The messages of PostgreSQL's logical replication: the streaming protocol, and version 1 of `pgoutput` within it."""
+
+from __future__ import annotations
+
+import struct
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from pynori.cdc.mapping import Values
+from pynori.cdc.slots import Names, format_lsn
+from pynori.sql.connections import quote_name
+from pynori.sql.postgresql import Session
+
+KEEPALIVE = ord("k")
+BEGIN, COMMIT, RELATION, INSERT, UPDATE, DELETE, TRUNCATE = b"BCRIUDT"
+KIND = 25  # the offset of the kind of a message, after the header of the stream
+_EPOCH_SECONDS = 946_684_800  # 2000-01-01
+_NEW, _TEXT, _NULL = b"Ntn"
+_NUMBER, _COUNT, _LONG = (struct.Struct(form).unpack_from for form in (">I", ">H", ">Q"))
+_STATUS = struct.Struct(">cQQQQ?")
+
+
+class Row(NamedTuple):
+    """Values lack the large columns that an update has left alone."""
+
+    old: Values | None  # the replica identity; the other columns are NULL. None: an insert, or an unchanged identity
+    new: Values | None
+
+
+def start(session: Session, names: Names, lsn: int) -> None:
+    publication = quote_name("postgresql", names.publication).replace("'", "''")
+    options = f"(proto_version '1', publication_names '{publication}')"
+    session.query(f'START_REPLICATION SLOT "{names.slot}" LOGICAL {format_lsn(lsn)} {options}')
+
+
+def status(received_lsn: int, confirmed_lsn: int, *, wants_reply: bool = False) -> bytes:
+    return _STATUS.pack(b"r", received_lsn, confirmed_lsn, confirmed_lsn, 0, wants_reply)
+
+
+def keepalive(message: bytes) -> tuple[int, bool]:
+    """The position before which everything was sent, and whether the server wants a status."""
+    return _LONG(message, 1)[0], bool(message[17])
+
+
+def begin(message: bytes) -> tuple[int, float]:
+    """The position of the transaction's commit, and its time in seconds since 1970."""
+    return _LONG(message, KIND + 1)[0], _LONG(message, KIND + 9)[0] / 1e6 + _EPOCH_SECONDS
+
+
+def commit(message: bytes) -> int:
+    """The position after the transaction."""
+    lsn: int = _LONG(message, KIND + 10)[0]
+    return lsn
+
+
+def table_oid(message: bytes) -> int:
+    oid: int = _NUMBER(message, KIND + 1)[0]
+    return oid
+
+
+def relation(message: bytes) -> list[tuple[str, int]]:
+    """The name and type of each column of the rows that follow."""
+    offset = message.index(0, message.index(0, KIND + 5) + 1) + 2  # after schema, name and identity
+    (count,), offset, columns = _COUNT(message, offset), offset + 2, []
+    for _ in range(count):
+        end = message.index(0, offset + 1)
+        columns.append((message[offset + 1 : end].decode(), _NUMBER(message, end + 1)[0]))
+        offset = end + 9
+    return columns
+
+
+def truncated(message: bytes) -> set[int]:
+    return set(struct.unpack_from(f">{_NUMBER(message, KIND + 1)[0]}I", message, KIND + 6))
+
+
+def row(message: bytes, columns: Sequence[str]) -> Row:
+    """Of an insert, an update or a delete."""
+    first, offset = _values(message, KIND + 6, columns)
+    if message[KIND + 5] == _NEW:
+        return Row(None, first)
+    if message[KIND] == DELETE:
+        return Row(first, None)
+    new, _ = _values(message, offset + 1, columns)
+    if len(new) < len(columns):
+        new = {name: value for name, value in first.items() if value is not None} | new
+    return Row(first, new)
+
+
+def _values(message: bytes, offset: int, columns: Sequence[str]) -> tuple[Values, int]:
+    values: Values = {}
+    offset += 2
+    for name in columns:
+        mark = message[offset]
+        if mark == _TEXT:
+            end = offset + 5 + _NUMBER(message, offset + 1)[0]
+            values[name] = message[offset + 5 : end].decode()
+            offset = end
+        else:
+            offset += 1
+            if mark == _NULL:
+                values[name] = None
+    return values, offset

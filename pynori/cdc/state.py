@@ -1,0 +1,75 @@
+"""The state document of a task. It is written in the same transaction as the documents that it accounts for."""
+
+from __future__ import annotations
+
+import msgspec
+
+from pynori.cdc.slots import parse_lsn
+from pynori.documents.database import Database
+from pynori.errors import DocumentConflict, OperationFailed
+
+STATES = "@cdc-states"
+VERSION = 1
+
+
+class TableState(msgspec.Struct, rename="pascal"):
+    """The initial load of one table."""
+
+    initial_load_completed: bool = False
+    last_key_values: list[str] | None = None
+    key_columns: list[str] | None = None
+
+
+class CollectionState(msgspec.Struct, rename="pascal"):
+    """A root table with all that is embedded in it."""
+
+    digest: str  # of the mapping with which it was loaded
+    since_lsn: str = "0/0"  # its load has seen all transactions that were committed before
+    is_reload: bool = False  # documents of rows that are gone have yet to be deleted
+    sweep: tuple[str, int] | None = None  # a database id, and its etag before the reload
+
+
+class State(msgspec.Struct, rename="pascal"):
+    configuration_name: str
+    version: int = VERSION
+    slot_name: str = ""
+    generation: int = 0
+    last_lsn: str = "0/0"  # all transactions that end here or before are applied
+    partial: tuple[str, int] = ("0/0", 0)  # the commit of a later one, and how many of its changes are applied
+    tables: dict[str, TableState] = {}
+    collections: dict[str, CollectionState] = {}
+    refreshing: list[tuple[str, tuple[str, ...]]] = []  # collection and key of documents to read from the source again
+    metadata: dict[str, object] = msgspec.field(default_factory=dict, name="@metadata")
+
+    def json(self) -> bytes:
+        self.metadata = {"@collection": STATES}
+        return msgspec.json.encode(self)
+
+
+def state_id(name: str) -> str:
+    return f"{STATES}/{name}"
+
+
+def read_state(database: Database, name: str) -> tuple[State | None, str | None]:
+    """With the change vector that the next write expects. Of a conflict it takes the version that has come furthest.
+
+    Raises: OperationFailed.
+    """
+    id = state_id(name)
+    try:
+        stored = database.get(id)
+        texts, expected = ([], "") if stored is None else ([stored.json], stored.change_vector)
+    except DocumentConflict:
+        return _furthest(id, [each.json for each in database.conflicts(id) if each.json is not None]), None
+    return _furthest(id, texts), expected
+
+
+def _furthest(id: str, texts: list[bytes]) -> State | None:
+    try:
+        states = [msgspec.json.decode(text, type=State) for text in texts]
+        found = max(states, key=lambda each: (each.generation, parse_lsn(each.last_lsn)), default=None)
+    except ValueError as error:
+        raise OperationFailed(f"the document '{id}' is damaged: {error}. Delete it to load all tables again.") from None
+    if found is not None and found.version > VERSION:
+        raise OperationFailed(f"the document '{id}' was written by a later version of Pynori")
+    return found

@@ -1,0 +1,121 @@
+"""Finds the rows that are stored in documents, for what has no list of rows: TRUNCATE, a reload, and conflicts."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+
+from pynori_core.documents import Batch
+
+from pynori import limits
+from pynori.cdc.assembly import ORPHANS, PLACE, orphans_prefix
+from pynori.cdc.mapping import Body, Change, Key, Keys, MappedTable, decode
+from pynori.cdc.state import state_id
+from pynori.cdc.writer import Writer
+from pynori.documents.database import Database
+from pynori.errors import with_our_errors
+from pynori.text.filters import lower
+
+_KEY_PART = re.compile(r"/((?:[^/\\]|\\.)*)", re.DOTALL)
+_ESCAPE = re.compile(r"\\(.)", re.DOTALL)
+
+
+def documents(database: Database, prefix: str, etag_max: int | None = None) -> Iterator[list[tuple[str, Body]]]:
+    """Pages of the documents whose ids have a prefix. No snapshot is held between two pages."""
+    after: str | None = ""
+    while after is not None:
+        page, after = _page(database, prefix, after, etag_max)
+        yield page
+
+
+def key_of_document(root: MappedTable, id: str, body: Body) -> Key | None:
+    """None: the document is not made from a row, since its id does not follow from its properties."""
+    if lower(id[: len(root.collection) + 1]) != lower(root.collection) + "/":
+        return None
+    key = tuple(_ESCAPE.sub(r"\1", part) for part in _KEY_PART.findall(id, len(root.collection)))
+    is_same = list(map(lower, root.key_of(body))) == list(map(lower, key))
+    is_scripted = bool(root.definition.patch) and "null" in root.key_of(body) and len(key) == len(root.places[0])
+    if is_scripted and root.types[root.places[0][-1]].is_integer:  # a script may have removed the key's property
+        is_scripted = key[-1].removeprefix("-").isdigit()
+    return key if is_same or is_scripted else None
+
+
+def truncate(writer: Writer, root: MappedTable, oids: set[int]) -> None:
+    """Delete all rows of those tables of a root table that have one of the oids."""
+    tables = [table for table in root.walk() if table.source.oid in oids]
+    dropped = frozenset(table for table in tables if not table.definition.on_delete.patch)
+    for table in tables:
+        if table.definition.on_delete.ignore_deletes and not table.definition.on_delete.patch:
+            continue
+        prefixes = [f"{root.collection}/", orphans_prefix(root)]
+        for page in itertools.chain.from_iterable(documents(writer.database, prefix) for prefix in prefixes):
+            places = (keys for id, body in page for keys in _places(table, id, body))
+            writer.write([Change(table, {}, keys, is_delete=True, dropped=dropped) for keys in places])
+
+
+def delete_all(writer: Writer, prefixes: Sequence[str]) -> None:
+    for page in itertools.chain.from_iterable(documents(writer.database, prefix) for prefix in prefixes):
+        if page:
+            batch = Batch()
+            for id, _ in page:
+                batch.delete(id)
+            writer.commit(batch)
+
+
+def doubt_conflicts(writer: Writer, roots: Sequence[MappedTable]) -> None:
+    """Have the source decide the conflicts among the task's documents, as they arise when a member returns."""
+    database, after = writer.database, ""
+    while len(writer.state.refreshing) < limits.CDC_REFRESH_DOCUMENTS_MAX and (
+        ids := database.conflicted(after, limits.CONFLICTS_STEP)
+    ):
+        after, batch = ids[-1], Batch()
+        for id in ids:
+            bodies = [decode(each.json) for each in database.conflicts(id) if each.json is not None]
+            for root, body in itertools.product(roots, bodies):
+                if id.startswith(orphans_prefix(root)):
+                    writer.doubt(root, tuple(body["@metadata"][PLACE][1][0]))
+                    batch.delete(id)
+                elif _is_of(root, body) and (key := key_of_document(root, body["@metadata"].get("@id", id), body)):
+                    writer.doubt(root, key)
+        if len(batch) or lower(state_id(writer.state.configuration_name)) in map(lower, ids):
+            writer.commit(batch)
+
+
+@with_our_errors
+def _page(
+    database: Database, prefix: str, after: str, etag_max: int | None
+) -> tuple[list[tuple[str, Body]], str | None]:
+    """With the id after which the next page begins; None: there is none."""
+    page, size_bytes = [], 0
+    with closing(database.snapshot()) as snapshot:
+        for count, each in enumerate(snapshot.by_prefix(prefix, start_after=after), 1):
+            if etag_max is None or each.etag <= etag_max:
+                page.append((each.id, decode(each.json)))
+                size_bytes += each.size_bytes
+            if count >= limits.CDC_BATCH_ROWS_MAX or size_bytes >= limits.CDC_BATCH_SIZE_BYTES:
+                return page, each.id
+    return page, None
+
+
+def _is_of(root: MappedTable, body: Body) -> bool:
+    return lower(str(body.get("@metadata", {}).get("@collection"))) == lower(root.collection)
+
+
+def _places(table: MappedTable, id: str, body: Body) -> Iterator[Keys]:
+    """Of the table's rows in a document."""
+    keys: Keys
+    if id.startswith(ORPHANS):
+        path, stored = body["@metadata"][PLACE]
+        keys = tuple(map(tuple, stored))
+        if len(keys) >= len(table.chain) or table.chain[len(keys) - 1].path != path:
+            return
+    elif key := key_of_document(table.root, id, body):
+        keys = (key,)
+    else:
+        return
+    found = [(keys, body)]
+    for each in table.chain[len(keys) :]:
+        found = [((*above, each.key_of(item)), item) for above, parent in found for item in each.items(parent)]
+    yield from (keys for keys, _ in found)

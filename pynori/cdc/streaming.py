@@ -1,0 +1,238 @@
+"""Follows a replication slot: collects the changes of whole transactions, commits them, and confirms them.
+
+The slot is confirmed only up to a position whose state document every member of the database has. So whichever member
+takes over finds all that it lacks still in the slot, and a slot that is ahead of the state is proof of a gap.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Sequence
+from dataclasses import dataclass
+from datetime import datetime
+
+from pynori import limits
+from pynori.cdc import pgoutput
+from pynori.cdc.catalog import read_tables
+from pynori.cdc.loading import Loader
+from pynori.cdc.mapping import Change, MappedTable
+from pynori.cdc.slots import Names, Slot, format_lsn, missing_setup, parse_lsn, read_slot
+from pynori.cdc.stored import doubt_conflicts, truncate
+from pynori.cdc.writer import Writer
+from pynori.errors import OperationFailed, SqlFailed
+from pynori.sql.connections import SILENCE_SECONDS
+from pynori.sql.postgresql import Session
+
+Position = tuple[int, int, int]  # the end of a transaction; the commit of the next, and a count of its changes
+_BUSY_TICK_MS, _IDLE_TICK_MS = 200, 2_000
+
+
+class SourceChanged(Exception):
+    """The tables are not what they were when the run began."""
+
+
+@dataclass(slots=True)
+class Activity:
+    """What a run shows to others. Only its thread writes here."""
+
+    phase: str = "connecting"  # then "loading", "streaming"
+    heard_at: datetime | None = None
+    slot: Slot | None = None
+    lag_seconds: float = 0.0
+
+
+class Stream:
+    def __init__(
+        self, session: Session, replication: Session, names: Names, roots: Sequence[MappedTable], writer: Writer,
+        loader: Loader, activity: Activity,
+    ) -> None:  # fmt: skip
+        self._session, self._replication, self._names, self._roots = session, replication, names, roots
+        self._writer, self._loader, self._activity = writer, loader, activity
+        self._now_ms = writer.clock.monotonic_ms
+        self._tables: dict[int, list[MappedTable]] = {}  # by oid
+        for table in (table for root in roots for table in root.walk()):
+            self._tables.setdefault(table.source.oid, []).append(table)
+        self._since = {root: parse_lsn(writer.state.collections[root.collection].since_lsn) for root in roots}
+        self._columns: dict[int, list[str]] = {}  # by oid, of the rows that follow
+        self._skipped = parse_lsn(writer.state.partial[0]), writer.state.partial[1]
+        self._end_lsn = parse_lsn(writer.state.last_lsn)  # of the last whole transaction
+        self._commit_lsn = self._count = 0  # of the transaction that is arriving; 0: none
+        self._committed_at = 0.0
+        self._changes: list[Change] = []
+        self._whole_count = self._size_bytes = 0  # the changes of whole transactions come first
+        self._unconfirmed: deque[tuple[int, int]] = deque()  # etag, position
+        self._confirmed_lsn = self._repeat_lsn = 0
+        self._heard_ms = self._sent_ms = self._written_ms = self._checked_ms = self._now_ms()
+        self._tick_ms, self._conflict_count = 0.0, 0
+
+    def run(self) -> None:
+        """Until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
+        writer = self._writer
+        self._measure()
+        if self._activity.slot is not None:
+            self._confirmed_lsn = self._activity.slot.confirmed_lsn
+            if writer.call(writer.surroundings.replicated_etag()) is not None:
+                self._repeat_lsn = self._activity.slot.end_lsn
+        pgoutput.start(self._replication, self._names, self._end_lsn)
+        self._activity.phase = "streaming"
+        writer.after_commit = self._committed
+        self._unconfirmed.append((writer.database.last_etag, self._end_lsn))
+        while True:
+            wait_ms = 0 if self._whole_count else max(0, self._tick_ms - self._now_ms())
+            if (message := self._replication.receive(wait_ms / 1_000)) is not None:
+                self._heard_ms = self._now_ms()
+                self._take(message)
+                if len(self._changes) >= limits.CDC_BATCH_ROWS_MAX or self._size_bytes >= limits.CDC_BATCH_SIZE_BYTES:
+                    self._flush(self._whole_count or len(self._changes))
+            elif self._whole_count:
+                self._flush(self._whole_count)
+            if self._now_ms() >= self._tick_ms:
+                self._tick(is_idle=message is None)
+
+    # ---- messages
+
+    def _take(self, message: bytes) -> None:
+        if message[0] == pgoutput.KEEPALIVE:
+            lsn, wants_reply = pgoutput.keepalive(message)
+            if not self._commit_lsn:
+                self._end_lsn = max(self._end_lsn, lsn)
+            if wants_reply:  # a server that shuts down waits until everything is confirmed
+                self._keep_up()
+                self._confirm(always=True)
+            return
+        kind = message[pgoutput.KIND]
+        if kind == pgoutput.BEGIN:
+            (self._commit_lsn, self._committed_at), self._count = pgoutput.begin(message), 0
+        elif kind == pgoutput.COMMIT:
+            self._end_lsn, self._commit_lsn, self._whole_count = pgoutput.commit(message), 0, len(self._changes)
+        elif kind == pgoutput.RELATION:
+            self._take_relation(pgoutput.table_oid(message), pgoutput.relation(message))
+        elif kind in (pgoutput.INSERT, pgoutput.UPDATE, pgoutput.DELETE, pgoutput.TRUNCATE):
+            if self._commit_lsn != self._skipped[0] or self._count >= self._skipped[1]:
+                (self._take_truncate if kind == pgoutput.TRUNCATE else self._take_row)(message)
+            self._count += 1
+
+    def _take_relation(self, oid: int, columns: list[tuple[str, int]]) -> None:
+        self._columns[oid] = [name for name, _ in columns]
+        for table in self._tables.get(oid, [])[:1]:
+            if columns != [(each.name, each.type_oid) for each in table.source.columns if not each.is_generated]:
+                self._flush(self._whole_count)
+                self._check_source()
+
+    def _take_row(self, message: bytes) -> None:
+        oid = pgoutput.table_oid(message)
+        tables = [table for table in self._tables.get(oid, ()) if self._commit_lsn >= self._since[table.root]]
+        if not tables:
+            return
+        columns, position = self._columns[oid], self._position()
+        old, new = pgoutput.row(message, columns)
+        self._size_bytes += len(message)
+        for table in tables:
+            is_incomplete = len(columns) != len(table.types) and not set(table.read_columns) <= set(columns)
+            if is_incomplete and not set(table.place_columns) <= set(columns):
+                raise OperationFailed(f"earlier changes of '{table.source.title}' lack a key column. Reset the task.")
+            is_move = bool(old and new and any(old.get(each) != new.get(each) for each in table.place_columns))
+            if old is not None and (new is None or is_move):
+                self._changes.append(Change(table, old, is_delete=True, is_move=is_move, position=position))
+            if new is not None:
+                self._changes.append(
+                    Change(table, new, is_move=is_move, is_incomplete=is_incomplete, position=position)
+                )
+
+    def _take_truncate(self, message: bytes) -> None:
+        self._flush(len(self._changes))
+        for root in self._roots:
+            if self._commit_lsn >= self._since[root]:
+                truncate(self._writer, root, pgoutput.truncated(message))
+
+    # ---- commits
+
+    def _position(self) -> Position:
+        if self._commit_lsn in (0, self._skipped[0]):  # what an earlier run has applied stays applied
+            return self._end_lsn, self._skipped[0], max(self._skipped[1], self._count if self._commit_lsn else 0)
+        return self._end_lsn, self._commit_lsn, self._count
+
+    def _advance(self, count: int) -> None:
+        """Note in the state that so many of the waiting changes are done."""
+        end_lsn, commit_lsn, done = self._changes[count].position if count < len(self._changes) else self._position()
+        state = self._writer.state
+        state.last_lsn = format_lsn(end_lsn)
+        state.partial = (format_lsn(commit_lsn), done) if done and commit_lsn >= end_lsn else ("0/0", 0)
+
+    def _flush(self, count: int) -> None:
+        if count:
+            writer = self._writer
+            writer.is_repeat = self._changes[0].position[0] < self._repeat_lsn
+            writer.write(self._changes[:count], self._advance)
+            del self._changes[:count]
+            self._whole_count = 0
+            self._size_bytes = sum(len(value or "") for each in self._changes for value in each.values.values())
+            self._activity.lag_seconds = max(0.0, writer.clock.now().timestamp() - self._committed_at)
+            self._tick_ms = min(self._tick_ms, self._now_ms() + _BUSY_TICK_MS)
+
+    def _keep_up(self) -> None:
+        """Pass WAL that has nothing for this task."""
+        self._flush(self._whole_count)
+        if not self._changes and not self._commit_lsn and self._end_lsn > parse_lsn(self._writer.state.last_lsn):
+            self._advance(0)
+            self._writer.commit()
+
+    def _committed(self) -> None:
+        self._written_ms = self._now_ms()
+        lsn = parse_lsn(self._writer.state.last_lsn)
+        if lsn > (self._unconfirmed[-1][1] if self._unconfirmed else self._confirmed_lsn):
+            if len(self._unconfirmed) >= limits.CDC_BATCH_ROWS_MAX:
+                self._unconfirmed.pop()
+            self._unconfirmed.append((self._writer.etag, lsn))
+        if self._written_ms - self._sent_ms >= _IDLE_TICK_MS:  # during long work, or the server gives up on this client
+            self._confirm(always=True)
+
+    def _confirm(self, *, always: bool) -> None:
+        before = self._confirmed_lsn
+        if self._unconfirmed:
+            etag = self._writer.call(self._writer.surroundings.replicated_etag())
+            while self._unconfirmed and (etag is None or self._unconfirmed[0][0] <= etag):
+                self._confirmed_lsn = max(self._confirmed_lsn, self._unconfirmed.popleft()[1])
+        if always or self._confirmed_lsn != before:
+            self._sent_ms = self._now_ms()
+            is_quiet = self._sent_ms - self._heard_ms >= limits.CDC_CHECK_PERIOD_MS
+            self._replication.send(pgoutput.status(self._end_lsn, self._confirmed_lsn, wants_reply=is_quiet))
+
+    # ---- now and then
+
+    def _tick(self, *, is_idle: bool) -> None:
+        writer, activity, now_ms = self._writer, self._activity, self._now_ms()
+        if is_idle and self._sent_ms - self._heard_ms > 2 * SILENCE_SECONDS * 1_000:
+            raise SqlFailed(f"{self._replication.address} has sent nothing for {2 * SILENCE_SECONDS} seconds")
+        if self._heard_ms >= self._tick_ms - _IDLE_TICK_MS:
+            activity.heard_at = writer.clock.now()
+        if is_idle and not self._changes:
+            activity.lag_seconds = 0.0
+        if now_ms - self._written_ms >= limits.CDC_IDLE_CONFIRM_PERIOD_MS:
+            self._keep_up()
+        is_check_due = now_ms - self._checked_ms >= limits.CDC_CHECK_PERIOD_MS
+        before, self._conflict_count = self._conflict_count, writer.database.conflict_count
+        if self._conflict_count and (is_check_due or self._conflict_count != before):
+            doubt_conflicts(writer, self._roots)
+        while writer.state.refreshing:
+            self._loader.refresh()
+        self._confirm(always=now_ms - self._sent_ms >= limits.CDC_CHECK_PERIOD_MS)
+        writer.report()
+        if is_check_due:
+            self._check_source()
+        is_busy = now_ms - self._written_ms < _IDLE_TICK_MS
+        if is_busy or is_check_due:
+            self._measure()
+        self._tick_ms = self._now_ms() + (_BUSY_TICK_MS if is_busy else _IDLE_TICK_MS)
+
+    def _measure(self) -> None:
+        self._activity.slot = read_slot(self._session, self._names.slot)
+
+    def _check_source(self) -> None:
+        """Replication does not tell of a table that is dropped, replaced, or no longer published."""
+        known = {table.definition.source: table.source for tables in self._tables.values() for table in tables}
+        if read_tables(self._session, known) != known or missing_setup(
+            self._session, self._roots, self._names.publication
+        ):
+            raise SourceChanged
+        self._checked_ms = self._now_ms()

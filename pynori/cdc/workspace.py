@@ -1,0 +1,184 @@
+"""The documents that one commit changes, as Python values, and the scripts that run on them.
+
+The application may write to the same documents, so each write expects the change vector that was read.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+
+import msgspec
+from pynori_core.documents import Batch, guid
+
+from pynori import limits
+from pynori.cdc.mapping import Body, RowFailed, decode, encode
+from pynori.documents.attachments import delete_attachment, find_attachment
+from pynori.documents.contents import read_content
+from pynori.documents.database import Database
+from pynori.documents.kinds import ExtensionCommand
+from pynori.documents.patch import PatchScript, patch_realm
+from pynori.documents.script_extensions import ANSWERS, answer, ordered
+from pynori.documents.view import can_be_stored, key
+from pynori.errors import BadRequest, DocumentConflict, JavaScriptError, with_our_errors
+from pynori.js.bridge import QUESTION, NewIds, ScriptOutcome, call_all, document_input
+from pynori.text.filters import lower
+
+Content = tuple[bytes, str]  # with its type
+
+
+@dataclass(slots=True)
+class Draft:
+    """A document, or the absence of one."""
+
+    id: str
+    body: Body | None
+    change_vector: str | None  # as it was read. "": there was none. None: it is in conflict
+    stored_attachments: dict[str, str] = field(default_factory=dict)  # names, by their lower case
+    attachments: dict[str, Content | None] = field(default_factory=dict)  # to be written; None: deleted
+    is_changed: bool = False
+    deleted: Body | None = None  # what it was when it was last deleted
+
+    def delete(self) -> None:
+        self.deleted, self.body, self.is_changed = self.body or self.deleted, None, True
+        self.stored_attachments, self.attachments = {}, {}
+
+    def attachment_names(self, prefix: str) -> list[str]:
+        names = dict.fromkeys([*self.stored_attachments.values(), *self.attachments])
+        return [name for name in names if name.startswith(prefix) and self.attachments.get(name, True)]
+
+
+class Workspace:
+    """Its methods block. After RowFailed it is in an unknown state."""
+
+    def __init__(self, database: Database, *, is_test: bool = False) -> None:
+        """is_test: it is never written."""
+        self.database = database
+        self.size_bytes = 0  # of what it has read
+        self.output: list[str] = []
+        self._is_test = is_test
+        self._drafts: dict[bytes, Draft] = {}
+        self._orders: list[ExtensionCommand] = []
+        self._last_number = 0  # in ids that scripts have completed
+
+    def get(self, id: str) -> Draft:
+        """Of the versions of a conflict it takes the latest that is not a deletion."""
+        try:
+            found_by = key(id)
+            if (draft := self._drafts.get(found_by)) is None:
+                draft = self._drafts[found_by] = self._read(id)
+        except BadRequest as error:
+            raise RowFailed(str(error)) from None
+        return draft
+
+    def drafts(self) -> list[Draft]:
+        return list(self._drafts.values())
+
+    def content(self, draft: Draft, name: str) -> Content | None:
+        if name in draft.attachments:
+            return draft.attachments[name]
+        with closing(self.database.snapshot()) as snapshot:
+            if (found := find_attachment(snapshot, draft.id, name)) is None:
+                return None
+            self.size_bytes += found.content.size_bytes
+            return read_content(snapshot, found.content), found.content_type
+
+    def patch(self, draft: Draft, source: str, row: bytes, old: bytes) -> None:
+        """Run a script on a document."""
+        outcome = self._call(draft, PatchScript(source, b'{"row":%b,"old":%b}' % (row, old)))
+        self.output += outcome.output if self._is_test else ()
+        draft.body, draft.is_changed = decode(outcome.document), True
+        for write in () if self._is_test else outcome.writes:
+            self.size_bytes += len(write.body)
+            if write.kind not in ("put", "del"):
+                self._orders.append(ordered(write))
+                continue
+            if not can_be_stored(write.id):
+                raise RowFailed(f"the script cannot write a document with the id '{write.id}'")
+            other = self.get(write.id)
+            if write.expected_change_vector not in (None, other.change_vector):
+                raise RowFailed(f"the script expects another change vector of '{write.id}'")
+            if write.kind == "del":
+                other.delete()
+            else:
+                other.body, other.is_changed = decode(write.body), True
+
+    @with_our_errors
+    def batch(self, *, leaves_tombstones: bool) -> Batch:
+        """All changes but for the `uploads` and `orders`.
+
+        leaves_tombstones: also for documents that were never stored here. Another instance may have them.
+        """
+        batch = Batch()
+        for draft in self._drafts.values():
+            if not draft.is_changed:
+                continue
+            expected = draft.change_vector
+            if draft.deleted is not None and expected == "" and draft.body is None and leaves_tombstones:
+                batch.put(draft.id, encode(draft.deleted), "")
+                expected = None
+            if (draft.deleted is not None or draft.body is None) and expected != "":
+                batch.delete(draft.id, expected)
+                expected = None
+            if draft.body is not None:
+                batch.put(draft.id, encode(draft.body), expected)
+            for name, content in draft.attachments.items():
+                if content is None and lower(name) in draft.stored_attachments:
+                    delete_attachment(draft.id, name).add(batch)
+        for order in self._orders:
+            if self.get(order.id).deleted is None or self.get(order.id).body is not None:
+                order.add(batch)
+        return batch
+
+    def uploads(self) -> Iterator[tuple[str, str, Content]]:
+        """The id, name and content of each attachment to store."""
+        for draft in self._drafts.values():
+            yield from ((draft.id, name, content) for name, content in draft.attachments.items() if content)
+
+    def _read(self, id: str) -> Draft:
+        try:
+            stored = self.database.get(id)
+        except DocumentConflict:
+            versions = [each for each in self.database.conflicts(id) if each.json is not None]
+            json = max(versions, key=lambda each: each.last_modified).json if versions else None
+            draft = Draft(id, decode(json) if json else None, None, is_changed=True)
+        else:
+            if stored is None:
+                return Draft(id, None, "")
+            json = stored.json
+            draft = Draft(stored.id, decode(json), stored.change_vector)
+        self.size_bytes += len(json or b"")
+        if draft.body is not None:
+            draft.id = draft.body["@metadata"].get("@id", draft.id)
+            names = (each["Name"] for each in draft.body["@metadata"].get("@attachments", ()))
+            draft.stored_attachments = {lower(name): name for name in names}
+        return draft
+
+    def _call(self, draft: Draft, script: PatchScript) -> ScriptOutcome:
+        database = self.database
+        program, document = script.program(patch_realm(database.id)), encode(draft.body)
+        for attempt in range(limits.IDENTITY_TRIES_MAX):
+            number = max(database.last_etag, self._last_number) + 2**attempt
+            new_ids = NewIds(number, database.node_tag, guid())
+            given = document_input(document, draft.id, script.arguments, new_ids=new_ids)
+            try:
+                (outcome,) = call_all(database.scripts, program, [given], self._load, database.value_of)
+            except (JavaScriptError, msgspec.DecodeError) as error:
+                raise RowFailed(f"the script failed: {error}") from None
+            if isinstance(outcome, JavaScriptError):
+                raise RowFailed(f"the script failed: {outcome}")
+            self._last_number = number + len(outcome.made) - 1
+            if all(self.get(id).body is None for id in outcome.made):
+                return outcome
+        raise RowFailed("the ids that the script generates are taken")
+
+    def _load(self, name: str) -> bytes | None:
+        if name.startswith(QUESTION):
+            with closing(self.database.snapshot()) as snapshot:
+                return answer(snapshot, name, ANSWERS)
+        with suppress(BadRequest, DocumentConflict):  # no document has such an id, or none can be chosen
+            if (draft := self._drafts.get(key(name))) is not None:
+                return None if draft.body is None else encode(draft.body)
+            return None if (stored := self.database.get(name)) is None else stored.json
+        return None

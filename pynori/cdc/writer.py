@@ -1,0 +1,209 @@
+"""Commits changes together with the task's state, and sets aside the rows that fail. It works in the task's thread."""
+
+from __future__ import annotations
+
+import asyncio
+import concurrent.futures
+from collections.abc import Callable, Coroutine, Sequence
+from contextlib import closing
+from dataclasses import dataclass
+from typing import Any, Protocol, TypeVar
+
+from pynori_core.documents import Batch
+
+from pynori import limits
+from pynori.cdc.assembly import Assembly, Fetch
+from pynori.cdc.mapping import Change, Key, MappedTable, RowFailed, document_id
+from pynori.cdc.state import State, state_id
+from pynori.cdc.workspace import Content, Workspace
+from pynori.documents.attachments import put_attachment
+from pynori.documents.database import Database
+from pynori.documents.uploads import Uploads
+from pynori.errors import (
+    BadRequest,
+    CollectionMismatch,
+    ConcurrencyError,
+    CounterOverflow,
+    DocumentDoesNotExist,
+    Unavailable,
+    with_our_errors,
+)
+from pynori.runtime.clock import Clock
+from pynori.sql.postgresql import Interrupt, Interrupted
+
+Result = TypeVar("Result")
+REFUSALS = (BadRequest, CollectionMismatch, CounterOverflow, DocumentDoesNotExist)  # of what a commit contains
+_ERROR_LENGTH_MAX = 500  # characters; the cluster stores them
+
+
+@dataclass(frozen=True, slots=True)
+class FailedRow:
+    collection: str
+    key: Key | None  # of its document
+    error: str
+
+
+class TooManyFailures(Exception):
+    """The task has to wait for a retry."""
+
+
+class Surroundings(Protocol):
+    """The server's side of a task. The coroutines run on its event loop, and raise PynoriError."""
+
+    failures_max: int
+
+    async def confirm_responsible(self) -> None:
+        """Return if no other node has taken over the task."""
+
+    async def register_slot(self) -> None:
+        """See to it that the slot is dropped when the task is gone."""
+
+    async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
+        """Store the failures by document id, and how many more rows are applied."""
+
+    async def replicated_etag(self) -> int | None:
+        """The etag up to which every other member has this one's writes; None: the database has no other instance."""
+
+
+class Writer:
+    def __init__(
+        self, database: Database, clock: Clock, surroundings: Surroundings, failures: dict[str, FailedRow]
+    ) -> None:
+        """Make it on the event loop."""
+        self.database, self.clock, self.surroundings, self.failures = database, clock, surroundings, failures
+        self.interrupt = Interrupt()
+        self.state = State("")
+        self.expected: str | None = None  # the change vector of the state document, until it is first written
+        self.fetch: Fetch = lambda table, keys: None
+        self.after_commit: Callable[[], None] = lambda: None
+        self.is_repeat = False  # as in `Assembly`
+        self.etag = 0  # of the last commit
+        self.row_count = 0  # since the last report
+        self._loop = asyncio.get_running_loop()
+        self._reported, self._reported_ms = dict(failures), 0.0
+
+    def write(self, changes: Sequence[Change], advance: Callable[[int], None] = lambda count: None) -> None:
+        """Apply changes in as few commits as they allow. advance: puts into the state that so many are done.
+
+        Raises: TooManyFailures, and the errors of the database.
+        """
+        start, count, tries = 0, len(changes), 0
+        while start < len(changes):
+            space, end = Workspace(self.database), start
+            assembly = Assembly(space, self.fetch, is_repeat=self.is_repeat)
+            try:
+                for change in changes[start : start + count]:
+                    self.interrupt.check()
+                    assembly.apply(change)
+                    end += 1
+                    if space.size_bytes > limits.CDC_BATCH_SIZE_BYTES:
+                        break
+                self._note_doubts(assembly, changes[start:end])
+                advance(end)
+                self.commit(space.batch(leaves_tombstones=self.is_repeat), list(space.uploads()))
+                self.row_count += end - start
+                start, count, tries = end, 2 * count, 0
+            except ConcurrencyError:
+                count, tries = max(1, (end - start) // 2), tries + 1
+                if tries > limits.CDC_COMMIT_TRIES_MAX:
+                    raise
+            except (RowFailed, *REFUSALS) as error:
+                # The workspace is spoilt. Those before the failed row go first, and halving finds a refused one.
+                count = end - start if isinstance(error, RowFailed) else (end - start) // 2
+                if count == 0:
+                    self._fail(changes[start], str(error))
+                    advance(start + 1)
+                    start, count = start + 1, len(changes)
+                    if start == len(changes) or self._has_too_many_failures:
+                        self.commit()
+            self.check_failures()
+
+    def commit(self, batch: Batch | None = None, uploads: Sequence[tuple[str, str, Content]] = ()) -> None:
+        self.finish(self.begin(Batch() if batch is None else batch, uploads))
+
+    def begin(self, batch: Batch, uploads: Sequence[tuple[str, str, Content]] = ()) -> concurrent.futures.Future[int]:
+        """Commit a batch with the state as it is now. `finish` it before the next one begins."""
+        self._report(self._reported | self.failures)  # a failure is stored before the state passes its row
+        return self._start(self._commit(batch, uploads, self.state.json()))
+
+    def finish(self, commit: concurrent.futures.Future[int]) -> None:
+        self.etag, self.expected = self._wait(commit), None
+        self.report()
+        self.after_commit()
+
+    def report(self) -> None:
+        """Tell the cluster what is new. A failure goes only after the commit that has its document, or notes it."""
+        self._report(dict(self.failures))
+
+    def _report(self, failures: dict[str, FailedRow]) -> None:
+        is_due = self.row_count and self.clock.monotonic_ms() - self._reported_ms >= limits.CDC_REPORT_PERIOD_MS
+        if is_due or failures != self._reported:
+            self.call(self.surroundings.report(failures, self.row_count, self.state.last_lsn))
+            self._reported, self._reported_ms, self.row_count = failures, self.clock.monotonic_ms(), 0
+
+    def check_failures(self) -> None:
+        if self._has_too_many_failures:
+            raise TooManyFailures
+
+    def doubt(self, root: MappedTable, key: Key) -> None:
+        """Have a document read from the source again."""
+        if (root.collection, key) not in self.state.refreshing:
+            self.state.refreshing.append((root.collection, key))
+
+    def call(self, coroutine: Coroutine[Any, Any, Result]) -> Result:
+        return self._wait(self._start(coroutine))
+
+    @property
+    def _has_too_many_failures(self) -> bool:
+        return len(self.failures) > self.surroundings.failures_max
+
+    def _note_doubts(self, assembly: Assembly, changes: Sequence[Change]) -> None:
+        """A later change of a failed document may have removed the cause."""
+        doubtful = {(root.collection, key) for root, key in assembly.doubtful}
+        for change in changes if self.failures else ():
+            key = None if change.position is None else _root_key(change)
+            if key is not None and document_id(change.table.collection, key) in self.failures:
+                doubtful.add((change.table.collection, key))
+        self.state.refreshing += sorted(doubtful.difference(self.state.refreshing))
+
+    def _fail(self, change: Change, reason: str) -> None:
+        table, key = change.table, _root_key(change)
+        own = table.key(change.values, table.places[-1]) or (change.keys or [()])[-1]
+        error = f"row ({', '.join(own)[:100]}) of {table.source.title}: {reason[:_ERROR_LENGTH_MAX]}"
+        is_short = key is not None and len(id := document_id(table.collection, key)) <= 2 * limits.ID_SIZE_BYTES_MAX
+        if not is_short:
+            id, key = document_id(table.collection, key or ("NULL",))[: limits.ID_SIZE_BYTES_MAX], None
+        self.failures[id] = FailedRow(table.collection, key, error)
+
+    def _start(self, coroutine: Coroutine[Any, Any, Result]) -> concurrent.futures.Future[Result]:
+        if self.interrupt.is_set:
+            coroutine.close()
+            raise Interrupted
+        return asyncio.run_coroutine_threadsafe(coroutine, self._loop)
+
+    def _wait(self, future: concurrent.futures.Future[Result]) -> Result:
+        while not concurrent.futures.wait([future], 1).done:
+            self.interrupt.check()
+        self.interrupt.check()
+        return future.result()
+
+    async def _commit(self, batch: Batch, attachments: Sequence[tuple[str, str, Content]], state: bytes) -> int:
+        id = state_id(self.state.configuration_name)
+        with closing(Uploads(self.database.contents)) as uploads:
+            for owner, name, (data, content_type) in attachments:
+                await uploads.write(data)
+                with_our_errors(put_attachment(owner, name, content_type, await uploads.finish()).add)(batch)
+            await uploads.store()
+            with_our_errors(batch.put)(id, state, self.expected)
+            await self.surroundings.confirm_responsible()
+            self.interrupt.check()
+            try:
+                return (await self.database.submit(batch))[-1].etag
+            except ConcurrencyError as error:
+                if error.document_id == id:
+                    raise Unavailable("another member has advanced the task meanwhile") from None
+                raise
+
+
+def _root_key(change: Change) -> Key | None:
+    return change.keys[0] if change.keys else change.table.key(change.values, change.table.places[0])

@@ -1,0 +1,154 @@
+"""CDC sinks: their definition, and the requests that look at a source before a task exists. `etl.py` has the rest."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Mapping
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori.cluster.commands.task_statuses import status_id
+from pynori.cluster.model.records import group_id
+from pynori.errors import BadRequest, InvalidArgument, OperationFailed
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.handlers import etl
+from pynori.http.handlers.databases import record_of
+from pynori.parts.fields import OBJECT, TEXT, TEXTS, typed
+from pynori.server.tasks.etl.kinds import CDC_SINK
+
+if TYPE_CHECKING:
+    from pynori.cdc.definition import Sink
+    from pynori.sql.postgresql import Session
+
+
+async def put(request: Request) -> Response:
+    """Create a CDC sink, or replace the one that `id` names."""
+    from pynori.cdc.slots import OWNER, names_of
+    from pynori.server.tasks.etl.cdc_sinks import STATE_NAME, source_address
+
+    record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
+    if string := CDC_SINK.string(record, task):
+        await asyncio.to_thread(source_address, string)
+    _compile(request, task)
+    given, group = task.get("Postgres") or {}, group_id(record)
+    task.pop(STATE_NAME, None)
+    earlier = next((each for each in CDC_SINK.tasks(record) if each["TaskId"] == task["TaskId"]), None)
+    if earlier is None:
+        is_copy = task.get(OWNER) not in (None, group)  # of another database's task, whose slot it must not take
+        asked = {"Postgres": {} if is_copy else given, OWNER: group}
+        names = names_of(asked, group, int.from_bytes(request.server.rand.random_bytes(8)))
+        _check_slot_is_free(request, names.slot, string)
+    else:
+        names = names_of(earlier, group, status_id(earlier))
+        for field, name in (("SlotName", names.slot), ("PublicationName", names.publication)):
+            if given.get(field) and given[field] not in (name, (earlier.get("Postgres") or {}).get(field)):
+                raise InvalidArgument(f"'{field}' cannot be changed. Remove the task, and create another.")
+        if (state_name := earlier.get(STATE_NAME) or earlier["Name"]) != task["Name"]:
+            task[STATE_NAME] = state_name
+    for other in CDC_SINK.tasks(record):
+        if other is not earlier and str(other.get(STATE_NAME)).lower() == task["Name"].lower():
+            raise InvalidArgument(f"the CDC sink '{other['Name']}' still keeps its state under this name")
+    task |= {OWNER: group, "Postgres": {"PublicationName": names.publication, "SlotName": names.slot}}
+    return await etl.define(request, CDC_SINK, task)
+
+
+async def schema(request: Request) -> Response:
+    """Return the tables, columns and keys of a PostgreSQL database."""
+    from pynori.cdc.catalog import describe_schemas
+
+    body = typed(request.json_object(), Schemas=TEXTS, ConnectionStringName=TEXT)
+    try:
+        found = await _at_source(
+            request, body, body, lambda session: describe_schemas(session, body.get("Schemas") or ["public"])
+        )
+    except (BadRequest, OperationFailed) as error:
+        found = {"CatalogName": None, "Tables": [], "Errors": [str(error)], "Warnings": []}
+        found |= {"HasPermissionToSetup": False, "Success": False}
+    return json_response(found)
+
+
+async def test(request: Request) -> Response:
+    """Return the documents that some rows of a table would become, and write nothing."""
+    from pynori.cdc.preview import Selection, preview
+
+    body, database = request.json_object(), request.server.databases.find(request.database_name).database
+    try:
+        selection, sink = msgspec.convert(body, Selection, strict=False), _sink(body)
+        found = await _at_source(
+            request, body, body["Configuration"], lambda session: preview(session, database, sink, selection)
+        )
+    except (BadRequest, OperationFailed, msgspec.ValidationError) as error:
+        found = {"Results": [], "Errors": [str(error)], "Warnings": []}
+    return json_response(found)
+
+
+async def dry_run(request: Request) -> Response:
+    """Check that the source of a CDC sink has its tables and columns, and lets them be read."""
+    from pynori.cdc.preview import check_source
+
+    body = request.json_object()
+    try:
+        sink = _sink(body)
+        found = await _at_source(request, body, body["Configuration"], lambda session: check_source(session, sink))
+    except (BadRequest, OperationFailed) as error:
+        found = {"Success": False, "Error": str(error), "CompletedTables": [], "Warnings": []}
+    return json_response(found)
+
+
+def _sink(body: Mapping[str, Any]) -> Sink:
+    from pynori.cdc.definition import parse_sink
+
+    return parse_sink(typed(body, Configuration=OBJECT).get("Configuration") or {})
+
+
+def _compile(request: Request, task: Mapping[str, Any]) -> None:
+    """Raises: JavaScriptParseError."""
+    from pynori.cdc.definition import parse_sink
+    from pynori.documents.patch import PatchScript, patch_realm
+
+    database = request.server.databases.find(request.database_name).database
+    for table in (table for root in parse_sink(task).tables for table in root.walk()):
+        for source in filter(None, (table.patch, table.on_delete.patch)):
+            database.scripts.define(PatchScript(source).program(patch_realm(database.id)))
+
+
+def _check_slot_is_free(request: Request, slot: str, string: Mapping[str, Any]) -> None:
+    """Two readers of a slot would each get a part of the changes."""
+    state = request.server.state
+    for record in map(state.records.shared, state.tables["records"]):
+        for task in CDC_SINK.tasks(record):
+            places = (CDC_SINK.code.address(CDC_SINK, each) for each in (string, CDC_SINK.string(record, task)))
+            is_same = isinstance(task.get("Postgres"), dict) and task["Postgres"].get("SlotName") == slot
+            if is_same and len({place.rpartition("@")[2] for place in places}) == 1:
+                raise InvalidArgument(f"another CDC sink uses the slot '{slot}'")
+
+
+async def _at_source(
+    request: Request, body: Mapping[str, Any], naming: Mapping[str, Any], work: Callable[[Session], dict[str, Any]]
+) -> dict[str, Any]:
+    """naming: has the name of a connection string, for a body that brings none."""
+    from pynori.server.tasks.etl.cdc_sinks import source_address
+    from pynori.sql.postgresql import Interrupt, Session
+
+    if string := typed(body, Connection=OBJECT).get("Connection"):
+        request.require(Permission.OPERATOR, "a connection string")
+    elif not (string := CDC_SINK.string(record_of(request), naming)):
+        name = naming.get("ConnectionStringName")
+        raise InvalidArgument(f"SQL connection string '{name}' was not found in the database configuration.")
+    interrupt = Interrupt()
+
+    def run() -> dict[str, Any]:
+        address = source_address(string)
+        for path in address.files:
+            request.server.databases.etl_folders.allowed(path)
+        with closing(Session(address, interrupt)) as session:
+            return work(session)
+
+    try:
+        return await asyncio.to_thread(run)
+    finally:
+        interrupt.set()

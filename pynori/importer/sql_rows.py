@@ -1,0 +1,158 @@
+"""The rows of a SQL table or query, as the reader of an import. The source's own types decide the JSON."""
+
+from __future__ import annotations
+
+import io
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, replace
+from json.encoder import encode_basestring
+from pathlib import Path
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import InvalidArgument, SqlFailed
+from pynori.importer.options import ImportOptions
+from pynori.importer.reader import Reader
+from pynori.importer.rows import BrokenFile, Row, excerpt, text_row, too_long
+from pynori.importer.source import Source
+from pynori.importer.tables.values import Spelling, parser_of
+
+SQLITE_MAGIC = b"SQLite format 3\x00"
+# Those of the importer's options that apply.
+SQL_OPTIONS = (
+    "collection", "id-field", "new-ids", "columns", "text", "type", "decimal", "date-format", "null", "start-over",
+)  # fmt: skip
+_TABLES_SHOWN_MAX = 30
+
+
+@dataclass(frozen=True, slots=True)
+class Selection:
+    table: str | None
+    query: str | None
+
+
+class SqlReader(Reader):
+    """It reads once, from one snapshot. Raises: InvalidArgument, SqlFailed, and BrokenFile while it reads."""
+
+    def __init__(self, source: Path | str, selection: Selection, options: ImportOptions) -> None:
+        from pynori.sql.addresses import SqlAddress, parse_address
+        from pynori.sql.reading import open_source
+
+        address = parse_address(source) if isinstance(source, str) else SqlAddress("sqlite", str(source))
+        self._sql = open_source(address)
+        try:
+            key: Sequence[str] = ()
+            if selection.query:
+                self.kind, self.statement = f"a query on {address}", selection.query.strip().rstrip("; \t\r\n")
+            else:
+                table = self._table(selection.table)
+                self.kind = f"table {'.'.join(table)} of {address}"
+                self.statement, key = self._sql.select_all(table)
+                options = replace(options, collection=options.collection or table[-1])
+            found = self._sql.columns(self.statement)
+            self.columns = _named(found, options)
+        except BaseException:
+            self.close()
+            raise
+        super().__init__(Source(io.BytesIO()), options, "")
+        is_keyed = options.id_field is None and not options.new_ids
+        self._key = [[name for name, _ in found].index(column) for column in key if is_keyed]
+
+    def close(self) -> None:
+        self._sql.close()
+
+    def position(self) -> tuple[int, int | None]:
+        return 0, None
+
+    def notes(self) -> list[str]:
+        names = ", ".join(list(self.columns)[index] for index in self._key)
+        return [f"The ids come from the primary key ({names}). For others, use --id-field or --new-ids."] * bool(names)
+
+    def rows(self, *, last: bool = False) -> Iterator[Row]:
+        template = "{" + ",".join(encode_basestring(name).replace("%", "%%") + ":%s" for name in self.columns) + "}"
+        line = 1
+        try:
+            for piece in self._sql.pieces(self.statement):
+                reasons: dict[int, str] = {}
+                keys = [_key(parts) for parts in zip(*(piece[index] for index in self._key), strict=True)]
+                columns = [self._values(name, cells, reasons) for name, cells in zip(self.columns, piece, strict=True)]
+                for index, values in enumerate(zip(*columns, strict=True)):
+                    row = text_row(line + index, template % values, reasons.get(index, ""))
+                    row.key = keys[index] if keys else ""
+                    if keys and not row.key:
+                        row.reason = "its primary key is empty or NULL"
+                    elif len(row.text) > limits.IMPORT_ROW_SIZE_BYTES_MAX:
+                        row.text, row.reason = row.text[:200], f"the row is {too_long()}"
+                    yield row
+                line += len(piece[0])
+        except SqlFailed as error:
+            raise BrokenFile(str(error)) from None
+
+    def _table(self, name: str | None) -> tuple[str, ...]:
+        tables = self._sql.tables()
+        if name is None and len(tables) == 1:
+            return tables[0]
+        found = None if name is None else self._sql.find(name)
+        if found is None:
+            shown = [".".join(each) for each in tables[:_TABLES_SHOWN_MAX]] + ["..."] * (
+                len(tables) > _TABLES_SHOWN_MAX
+            )
+            wrong = "--table or --query is required" if name is None else f"there is no table {excerpt(name)}"
+            raise InvalidArgument(f"{wrong}. The tables are: {', '.join(shown) or 'none'}.")
+        return found
+
+    def _values(self, name: str, cells: list[str], reasons: dict[int, str]) -> list[str]:
+        """The JSON of a column, as the options want it."""
+        options = self.options
+        kind = dict(options.types).get(name) or ("text" if options.keep_text else "")
+        if not kind and not options.nulls:
+            return cells
+        spelling = Spelling(options.decimal, options.date_formats)
+        parse = encode_basestring if kind in ("", "text") else parser_of(kind, spelling, is_declared=True)
+        values = []
+        for index, cell in enumerate(cells):
+            text = _text(cell)
+            if cell == "null" or text in options.nulls or (kind not in ("", "text") and not text.strip()):
+                value: str | None = "null"
+            else:
+                value = parse(text if kind == "text" else text.strip()) if kind else cell
+            if value is None:
+                reasons[index] = f"{excerpt(text)} does not fit the type {kind} of column {excerpt(name)}"
+            values.append(value or cell)
+        return values
+
+
+def _named(found: list[tuple[str, str]], options: ImportOptions) -> dict[str, str]:
+    """The type of each column, by the name of its property."""
+    names = list(options.names or (name for name, _ in found))
+    if not found or len(names) != len(found):
+        raise InvalidArgument(f"the source has {len(found)} columns, but {len(names) or 'at least 1'} are expected")
+    for index, name in enumerate(names):
+        if name in (*names[:index], "@metadata"):
+            raise InvalidArgument(f"the column name {excerpt(name)} is taken. Rename it with AS or --columns.")
+    for name in [*dict(options.types), *filter(None, [options.id_field])]:
+        if name not in names:
+            raise InvalidArgument(f"there is no column {excerpt(name)}. The columns are: {', '.join(names)}.")
+    if (options.decimal or options.date_formats) and not options.types:
+        raise InvalidArgument("on a SQL database, --decimal and --date-format apply only to the columns of --type")
+    kinds = {name: "text" if options.keep_text else kind for name, (_, kind) in zip(names, found, strict=True)}
+    return kinds | dict(options.types)
+
+
+def _text(json: str) -> str:
+    if json[0] != '"':
+        return json
+    try:
+        return json[1:-1] if "\\" not in json else msgspec.json.decode(json, type=str)
+    except ValueError:  # the row is rejected for its invalid bytes
+        return json
+
+
+def _key(parts: tuple[str, ...]) -> str:
+    """As a CDC sink makes it, so that one can take over. "": a part is missing."""
+    if "null" in parts or '""' in parts:
+        return ""
+    return "/".join(
+        [part if part[0] != '"' else _text(part).replace("\\", "\\\\").replace("/", "\\/") for part in parts]
+    )

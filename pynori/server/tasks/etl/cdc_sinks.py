@@ -1,0 +1,233 @@
+"""The kind of task that captures changes from PostgreSQL: `pynori.cdc` within a server and its cluster."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import closing, suppress
+from datetime import datetime
+from typing import Any
+
+from pynori import limits
+from pynori.cdc.capture import Capture, Plan
+from pynori.cdc.definition import parse_sink
+from pynori.cdc.slots import OWNER, Names, names_of, parse_lsn, read_slot
+from pynori.cdc.state import state_id
+from pynori.cdc.streaming import Activity
+from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
+from pynori.cluster.commands.task_statuses import status_id
+from pynori.errors import InvalidArgument, PynoriError, Unavailable
+from pynori.parts.fields import TEXT, typed
+from pynori.parts.runner import Task
+from pynori.runtime.clock import wire_time
+from pynori.runtime.problems import Problem, Severity
+from pynori.server.tasks.cdc_slots import registered_slots, slot_key
+from pynori.server.tasks.etl.kinds import Definition, EtlKind
+from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress, Site
+from pynori.server.tasks.responsible import ClusterHost
+from pynori.sql.addresses import TITLES, SqlAddress, parse_address
+from pynori.sql.connections import require_driver
+from pynori.sql.postgresql import Session
+
+STATE_NAME = "StateName"  # a field of a definition: the name of its state document, if the task was renamed
+
+
+def checked(kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
+    given = typed(given, **{OWNER: TEXT, STATE_NAME: TEXT})
+    name = given.get("Name") or ""
+    if not name.strip() or name[-1] in "/|" or len(name.encode()) > limits.ID_SIZE_BYTES_MAX // 2:
+        raise InvalidArgument("a CDC sink must have a 'Name' of at most 256 bytes that does not end with '/' or '|'")
+    parse_sink(given)
+    return given
+
+
+def names(task: Definition) -> list[str]:
+    return [""]
+
+
+def pipelines(kind: EtlKind, site: Site, task: Definition, string: Definition) -> list[Pipeline]:
+    return [CdcSink(site, task, string)]
+
+
+def address(kind: EtlKind, string: Definition) -> str:
+    with suppress(PynoriError):
+        return str(parse_address(str(string.get("ConnectionString")), string.get("FactoryName")))
+    return ""
+
+
+def shape(kind: EtlKind, task: Definition, string: Definition) -> dict[str, Any]:
+    return {"FactoryName": string.get("FactoryName")}
+
+
+def source_address(string: Definition) -> SqlAddress:
+    """Raises: BadRequest."""
+    string = typed(string, ConnectionString=TEXT, FactoryName=TEXT)
+    found = parse_address(string.get("ConnectionString") or "", string.get("FactoryName"))
+    if found.kind != "postgresql":
+        raise InvalidArgument(f"a CDC sink can read only from PostgreSQL, not from {TITLES[found.kind]}")
+    require_driver(found.kind)
+    return found
+
+
+class CdcSink(Pipeline):
+    """It is also the `Surroundings` of its capture."""
+
+    def __init__(self, site: Site, task: Definition, string: Definition) -> None:
+        super().__init__(site, task, "", string)
+        self.title = f"the CDC sink '{task['Name']}'"
+        self._string, self._host = string, ClusterHost(site.database, site.state, site.clock)
+        self._slot_key = slot_key(site.group_id, status_id(task))
+        self._state_name: str = task.get(STATE_NAME) or task["Name"]
+        self._activity = Activity()
+        self._is_running = False
+        self._measuring: asyncio.Future[None] | None = None
+        self._measured_ms = -float("inf")
+
+    async def run(self) -> None:
+        progress = self.stored()
+        kept = progress.failures if progress.discards == self.discards else []
+        failures = {each.document_id: _failed_row(each) for each in kept}
+        entry = registered_slots(self.site.state).get(self._slot_key)
+        plan = Plan(
+            self._state_name, parse_sink(self.task), await self._address(), self._names(), self.generation,
+            is_reset=entry is not None and entry["Generation"] != self.generation, has_run=bool(progress.position),
+        )  # fmt: skip
+        writer = Writer(self.site.database, self.site.clock, self, failures)
+        if len(kept) != len(progress.failures):
+            await self.report(failures, 0, progress.position.get("LastLsn", ""))
+        capture = Capture(plan, writer)
+        capture.activity.slot = self._activity.slot
+        self._activity, self._is_running = capture.activity, True
+        try:
+            with suppress(TooManyFailures):
+                await capture.run()
+        finally:
+            self._is_running = False
+        await Task.run(self)
+
+    # ---- for the capture
+
+    async def confirm_responsible(self) -> None:
+        await self._host.confirm_majority()
+        if not self._has_task() or not self._host.is_responsible(self):
+            raise Unavailable("another node has taken over the task")
+
+    async def register_slot(self) -> None:
+        state, names = self.site.state, self._names()
+        before = registered_slots(state).get(self._slot_key)
+        entry = {
+            "Database": self.site.database.name, "Slot": names.slot, "Publication": names.publication,
+            "Generation": self.generation if before is None else before["Generation"],
+            "ConnectionString": self._string["ConnectionString"], "FactoryName": self._string.get("FactoryName"),
+        }  # fmt: skip
+        if entry != before:
+            await state.driver.propose("cdc_slot.put", {"key": self._slot_key, "entry": entry})
+
+    async def report(self, failures: dict[str, FailedRow], row_count: int, lsn: str) -> None:
+        before, now = self.stored(), wire_time(self.site.clock.now())
+        since = {(each.document_id, each.error): each.at for each in before.failures}
+        listed = [
+            Failure(
+                id, "Transformation" if "the script" in each.error else "Load", each.error,
+                since.get((id, each.error), now), [each.collection, each.key],
+            )
+            for id, each in failures.items()
+        ]  # fmt: skip
+        loaded, succeeded_at = before.loaded + row_count, now if row_count else before.succeeded_at
+        position = {"LastLsn": lsn}
+        await self.save(Progress(self.generation, self.retries, self.discards, position, listed, loaded, succeeded_at))
+
+    async def replicated_etag(self) -> int | None:
+        state = self.site.state
+        topology = state.records.shared(self.site.database.name)["Topology"] if self._has_task() else {}
+        if not topology:
+            return 0
+        if len(state.records.instances(self.site.database.name)) == 1:
+            return None
+        accepted = self.site.replicated()
+        others = (accepted.get(tag, 0) for tag in topology["Members"] if tag != state.node_tag)
+        return min(others, default=self.site.database.last_etag)
+
+    # ---- for operators
+
+    def status(self) -> tuple[str, str | None]:
+        is_connecting = self._is_running and self._activity.phase == "connecting"
+        return ("Reconnect", None) if is_connecting else super().status()
+
+    def details(self) -> dict[str, Any]:
+        """The fields of RavenDB's OngoingTaskCdcSink."""
+        progress, now, heard_at = self.stored(), self.site.clock.now(), self._activity.heard_at
+        batch_at = progress.succeeded_at and datetime.fromisoformat(progress.succeeded_at)
+        return {
+            "LastCheckpoint": progress.position.get("LastLsn"),
+            "LastBatchTime": progress.succeeded_at,
+            "SecondsSinceLastBatch": (now - batch_at).total_seconds() if batch_at else None,
+            "LastActivityTime": heard_at and wire_time(heard_at),
+            "SecondsSinceLastActivity": heard_at and (now - heard_at).total_seconds(),
+            "HealthIssue": next((each.text for each in self.problems()), None),
+        }
+
+    def backlog(self) -> dict[str, Any]:
+        activity = self._activity
+        if activity.slot is None or not self._host.is_responsible(self):
+            return {}
+        applied_lsn = max(activity.slot.confirmed_lsn, parse_lsn(self.stored().position.get("LastLsn")))
+        lag_bytes = max(0, activity.slot.end_lsn - applied_lsn)
+        return {
+            "Phase": activity.phase if self._is_running else "waiting",
+            "HeldWalBytes": activity.slot.held_bytes,
+            "LagWalBytes": lag_bytes,
+            "LagSeconds": self._lag_seconds() if lag_bytes else 0.0,
+        }
+
+    def problems(self) -> list[Problem]:
+        found, slot = super().problems(), self._activity.slot
+        if slot is not None and slot.held_bytes > limits.CDC_HELD_WAL_BYTES_WARN:
+            text = f"{self.title} makes PostgreSQL keep {slot.held_bytes // limits.MIB} MB of WAL"
+            advice = "Let the task catch up or remove it, before the source's disk is full."
+            found.append(Problem(f"cdc-wal/{self.id}", text, advice, severity=Severity.HINT))
+        return found
+
+    async def tend(self) -> None:
+        """A stream measures its slot itself. A task that does not stream holds the most."""
+        now_ms, is_streaming = self.site.clock.monotonic_ms(), self._is_running and self._activity.phase == "streaming"
+        is_due = now_ms - self._measured_ms >= limits.CDC_CHECK_PERIOD_MS / 2 and not is_streaming
+        is_due = is_due and (self._measuring is None or self._measuring.done())
+        if is_due and self._slot_key in registered_slots(self.site.state) and self._host.is_responsible(self):
+            self._measured_ms = now_ms
+            self._measuring = asyncio.ensure_future(asyncio.to_thread(self._measure))
+            await asyncio.wait([self._measuring], timeout=1)
+
+    def end(self, is_removed: bool) -> None:
+        if is_removed and not self._has_task():
+            with suppress(PynoriError):
+                deletion = self.site.database.delete(state_id(self._state_name))
+                deletion.add_done_callback(lambda done: done.cancelled() or done.exception())
+
+    def _lag_seconds(self) -> float:
+        if self._is_running and self._activity.phase == "streaming":
+            return self._activity.lag_seconds
+        last = self._activity.heard_at or ((at := self.stored().succeeded_at) and datetime.fromisoformat(at))
+        return (self.site.clock.now() - last).total_seconds() if last else 0.0
+
+    def _has_task(self) -> bool:
+        records, name = self.site.state.records, self.site.database.name
+        tasks = records.shared(name).get("CdcSinks") or () if records.has(name) else ()
+        return any(status_id(each) == status_id(self.task) for each in tasks)
+
+    def _names(self) -> Names:
+        return names_of(self.task, self.site.group_id, status_id(self.task))
+
+    async def _address(self) -> SqlAddress:
+        found = await asyncio.to_thread(source_address, self._string)
+        for path in found.files:
+            await asyncio.to_thread(self.site.folders.allowed, path)
+        return found
+
+    def _measure(self) -> None:
+        with suppress(PynoriError), closing(Session(source_address(self._string))) as session:
+            self._activity.slot = read_slot(session, self._names().slot)
+
+
+def _failed_row(failure: Failure) -> FailedRow:
+    collection, key = failure.origin
+    return FailedRow(collection, key and tuple(key), failure.error)

@@ -1,0 +1,147 @@
+"""Turns the values that a `Session` prints into JSON, in the forms that RavenDB's clients read.
+
+Numbers keep their digits. What has no such form stays the string that PostgreSQL prints, so no value is refused.
+"""
+
+from __future__ import annotations
+
+import base64
+import functools
+import re
+from collections.abc import Callable, Iterable
+from dataclasses import dataclass
+from json.encoder import encode_basestring
+from typing import cast
+
+from pynori.sql.postgresql import Cells, Session
+
+ToJson = Callable[[str], str]
+
+_TYPES = """
+SELECT t.typname, format_type(t.oid, NULL), t.typnamespace = 'pg_catalog'::regnamespace, t.typbasetype,
+       CASE WHEN t.typinput = 'array_in'::regproc THEN t.typelem ELSE 0 END, t.typdelim
+FROM pg_type t WHERE t.oid = $1
+"""
+_INTERVAL = re.compile(r"P(?:(-?\d+)D)?(?:T(?:(-?\d+)H)?(?:(-?\d+)M)?(?:(-?)(\d+)(?:\.(\d+))?S)?)?")
+_TIME = re.compile(r"(\d\d:\d\d:\d\d)\.?(\d*)(.*)")
+_UNESCAPE = functools.partial(re.compile(r"\\(.)", re.DOTALL).sub, r"\1")
+# As Npgsql maps them. They sort where they belong, and typed clients can read them.
+_INFINITE = {"infinity": "9999-12-31T23:59:59.9999999", "-infinity": "0001-01-01T00:00:00.0000000"}
+
+
+@dataclass(frozen=True, slots=True)
+class ColumnType:
+    """A type, or the base type of a domain."""
+
+    name: str  # as in pg_type: "int4"
+    title: str  # as in information_schema, in lower case: "integer", "array", "user-defined"
+    to_json: ToJson
+
+    @property
+    def is_json(self) -> bool:
+        return self.name in ("json", "jsonb")
+
+    @property
+    def is_integer(self) -> bool:
+        return self.name in ("int2", "int4", "int8")
+
+
+def column_types(session: Session, oids: Iterable[int]) -> dict[int, ColumnType]:
+    return {oid: _column_type(session, oid) for oid in set(oids)}
+
+
+def json_column(to_json: ToJson, cells: Cells) -> list[str]:
+    if None in cells:
+        return ["null" if cell is None else to_json(cell) for cell in cells]
+    return cast(list[str], cells) if to_json is str else list(map(to_json, cast(list[str], cells)))
+
+
+def duration_json(microseconds: int) -> str:
+    """As .NET writes a TimeSpan: `1.02:03:04.5000000`."""
+    seconds, fraction = divmod(abs(microseconds), 1_000_000)
+    days, seconds = divmod(seconds, 86_400)
+    text = f"{seconds // 3_600:02}:{seconds // 60 % 60:02}:{seconds % 60:02}" + f".{fraction:06}0" * bool(fraction)
+    return '"' + "-" * (microseconds < 0) + f"{days}." * bool(days) + text + '"'
+
+
+def _column_type(session: Session, oid: int) -> ColumnType:
+    name, title, is_built_in, base, element, delimiter = (each or "" for each in session.query(_TYPES, str(oid))[0])
+    if int(base):
+        return _column_type(session, int(base))
+    if int(element):
+        tokens = re.compile(rf'"((?:[^"\\]++|\\.)*+)"|([^{{}}{re.escape(delimiter)}]+)|.', re.DOTALL)
+        return ColumnType(name, "array", functools.partial(_array, tokens, _column_type(session, int(element)).to_json))
+    if is_built_in == "f":  # pgvector prints JSON arrays
+        return ColumnType(name, "user-defined", _vector if name in ("vector", "halfvec") else encode_basestring)
+    if name == "money":
+        return ColumnType(name, title, functools.partial(_money, int(session.value("SELECT scale(0::money::numeric)"))))
+    return ColumnType(name, title, _CONVERTERS.get(name, encode_basestring))
+
+
+def _array(tokens: re.Pattern[str], element: ToJson, text: str) -> str:
+    def converted(token: re.Match[str]) -> str:
+        if token[1] is not None:
+            return element(_UNESCAPE(token[1]))
+        if token[2] is not None:
+            return "null" if token[2] == "NULL" else element(token[2])
+        return {"{": "[", "}": "]"}.get(token[0], ",")
+
+    return tokens.sub(converted, text[text.index("{") :])  # after bounds such as [0:1]=
+
+
+def _vector(text: str) -> str:
+    return text if re.fullmatch(r"\[[-+0-9.e,]*\]", text) else encode_basestring(text)
+
+
+def _numeric(text: str) -> str:
+    return text if text[-1] <= "9" else f'"{text}"'  # NaN and Infinity
+
+
+def _float(text: str) -> str:
+    return _numeric(text) if "." in text or "e" in text or text[-1] > "9" else text + ".0"
+
+
+def _money(scale: int, text: str) -> str:
+    digits = re.sub(r"[^0-9]", "", text).zfill(scale + 1)
+    number = f"{int(digits[:-scale])}.{digits[-scale:]}" if scale else digits
+    return "-" + number if "-" in text or "(" in text else number
+
+
+def _date(text: str) -> str:
+    return f'"{_INFINITE[text][:10] if text in _INFINITE else text}"'
+
+
+def _timestamp(text: str) -> str:
+    if text[4] != "-" or text[-1] == "C":  # infinite, after 9999, or BC
+        return f'"{_INFINITE.get(text, text)}"'
+    return f'"{text[:10]}T{text[11:19]}.{text[20:]:0<7}"'
+
+
+def _timestamptz(text: str) -> str:
+    if text[4] != "-" or text[-1] == "C":
+        return f'"{_INFINITE[text]}Z"' if text in _INFINITE else f'"{text}"'
+    return f'"{text[:10]}T{text[11:19]}.{text[20:-3]:0<7}Z"'
+
+
+def _time(text: str) -> str:
+    return _TIME.sub(lambda time: f'"{time[1]}.{time[2]:0<7}{time[3]}{":00" * (len(time[3]) == 3)}"', text)
+
+
+def _interval(text: str) -> str:
+    found = _INTERVAL.fullmatch(text)
+    if found is None:  # months have no fixed length
+        return f'"{text}"'
+    days, hours, minutes, minus, seconds, fraction = found.groups("")
+    whole = (int(days or 0) * 24 + int(hours or 0)) * 3_600 + int(minutes or 0) * 60
+    return duration_json(whole * 1_000_000 + int(f"{minus}{seconds}{fraction:0<6}"))
+
+
+def _bytea(text: str) -> str:
+    return f'"{base64.b64encode(bytes.fromhex(text[2:])).decode()}"'
+
+
+_CONVERTERS: dict[str, ToJson] = {
+    "int2": str, "int4": str, "int8": str, "numeric": _numeric, "float4": _float, "float8": _float,
+    "bool": {"t": "true", "f": "false"}.__getitem__, "date": _date, "timestamp": _timestamp,
+    "timestamptz": _timestamptz, "time": _time, "timetz": _time, "interval": _interval, "bytea": _bytea,
+}  # fmt: skip

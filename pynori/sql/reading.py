@@ -1,0 +1,247 @@
+"""Reads a table or a query of PostgreSQL, MySQL or SQLite as JSON values, in bounded memory and without writing."""
+
+from __future__ import annotations
+
+import base64
+import math
+import os
+from abc import ABC, abstractmethod
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
+from dataclasses import replace
+from json.encoder import encode_basestring
+from typing import Any
+
+import msgspec
+
+from pynori.errors import SqlFailed
+from pynori.sql.addresses import SqlAddress
+from pynori.sql.connections import connect, driver_error, quote_name, sql_errors
+from pynori.sql.postgresql import Session
+from pynori.sql.postgresql_types import column_types, duration_json, json_column
+
+Table = tuple[str, ...]  # its name, after its schema if it has one
+Converter = Callable[[Any], str]
+PIECE_ROWS_MAX = 2_048
+PIECE_SIZE_BYTES = 4 * 1024 * 1024
+
+
+class SqlSource(ABC):
+    """Its methods block, and raise SqlFailed."""
+
+    def __init__(self, address: SqlAddress) -> None:
+        self.address = address
+
+    @abstractmethod
+    def tables(self) -> list[Table]:
+        """With the views. Those that need their schema to be found have it."""
+
+    @abstractmethod
+    def primary_key(self, table: Table) -> list[str]: ...
+
+    @abstractmethod
+    def columns(self, statement: str) -> list[tuple[str, str]]:
+        """The name and the type of each. Call it once, before `pieces`."""
+
+    @abstractmethod
+    def pieces(self, statement: str) -> Iterator[list[list[str]]]:
+        """The result in pieces, each as a list of columns of JSON."""
+
+    @abstractmethod
+    def close(self) -> None: ...
+
+    def find(self, name: str) -> Table | None:
+        """The table of this name; failing that, the only one whose name differs in case or quotes."""
+        spellings = [(spelling, table) for table in self.tables() for spelling in self._spellings(table)]
+        plain = name.lower().replace('"', "").replace("`", "")
+        exact = {table for spelling, table in spellings if spelling == name}
+        found = exact or {table for spelling, table in spellings if spelling.lower() == plain}
+        return found.pop() if len(found) == 1 else None
+
+    def select_all(self, table: Table) -> tuple[str, Sequence[str]]:
+        """With the columns of the primary key."""
+        return f"SELECT * FROM {quote_name(self.address.kind, *table)}", self.primary_key(table)
+
+    def _spellings(self, table: Table) -> list[str]:
+        return [".".join(table)]
+
+
+def open_source(address: SqlAddress) -> SqlSource:
+    """It uses the credentials of the user's environment where the address has none."""
+    if address.kind == "postgresql":
+        return _PostgreSql(address)
+    return _MySql(address) if address.kind == "mysql" else _Sqlite(address)
+
+
+class _PostgreSql(SqlSource):
+    def __init__(self, address: SqlAddress) -> None:
+        super().__init__(address)
+        self._session = Session(address, own_credentials=True)
+        self._session.query("BEGIN READ ONLY")
+        self._schemas: dict[Table, str] = {}
+        self._converters: list[Callable[[str], str]] = []
+
+    def tables(self) -> list[Table]:
+        rows = self._session.query(
+            "SELECT nspname, relname, pg_table_is_visible(c.oid) FROM pg_class c JOIN pg_namespace n ON n.oid = "
+            "relnamespace WHERE relkind IN ('r', 'p', 'v', 'm', 'f') AND nspname !~ '^(pg_|information_schema$)' "
+            "ORDER BY 3 DESC, 1, 2"
+        )
+        self._schemas = {(schema or "", name or "")[visible == "t" :]: schema or "" for schema, name, visible in rows}
+        return list(self._schemas)
+
+    def primary_key(self, table: Table) -> list[str]:
+        rows = self._session.query(
+            "SELECT attname FROM pg_index, unnest(indkey::int2[]) WITH ORDINALITY k(number, place), pg_attribute "
+            "WHERE indrelid = $1::regclass AND indisprimary AND place <= indnkeyatts AND attrelid = indrelid "
+            "AND attnum = number ORDER BY place",
+            quote_name("postgresql", *table),
+        )
+        return [name or "" for (name,) in rows]
+
+    def columns(self, statement: str) -> list[tuple[str, str]]:
+        found = self._session.describe(statement)
+        types = column_types(self._session, (oid for _, oid in found))
+        self._converters = [str.strip if types[oid].is_json else types[oid].to_json for _, oid in found]
+        return [(name, types[oid].name) for name, oid in found]
+
+    def pieces(self, statement: str) -> Iterator[list[list[str]]]:
+        for piece in self._session.copy(statement, len(self._converters), PIECE_ROWS_MAX, PIECE_SIZE_BYTES):
+            yield list(map(json_column, self._converters, piece))
+
+    def close(self) -> None:
+        self._session.close()
+
+    def _spellings(self, table: Table) -> list[str]:
+        return [".".join(table), f"{self._schemas[table]}.{table[-1]}"]
+
+
+class _Cursors(SqlSource):
+    """A driver of DB-API whose cursors fetch rows as they are asked for."""
+
+    def __init__(self, address: SqlAddress) -> None:
+        super().__init__(address)
+        self._connection = connect(address, read_only=True)
+        self._cursor: Any = None
+        self._converters: list[Converter] = []
+
+    def pieces(self, statement: str) -> Iterator[list[list[str]]]:
+        rows, size = [], 0
+        with sql_errors(self.address):
+            for row in self._cursor:
+                pairs = zip(self._converters, row, strict=True)
+                rows.append(["null" if value is None else to_json(value) for to_json, value in pairs])
+                size += sum(map(len, rows[-1]))
+                if len(rows) >= PIECE_ROWS_MAX or size >= PIECE_SIZE_BYTES:
+                    yield list(map(list, zip(*rows, strict=True)))
+                    rows, size = [], 0
+        if rows:
+            yield list(map(list, zip(*rows, strict=True)))
+
+    def close(self) -> None:
+        with suppress(driver_error(self.address.kind)):
+            self._connection.close()
+
+    def _execute(self, statement: str, *parameters: str) -> Any:
+        with sql_errors(self.address):
+            cursor = self._connection.cursor()
+            cursor.execute(statement, *([parameters] if parameters else []))
+        return cursor
+
+
+class _Sqlite(_Cursors):
+    def __init__(self, address: SqlAddress) -> None:
+        super().__init__(address)
+        self._connection.text_factory = lambda data: data.decode(errors="surrogateescape")
+        self._execute("PRAGMA query_only = ON")
+
+    def tables(self) -> list[Table]:
+        listing = "SELECT name FROM sqlite_master WHERE type IN ('table', 'view') AND name NOT GLOB 'sqlite_*'"
+        return sorted(self._execute(listing))
+
+    def primary_key(self, table: Table) -> list[str]:
+        return [name for (name,) in self._execute("SELECT name FROM pragma_table_info(?) WHERE pk ORDER BY pk", *table)]
+
+    def columns(self, statement: str) -> list[tuple[str, str]]:
+        self._cursor = self._execute(statement)
+        self._converters = [_dynamic for _ in self._cursor.description or ()]
+        return [(each[0], "any") for each in self._cursor.description or ()]
+
+
+class _MySql(_Cursors):
+    """Its driver converts nothing: a value is a string, or bytes if its column is binary."""
+
+    def __init__(self, address: SqlAddress) -> None:
+        password = address.password or os.environ.get("MYSQL_PWD", "")
+        super().__init__(replace(address, password=password))
+        self._connection.decoders = {}
+        self._execute("SET time_zone = '+00:00', net_write_timeout = 3600")
+        self._execute("START TRANSACTION READ ONLY")
+
+    def tables(self) -> list[Table]:
+        if not self.address.database:
+            raise SqlFailed(f"the URL {self.address} must end with the name of a database")
+        return sorted((name,) for name, *_ in self._execute("SHOW TABLES"))
+
+    def primary_key(self, table: Table) -> list[str]:
+        keys = self._execute(f"SHOW KEYS FROM {quote_name('mysql', *table)} WHERE Key_name = 'PRIMARY'")
+        return [row[4] for row in sorted(keys, key=lambda row: int(row[3]))]
+
+    def columns(self, statement: str) -> list[tuple[str, str]]:
+        from pymysql.constants import FIELD_TYPE
+        from pymysql.cursors import SSCursor
+
+        self._cursor = self._connection.cursor(SSCursor)
+        with sql_errors(self.address):
+            self._cursor.execute(statement)
+        names = {code: name.lower() for name, code in reversed(vars(FIELD_TYPE).items()) if name.isupper()}
+        found = [(each[0], names[each[1]]) for each in self._cursor.description or ()]
+        self._converters = [_MYSQL.get(kind, _dynamic) for _, kind in found]
+        return [(name, _MYSQL_TITLES.get(kind, kind if kind in _MYSQL else "string")) for name, kind in found]
+
+    def close(self) -> None:
+        """The driver would read the rest of a result, from a connection that is closed."""
+        if (result := self._connection._result) is not None:
+            result.unbuffered_active = False
+        super().close()
+
+
+def _dynamic(value: str | bytes | int | float) -> str:
+    if isinstance(value, str):
+        return encode_basestring(value)
+    if isinstance(value, bytes):
+        return f'"{base64.b64encode(value).decode()}"'
+    return repr(value) if math.isfinite(value) else '"Infinity"' if value > 0 else '"-Infinity"'
+
+
+def _mysql_number(text: str) -> str:
+    if text[0] != "0" or len(text) == 1 or not text[1].isdigit():
+        return text
+    digits = text.lstrip("0")  # ZEROFILL
+    return digits if digits[:1].isdigit() else "0" + digits
+
+
+def _mysql_timestamp(text: str, zone: str = "") -> str:
+    return f'"{text}"' if "-00" in text else f'"{text[:10]}T{text[11:19]}.{text[20:]:0<7}{zone}"'
+
+
+def _mysql_time(text: str) -> str:
+    hours, minutes, seconds = text.lstrip("-").split(":")
+    microseconds = (int(hours) * 60 + int(minutes)) * 60_000_000 + int(seconds.replace(".", "").ljust(8, "0"))
+    return duration_json(-microseconds if text[0] == "-" else microseconds)
+
+
+def _mysql_json(text: str | bytes) -> str:
+    return msgspec.json.format(text if isinstance(text, str) else text.decode(), indent=-1)
+
+
+_MYSQL_TITLES = dict.fromkeys(("tiny", "short", "long", "longlong", "int24"), "integer") | {"newdecimal": "decimal"}
+_MYSQL: dict[str, Converter] = {
+    **dict.fromkeys((*_MYSQL_TITLES, "decimal", "float", "double", "year"), _mysql_number),
+    "date": encode_basestring,
+    "datetime": _mysql_timestamp,
+    "timestamp": lambda text: _mysql_timestamp(text, "Z"),
+    "time": _mysql_time,
+    "json": _mysql_json,
+    "bit": lambda value: str(int.from_bytes(value)) if isinstance(value, bytes) else _dynamic(value),
+}

@@ -1,0 +1,210 @@
+"""A CDC sink as a task: the official client, its slot, outages, a takeover, and a restored copy."""
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import msgspec
+import pytest
+from click.testing import CliRunner
+from ravendb import DocumentStore
+from ravendb.documents.operations import cdc_sink
+from ravendb.documents.operations.ongoing_tasks import GetOngoingTaskInfoOperation, OngoingTaskType
+
+from pynori import limits
+from pynori.cdc.state import State
+from pynori.cli.etl_cdc import command
+from tests.cdc.sinks import Target, root
+from tests.sql.servers import PostgreSql
+from tests.waiting import wait_until
+from tests.walk.stage import Stage
+
+ROWS = "create table t (id int primary key, n numeric); insert into t values (1, 1.50), (2, 2)"
+
+
+def numbers(target):
+    return {int(id): each["n"] for id, each in target.documents("T/").items()}
+
+
+def test_official_client(target):
+    """Schema and test give what RavenDB 7.2 gives for this table. The slot and the publication go with the task."""
+    target.sql(ROWS + "; create table u (id text primary key, t int references t, data jsonb)")
+    target.connect()
+    task = {"Name": "legacy", "ConnectionStringName": "pg", "Tables": [root("t", "id n", Patch="output($row.id)")]}
+    configuration = cdc_sink.CdcSinkConfiguration.from_json(task)
+    with DocumentStore(target.url, target.name) as store:
+        store.initialize()
+        send = store.maintenance.send
+        u = send(cdc_sink.GetCdcSinkSchemaOperation("pg")).tables[1].to_json()
+        assert [(each["NativeType"], each["SuggestedType"]) for each in u["Columns"]] == [
+            ("text", "Default"), ("integer", "Default"), ("jsonb", "Json"),
+        ]  # fmt: skip
+        assert u["PrimaryKeyColumns"] == ["id"] and u["ForeignKeys"] == [
+            {"Columns": ["t"], "ReferencedSchema": "public", "ReferencedTable": "t", "ReferencedColumns": ["id"]}
+        ]
+        request = cdc_sink.TestCdcSinkMappingRequest(configuration, source_table_name="t")
+        (result,) = send(cdc_sink.TestCdcSinkMappingOperation(request)).results
+        assert (result.document_id, result.source_row, result.debug_output) == ("T/1", '{"id":1,"n":1.50}', ["1"])
+        assert result.document == '{"id":1,"n":1.50,"@metadata":{"@collection":"T"}}' and not target.slots()
+        assert target.ask("POST", "~/admin/cdc-sink/dry-run", {"Configuration": task})["CompletedTables"] == [
+            "public.t"
+        ]
+        id = send(cdc_sink.AddCdcSinkOperation(configuration)).task_id
+        target.becomes(lambda: numbers(target), {1: 1.5, 2: 2})
+        info = send(GetOngoingTaskInfoOperation(id, OngoingTaskType.CDC_SINK))
+        assert [info.configuration.postgres.slot_name] == [name for name, _ in target.slots()] and info.last_checkpoint
+        info.configuration.name = "renamed"
+        id = send(cdc_sink.UpdateCdcSinkOperation(id, info.configuration)).task_id
+    target.sql("delete from t where id = 1")
+    target.becomes(lambda: numbers(target), {2: 2})
+    assert (
+        cdc_sink.CdcSinkTaskState.from_json(target.documents("@cdc-states/")["legacy"])
+        .tables["public.t"]
+        .initial_load_completed
+    )
+    shown = [target.ask("GET", path, raw=True) for path in ("~/tasks", "~/etl/stats", "/metrics", "/health")]
+    assert b"s3cret" not in b"".join(shown)
+    target.ask("DELETE", f"~/admin/tasks?id={id}&type=CdcSink")
+    wait_until(lambda: not target.slots() and not target.sql("select 1 from pg_publication"))
+    target.holds("@cdc-states/", {})
+
+
+@pytest.mark.parametrize(
+    ("tables", "words"),
+    [
+        ([], "between 1 and"),
+        ([root("t", "n")], "must be among its"),
+        ([root("t", "id id")], "twice"),
+        ([root("t", "id n:Blob")], "Blob"),
+        ([root("t", "id", Patch="this.")], "JavaScript"),
+    ],
+)
+def test_wrong_definitions(target, tables, words):
+    """They are refused with the cause."""
+    with pytest.raises(OSError, match=words):
+        target.define(*tables)
+
+
+def test_idle_slot_and_lost_slot(target):
+    """WAL of other tables is confirmed. A lost slot is reported, and a reset brings back what was missed."""
+    target.sql(ROWS)
+    target.define(root("t", "id n"), Postgres={"SlotName": target.source.name}, SkipInitialLoad=True)
+    target.becomes(lambda: target.statistics().get("Phase"), "streaming")
+    target.sql("insert into t values (3, 3); create table other as select generate_series(1, 1000)")
+    ((end,),) = target.sql("select pg_current_wal_lsn()")
+    confirmed = "select 1 from pg_replication_slots where slot_name = current_database() and confirmed_flush_lsn >= %s"
+    wait_until(lambda: target.sql(confirmed, [end]))
+    target.sql("create table more as select 1")
+    ((end,),) = target.sql("select pg_current_wal_lsn()")
+    wait_until(lambda: target.sql(confirmed, [end]))
+    assert numbers(target) == {3: 3} and target.statistics()["HeldWalBytes"] > 0
+    target.switch(False)
+    target.sql("select pg_drop_replication_slot(current_database())")
+    target.sql("delete from t where id = 3")
+    target.switch(True)
+    target.says("is gone")
+    target.ask("RESET", "~/admin/etl?configurationName=legacy")
+    target.becomes(lambda: numbers(target), {1: 1.5, 2: 2})
+
+
+def test_load_resumes_at_its_last_key(target, monkeypatch):
+    """Rows before the key are not read again, and changes on both sides of it arrive."""
+    monkeypatch.setattr(limits, "CDC_BATCH_ROWS_MAX", 10)
+    target.sql("create table t (id int primary key, n int); insert into t select n, n from generate_series(1, 100) n")
+    script = "if ($row.n == 50 || $row.n == 51) throw 'no'; this.runs = (this.runs ?? 0) + 1"
+    target.define(root("t", "id n", Patch=script), MaxFailedDocuments=1)
+    target.becomes(lambda: target.statistics()["State"], "Stopped")
+    target.becomes(lambda: target.documents("@cdc-states/")["legacy"]["Tables"]["public.t"]["LastKeyValues"], ["51"])
+    target.sql("delete from t where id in (2, 80); update t set n = 0 where id in (3, 50, 51, 90)")
+    target.ask("POST", "~/admin/etl/retry?configurationName=legacy")
+    target.becomes(lambda: numbers(target), dict(target.sql("select * from t")))
+    assert target.documents("T/")["1"]["runs"] == 1
+
+
+def test_outage_of_the_source(server, monkeypatch):
+    """The task catches up after a crash. A slot whose database is deleted during an outage is dropped afterwards."""
+    monkeypatch.setattr(limits, "TASK_RETRY_MS_MAX", 1_000)
+    source = PostgreSql()
+    with server.database() as name:
+        target = Target(server.url, name, source.new_database())
+        target.sql(ROWS)
+        target.define(root("t", "id n"))
+        target.becomes(lambda: numbers(target), {1: 1.5, 2: 2})
+        source.stop(crash=True)
+        target.says("cannot connect")
+        source.start()
+        target.sql("update t set n = 3")
+        target.becomes(lambda: numbers(target), {1: 3, 2: 3})
+        source.stop()
+    target.becomes(lambda: "cannot be dropped" in json.dumps(target.ask("GET", "/health"), default=str), True)
+    source.start()
+    wait_until(lambda: not target.slots())
+    source.remove()
+
+
+def test_takeover_without_the_last_batch_and_a_restored_copy(postgresql):
+    """B lacks what A has applied last. When A returns the source decides. A restored copy takes its own slot."""
+    stage = Stage("cdc", quiet=True)
+    try:
+        stage.start(1, 2, 3)
+        stage.create(1, "First")
+        stage.join(1, 2, 3)
+        stage.create(1, "Shop", members=["A", "B"])
+        a, b = (Target(stage.url(node), "Shop", postgresql) for node in (1, 2))
+        a.sql(ROWS)
+        a.define(root("t", "id n"), MentorNode="A")
+        b.becomes(lambda: numbers(b), {1: 1.5, 2: 2})
+        stage.kill(2)
+        a.sql("update t set n = 5; insert into t values (3, 3)")
+        a.becomes(lambda: numbers(a), {1: 5, 2: 5, 3: 3}, 60)
+        stage.kill(1)
+        a.sql("update t set n = 6 where id = 1; delete from t where id = 3; insert into t values (4, 4)")
+        stage.start(2)
+        stage.wait("B has caught up", lambda: numbers(b) == {1: 6, 2: 5, 4: 4} or "is at" in str(b.statistics()), 90)
+        stage.start(1)
+        for each in (a, b):
+            each.becomes(lambda each=each: numbers(each), {1: 6, 2: 5, 4: 4}, 90)
+            each.becomes(lambda each=each: each.ask("GET", "~/stats")["CountOfConflicts"], 0)
+        stage.command(1, "backup", f"{stage.url(1)}/Shop", stage.backups)
+        stage.command(1, "restore", max(stage.backups.rglob("*.*")), f"{stage.url(1)}/Trial")
+        assert not stage.failures
+        trial = Target(stage.url(1), "Trial", postgresql)
+        (task,) = trial.ask("GET", "~/tasks")["OngoingTasks"]
+        assert task["TaskState"] == "Disabled"
+        a.sql("delete from t where id = 4")
+        trial.task_id = task["TaskId"]
+        trial.switch(True)
+        for each in (a, trial):
+            each.becomes(lambda each=each: numbers(each), {1: 6, 2: 5})
+        assert len(a.slots()) == 2
+        trial.ask("DELETE", "/admin/databases", {"DatabaseNames": ["Trial"], "HardDelete": True})
+        wait_until(lambda: len(a.slots()) == 1)
+        assert [a.slots()[0][0]] == [task["Configuration"]["Postgres"]["SlotName"]]
+    finally:
+        stage.end()
+    assert not stage.failures
+
+
+def test_state_of_version_1():
+    """It is read whole, and written the same."""
+    golden = (Path(__file__).parent / "testdata/state-1.json").read_bytes()
+    assert json.loads(msgspec.json.decode(golden, type=State).json()) == json.loads(golden)
+
+
+def test_capture_command(target):
+    """It derives the mapping from the source's columns and foreign keys."""
+    target.sql(
+        ROWS + "; create table u (id int primary key, t int references t, j json); insert into u values (5, 2, '[1]')"
+    )
+    words = [f"{target.url}/{target.name}", "legacy", "--from", target.source.url, "--table", "t", "--embed", "u"]
+    result = CliRunner().invoke(command, words, catch_exceptions=False)
+    assert result.exit_code == 0, result.output
+    target.holds("t/", {"1": {"id": 1, "n": 1.5, "u": []}, "2": {"id": 2, "n": 2, "u": [{"id": 5, "t": 2, "j": [1]}]}})
+
+
+def test_example(postgresql):
+    """It moves its application, and its own checks pass."""
+    example = Path(__file__).parents[2] / "examples/leave_postgresql/move.py"
+    done = subprocess.run([sys.executable, example, postgresql.url], capture_output=True, text=True)
+    assert done.returncode == 0 and "No order was lost" in done.stdout, done.stdout + done.stderr
