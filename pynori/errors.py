@@ -276,6 +276,25 @@ class LockLost(Conflict):
     code = "lock_lost"
 
 
+class VersionMismatch(PreconditionFailed):
+    """A key of the key-value service has another version than the condition names."""
+
+    code = "version_mismatch"
+
+
+class KeyMissing(PreconditionFailed):
+    """The condition names a version, and the key does not exist."""
+
+    code = "key_missing"
+
+
+class HistoryGone(Conflict):
+    """The changes that a watch needs are no longer in the log. Read the keys again, and watch from there."""
+
+    status = 410
+    code = "history_gone"
+
+
 class RequestIdExpired(Conflict):
     """A request id is too old, void, or made for another instance. The request that got this error was not applied."""
 

@@ -590,6 +590,46 @@ SCRUB_PERIOD_MS: Final = 7 * 24 * 3_600_000  # from one pass to the next
 SCRUB_FINDINGS_MAX: Final = 1_000  # findings of one pass; a disk with more has to be replaced
 SHARDS_TOTAL: Final = 1_024  # shards of the key-value service; its published hash fixes the number
 
+# ---- the key-value service: keys and calls
+KV_KEY_SIZE_BYTES_MAX: Final = 1_024
+KV_VALUE_SIZE_BYTES_MAX: Final = MIB
+KV_IDEMPOTENCY_KEY_SIZE_BYTES_MAX: Final = 256
+KV_IDEMPOTENCY_MS: Final = 600_000  # for which an idempotency key is remembered at least,
+KV_IDEMPOTENCY_WRITES: Final = 1_000_000  # unless its shard takes so many writes first
+KV_TTL_MS_MAX: Final = 100 * 366 * 86_400_000
+KV_TIMEOUT_MS: Final = 10_000  # of a call that names none
+KV_TIMEOUT_MS_MAX: Final = 60_000
+KV_PAGE_KEYS_MAX: Final = 10_000
+KV_PAGE_SIZE_BYTES: Final = 3 * MIB  # stays below the 4 MB that gRPC clients accept by default
+KV_EXPIRATIONS_MAX: Final = 1_024  # keys that one entry deletes
+KV_WATCHES_MAX: Final = 16_384  # on one node
+KV_WATCH_POLL_MS: Final = 50  # between two questions about watched shards that have no replica on this node
+KV_EXPORTS_MAX: Final = 256  # that one node serves; each pins the files of the stores
+KV_EXPORT_IDLE_MS: Final = 120_000  # after which an export whose next part is not asked for ends
+
+# ---- the key-value service: the host of the shards
+SHARD_ELECTION_TICKS: Final = 12  # of a busy host's timer within the election timeout
+SHARD_SWEEP_MS: Final = 250  # between two ticks of an idle host
+SHARD_PING_MS: Final = 1_000  # between two frames of an idle host to a node that is taken for dead
+SHARD_CALLS_MAX: Final = 131_072  # that wait on one node; a page of a scan takes one for each shard
+SHARD_CALLS_SIZE_BYTES_MAX: Final = 256 * MIB
+SHARD_QUICK_ATTEMPTS: Final = 4  # of a call, after which each redirection costs it a tick
+SHARD_UNSYNCED_SIZE_BYTES_MAX: Final = 64 * MIB  # of entries that wait for the disk; then further ones wait elsewhere
+SHARD_THROTTLE_MS: Final = 100  # by which a round is delayed just before compaction stalls the writes
+SHARD_LOGS_SIZE_BYTES: Final = 256 * MIB  # on disk, of all shards of a node: for followers, retries and watches
+SHARD_LOG_ENTRIES_MIN: Final = 64  # that each log keeps, unless they are large
+SHARD_RECENT_SWEEPS: Final = 4  # a forwarded write must know the commit index of about so long ago
+SHARD_TRUNCATIONS_MAX: Final = 256  # in one sweep
+SHARD_PART_SIZE_BYTES: Final = 256 * 1024  # of a snapshot, an export, or the changes for a watch
+SHARD_ITEM_OVERHEAD_BYTES: Final = 128  # what a key counts in such a part beside its bytes, to bound the time
+SHARD_PART_WAIT_MS: Final = 5_000  # after which a snapshot whose part is not confirmed begins again
+SHARD_SNAPSHOT_BYTES_PER_S: Final = 64 * MIB  # that one node sends
+SHARD_MOVES_MAX: Final = 8  # moves, and snapshots, that one leader node runs at once
+SHARD_CHECK_MS: Final = 1_000  # between two questions about a shard that is not where it belongs
+SHARD_STEADY_MS: Final = 3_000  # for which a node must be up before it gets its leads back
+SHARD_TRANSFERS_MAX: Final = 64  # leads that are given back in one sweep
+SHARD_TRANSFER_PAUSE_MS: Final = 10_000  # after a transfer has failed, since writes wait during each
+
 # ---- import, and the command line
 IMPORT_SAMPLE_SIZE_BYTES: Final = 1 * MIB  # the beginning of a file, which tells its kind, encoding and separator
 IMPORT_SAMPLE_ROWS: Final = 500  # rows that tell the heading and make a preview; a table is read in such batches

@@ -18,7 +18,7 @@ from collections.abc import Set
 from dataclasses import dataclass, replace
 
 from pynori import limits
-from pynori.cluster.consensus.raft_log import RaftLog
+from pynori.cluster.raft.storage import Storage
 from pynori.cluster.raft.types import Message, MessageKind
 
 READ_CONTEXT = b"floor"
@@ -34,7 +34,7 @@ class Floor:
 class VoteGuard:
     """The guard of one node. It does nothing until `begin`."""
 
-    def __init__(self, log: RaftLog, stall_s: float) -> None:
+    def __init__(self, log: Storage, stall_s: float) -> None:
         """stall_s: how long a leader may count on an entry that this node cannot confirm."""
         self.is_active = False
         self.is_certain = False  # the files are a copy, and the machine has not merely booted

@@ -1,0 +1,10 @@
+"""The steady path of many Raft groups on one event loop: append, confirm, commit, apply, and the forwarding of calls.
+
+One extension module, its parts from the bottom up: a part uses those above it in this list. Its objects belong to the
+thread of one event loop. pynori/shards/FORMAT.md has the bytes of frames and files.
+"""
+
+include "groups.pyx"
+include "engine.pyx"
+include "results.pyx"
+include "syncs.pyx"

@@ -1,0 +1,773 @@
+"""All groups of one node in rounds: one frame for each peer, one batch and one sync.
+
+Calls, frames and syncs only change memory. At the end of that turn of the event loop `flush` sends the frames, and
+then starts the sync, so a leader and its followers write at the same time. Whatever is not steady (another term, a log
+that differs, a lost frame, a repeated call) goes to `control`, which is `pynori.shards.control.Control`.
+
+No group has a timer. Frames are numbered and echoed, so a loss shows as a gap, and both sides then repeat what is open.
+
+Invariants: an acknowledgement leaves only after the sync of its entries. A batch that holds the changes of an entry
+also holds its group's applied index. Callers hear their results from `flush` alone.
+"""
+
+from libc.string cimport memcpy
+
+from pynori_core.base cimport load16, load32, load64, max64, min64, output_reserve, store16, store32, store64
+
+from pynori_core.base import EngineError
+
+
+@cython.final
+@cython.auto_pickle(False)
+cdef class Engine:
+    cdef object control, disk, batch_put, send_frame, call_soon, time, apply_entry, run_query, flush_soon
+    cdef readonly uint64_t session
+    cdef readonly list groups               # by shard; None: not open
+    cdef readonly dict calls                # made here and not finished, by id
+    cdef readonly uint64_t calls_bytes
+    cdef uint64_t calls_max, calls_bytes_max
+    cdef uint64_t next_id, round
+    cdef list listed, fresh, asking, dirty, promised, syncing, finished, changed, after_next, after_running
+    cdef bint is_scheduled, is_syncing, has_batch, is_closed
+    cdef public bint is_restricted          # writes must ask `control`
+    cdef public bint is_stalled             # the disk takes no entries
+    cdef public uint32_t flags              # what each frame says of this node
+    cdef public int64_t wall_offset         # the time of day less the event loop's, in milliseconds; 0: not known
+    cdef readonly uint64_t unsynced_bytes
+    cdef uint64_t syncing_bytes
+    cdef public bint is_ticking
+    cdef readonly uint64_t frames_sent, bytes_sent, rounds, forwarded
+
+    def __init__(
+        self, control, machine, disk, network, loop, uint32_t shard_count, uint64_t session, uint64_t calls_max,
+        uint64_t calls_bytes_max,
+    ):
+        self.control, self.disk, self.batch_put, self.send_frame = control, disk, disk.batch.put, network.send
+        self.call_soon, self.time, self.flush_soon = loop.call_soon, loop.time, self.flush
+        self.apply_entry, self.run_query = machine.apply, machine.query
+        self.session = self.next_id = session
+        self.calls_max, self.calls_bytes_max = calls_max, calls_bytes_max
+        self.round = 1
+        self.groups = [None] * shard_count
+        self.calls = {}
+        self.listed, self.fresh, self.asking, self.dirty, self.promised, self.syncing = [], [], [], [], [], []
+        self.finished, self.changed, self.after_next, self.after_running = [], [], [], []
+
+    cpdef Group group(self, uint32_t shard):
+        if shard >= len(self.groups):
+            raise ValueError(f"a shard must be below {len(self.groups)}, got {shard}")
+        found = self.groups[shard]
+        return self.control.open(shard) if found is None else found
+
+    cpdef uint64_t shard_time(self, Group group) except? 0:
+        return <int64_t>(<double>self.time() * 1000) + group.clock_offset
+
+    cdef int schedule(self) except -1:
+        if not self.is_scheduled:
+            self.is_scheduled = True
+            self.call_soon(self.flush_soon)
+        return 0
+
+    def flush(self):
+        """The end of a turn."""
+        cdef Group group
+        cdef Follower follower
+        cdef Peer peer
+        try:
+            self.deliver()
+        finally:
+            self.is_scheduled = False
+        if self.is_closed:
+            if self.finished:
+                self.schedule()
+            return
+        groups, self.fresh = self.fresh, []
+        for group in groups:
+            group.is_fresh = False
+            for follower in group.followers:
+                self.feed(follower)
+        groups, self.asking = self.asking, []
+        for group in groups:
+            group.is_asking = False
+            self.ask(group, False)
+        self.round += 1
+        peers, self.listed = self.listed, []
+        for peer in peers:
+            self.send(peer)
+            peer.is_listed = False
+        self.write_round()
+        if self.finished or self.changed:
+            self.schedule()
+        if not self.is_ticking:
+            self.control.wake()
+
+    def close(self):
+        """Send what is ready. From then on nothing is sent or written, and calls are refused."""
+        if not self.is_closed:
+            self.flush()
+        self.is_closed = True
+
+    cdef int deliver(self) except -1:
+        cdef Call call
+        if self.changed:
+            groups, self.changed = self.changed, []
+            self.control.applied(groups)
+        finished, self.finished = self.finished, []
+        for call, outcome in finished:
+            try:
+                call.done(call.decode(outcome) if type(outcome) is bytes else outcome)
+            except Exception as error:  # the other callers must still get their results
+                self.control.callback_failed(error)
+        return 0
+
+    # ---------------------------------------------------------------- the disk
+
+    cpdef int settle(self) except -1:
+        """Make the batch visible to reads."""
+        cdef Group group
+        cdef uint8_t* at
+        cdef int64_t now
+        if self.dirty:
+            now = <int64_t>(<double>self.time() * 1000)
+            for group in self.dirty:
+                group.is_dirty = False
+                record = PyBytes_FromStringAndSize(NULL, 40)
+                at = bytes_of(record)
+                store64(at, group.applied)
+                store64(at + 8, group.stamp)
+                store64(at + 16, now + group.clock_offset)
+                store64(at + 24, now + self.wall_offset if self.wall_offset else 0)
+                store64(at + 32, group.log_bytes)
+                self.batch_put(0, group.progress_key, record)
+            self.dirty = []
+        if self.has_batch:
+            self.disk.write()
+            self.has_batch = False
+        return 0
+
+    cpdef int touch(self, Group group) except -1:
+        """The batch has changed. group: its progress is to be stored with it; may be None."""
+        self.has_batch = True
+        if group is not None and not group.is_dirty:
+            group.is_dirty = True
+            self.dirty.append(group)
+        return self.schedule()
+
+    def after_sync(self, callback):
+        """Call back when all that the batch has got so far is durable."""
+        self.after_next.append(callback)
+        self.touch(None)
+
+    cdef int promise(self, Group group, uint64_t index) except -1:
+        """Acknowledge the log up to an index, once it is durable."""
+        if group.promised_term != group.term or index > group.promised or not group.is_promised:
+            group.promised, group.promised_term = index, group.term
+        if not group.is_promised:
+            group.is_promised = True
+            self.promised.append(group)
+        return self.schedule()
+
+    cdef int write_round(self) except -1:
+        cdef Group group
+        try:
+            self.settle()
+        except EngineError as error:
+            self.control.write_failed(error)
+            return 0
+        if self.is_syncing or not (self.promised or self.after_next):
+            return 0
+        self.syncing, self.promised = self.promised, []
+        self.after_running, self.after_next = self.after_next, []
+        for group in self.syncing:
+            group.is_promised = False
+            group.syncing, group.syncing_term = group.promised, group.promised_term
+        self.is_syncing = True
+        self.syncing_bytes = self.unsynced_bytes
+        self.rounds += 1
+        self.disk.sync()
+        return 0
+
+    def synced(self):
+        """The sync that `disk.sync` has started has succeeded."""
+        cdef Group group
+        groups, callbacks, self.syncing, self.after_running = self.syncing, self.after_running, [], []
+        self.is_syncing = False
+        self.unsynced_bytes -= self.syncing_bytes
+        self.schedule()
+        for group in groups:
+            if group.syncing_term != group.term:
+                continue
+            if group.is_leader:
+                group.durable = group.syncing
+                self.advance(group)
+            elif group.sender is not None:
+                self.emit(group.sender, ACK, group.shard, 2, group.term, group.syncing, 0, 0, 0, 0)
+        for callback in callbacks:
+            callback()
+
+    # ---------------------------------------------------------------- the log
+
+    cpdef bytes entry(self, Group group, uint64_t index):
+        """An entry of the log: before < index <= last."""
+        cdef uint64_t behind = group.last - index
+        if behind < <uint64_t>len(group.tail):
+            return group.tail[len(group.tail) - 1 - behind]
+        self.settle()
+        found = self.disk.get(group.log_store, log_key(index))
+        if found is None or len(found) < ENTRY_HEAD_SIZE:
+            raise self.control.missing(group, index)
+        return found
+
+    cpdef int64_t term_at(self, Group group, uint64_t index) except -2:
+        """The term of an entry; -1 if the log does not know it."""
+        if index > group.last or index < group.before:
+            return -1
+        if index >= group.term_start:
+            return group.last_term
+        if index == group.before:
+            return group.before_term
+        return load64(bytes_of(self.entry(group, index)))
+
+    cdef int extend(self, Group group, bytes entry) except -1:
+        cdef uint64_t term = load64(bytes_of(entry))
+        self.batch_put(group.log_store, log_key(group.last + 1), entry)
+        self.has_batch = True
+        group.tail.append(entry)
+        group.last += 1
+        group.log_bytes += len(entry)
+        self.unsynced_bytes += len(entry)
+        if term != group.last_term:
+            group.last_term, group.term_start = term, group.last
+        return 0
+
+    cpdef uint64_t propose(self, Group group, uint8_t kind, bytes payload, uint64_t call_id=0) except 0:
+        """Append an entry to a leader's log; returns its index."""
+        cdef bytes entry = PyBytes_FromStringAndSize(NULL, ENTRY_HEAD_SIZE + len(payload))
+        cdef uint8_t* at = bytes_of(entry)
+        store64(at, group.term)
+        store64(at + 8, self.shard_time(group))
+        store64(at + 16, call_id)
+        at[24] = kind
+        memcpy(at + ENTRY_HEAD_SIZE, bytes_of(payload), len(payload))
+        self.extend(group, entry)
+        if not group.is_fresh:
+            group.is_fresh = True
+            self.fresh.append(group)
+        self.promise(group, group.last)
+        return group.last
+
+    cpdef int advance(self, Group group) except -1:
+        """Commit what a quorum has, if that includes an entry of this term."""
+        cdef uint64_t index = quorum_reached(group, group.durable, False)
+        cdef Follower follower
+        if index <= group.commit or index < group.lead_start:
+            return 0
+        group.commit = index
+        for follower in group.followers:
+            self.owe(follower)
+        return self.apply(group)
+
+    cpdef int apply(self, Group group) except -1:
+        """Apply what is committed, and finish the calls that have waited for it."""
+        cdef Py_ssize_t spare
+        if group.is_halted or group.applied == group.commit:
+            return 0
+        try:
+            while group.applied < group.commit:
+                self.apply_next(group)
+        except EngineError as error:
+            self.control.halt(group, error)
+            return 0
+        spare = len(group.tail) - <Py_ssize_t>(group.last - group.applied)
+        if spare > 0:
+            del group.tail[:spare]
+        if group.is_watched:
+            self.changed.append(group)
+        if group.reads:
+            self.release_reads(group)
+        return 0
+
+    cdef int apply_next(self, Group group) except -1:
+        cdef uint64_t index = group.applied + 1
+        cdef bytes entry = self.entry(group, index)
+        cdef const uint8_t* head = bytes_of(entry)
+        cdef uint8_t version[17]
+        number = <object>index
+        if head[24] == CHANGE_ENTRY:
+            outcome = None
+        else:
+            outcome = self.apply_entry(group, number, entry)
+        if outcome is not None:
+            self.batch_put(group.log_store, log_key(index) + b"o", outcome)
+        group.applied, group.stamp = index, load64(head + 8)
+        self.touch(group)
+        if head[24] == CHANGE_ENTRY:
+            self.control.change(group, entry)
+        elif group.writes:
+            call = group.writes.pop(number, None)
+            if call is not None:
+                if outcome is None:
+                    version[0] = 0
+                    memcpy(version + 1, head, 8)
+                    store64(version + 9, index)
+                    outcome = PyBytes_FromStringAndSize(<char*>version, 17)
+                self.finish(<Call>call, outcome)
+        return 0
+
+    # ---------------------------------------------------------------- frames out
+
+    cpdef int notify(self, Peer peer, bint wants_echo) except -1:
+        """Send the peer a frame in this turn, even if it has no records."""
+        peer.is_pinged |= wants_echo
+        if not peer.is_listed:
+            peer.is_listed = True
+            self.listed.append(peer)
+            self.schedule()
+        return 0
+
+    cdef uint8_t* emit(
+        self, Peer peer, uint8_t kind, uint32_t shard, uint8_t count, uint64_t first, uint64_t second, uint64_t third,
+        uint64_t fourth, uint64_t fifth, size_t size,
+    ) except NULL:
+        """Add a record of `count` numbers to the next frame; returns where its `size` bytes go."""
+        cdef uint64_t[NUMBERS_MAX] numbers = [first, second, third, fourth, fifth]
+        cdef uint8_t* at
+        if peer.out.size >= FRAME_SEND_SIZE:
+            self.transmit(peer)
+        if not output_reserve(&peer.out, FRAME_HEAD_SIZE + RECORD_HEAD_SIZE + 8 * NUMBERS_MAX + size):
+            peer.out.failure = 0
+            raise MemoryError()
+        if not peer.out.size:
+            peer.out.size = FRAME_HEAD_SIZE
+        at = peer.out.data + peer.out.size
+        at[0], at[1] = kind, count
+        store16(at + 2, shard)
+        store32(at + 4, size)
+        memcpy(at + RECORD_HEAD_SIZE, numbers, 8 * NUMBERS_MAX)
+        peer.out.size += RECORD_HEAD_SIZE + 8 * count + size
+        self.notify(peer, True)
+        return at + RECORD_HEAD_SIZE + 8 * count
+
+    def tell(self, Peer peer not None, uint32_t shard, bytes message not None):
+        """Send a message to the `control` of a peer."""
+        memcpy(self.emit(peer, CONTROL, shard, 0, 0, 0, 0, 0, 0, len(message)), bytes_of(message), len(message))
+
+    cdef int send(self, Peer peer) except -1:
+        cdef Follower follower
+        if peer.owed:
+            followers, peer.owed = peer.owed, []
+            for follower in followers:
+                follower.is_owed = False
+                if not follower.is_retired and follower.told < min64(follower.group.commit, follower.next - 1):
+                    self.beat(follower, 0)
+        return self.transmit(peer)
+
+    cdef int transmit(self, Peer peer) except -1:
+        cdef size_t size = peer.out.size or FRAME_HEAD_SIZE
+        cdef bytes frame = PyBytes_FromStringAndSize(<char*>peer.out.data if peer.out.size else NULL, size)
+        cdef uint8_t* head = bytes_of(frame)
+        head[0], head[1] = FRAME_VERSION, self.flags | (WANTS_ECHO if peer.is_pinged else 0)
+        store16(head + 2, peer.gaps)
+        store64(head + 4, self.session)
+        store64(head + 12, peer.sent)
+        store64(head + 20, peer.seen)
+        peer.sent += size
+        if peer.is_pinged:
+            peer.awaited = peer.sent
+            if not peer.waiting_since:
+                peer.waiting_since = <double>self.time() + 1e-9
+        peer.out.size, peer.seen_told, peer.is_pinged, peer.owes_echo = 0, peer.seen, False, False
+        if peer.out.capacity > FRAME_SEND_SIZE:
+            output_release(&peer.out)
+        self.frames_sent += 1
+        self.bytes_sent += size
+        self.send_frame(peer.id, frame)
+        return 0
+
+    cdef int owe(self, Follower follower) except -1:
+        """The commit index travels with the next frame to that peer."""
+        if not follower.is_owed and not follower.peer.is_down:
+            follower.is_owed = True
+            follower.peer.owed.append(follower)
+            if follower.peer.flags & EAGER:
+                self.notify(follower.peer, False)
+        return 0
+
+    cpdef int beat(self, Follower follower, uint64_t round) except -1:
+        """Send the commit index. With a round, the follower confirms the term."""
+        cdef Group group = follower.group
+        follower.told = min64(group.commit, follower.next - 1)
+        self.emit(follower.peer, BEAT, group.shard, 3, group.term, group.commit, round, 0, 0, 0)
+        return 0
+
+    cpdef int feed(self, Follower follower) except -1:
+        """Send a follower the entries that it has not been sent."""
+        cdef Group group = follower.group
+        cdef Peer peer = follower.peer
+        try:
+            while follower.next <= group.last and not (follower.is_paused or follower.is_retired or peer.is_down):
+                if peer.sent - peer.echoed + peer.out.size > FLIGHT_SIZE_MAX:
+                    if not follower.is_blocked:
+                        follower.is_blocked = True
+                        peer.blocked.append(follower)
+                    break
+                self.append_to(follower, group.last)
+        except EngineError as error:
+            self.control.halt(group, error)
+        return 0
+
+    cpdef int append_to(self, Follower follower, uint64_t last) except -1:
+        """One append of entries up to `last`. Without any, it asks whether the logs agree before `next`."""
+        cdef Group group = follower.group
+        cdef uint64_t before = follower.next - 1, index = before
+        cdef int64_t before_term = self.term_at(group, before)
+        cdef size_t size = 0
+        cdef uint8_t* at
+        cdef bytes entry
+        cdef list entries = []
+        if before_term < 0:
+            follower.is_paused = True
+            self.control.needs_snapshot(follower)
+            return 0
+        while index < last and size < APPEND_SIZE:
+            index += 1
+            entry = self.entry(group, index)
+            entries.append(entry)
+            size += 4 + len(entry)
+        at = self.emit(
+            follower.peer, APPEND, group.shard, 5, group.term, before, before_term, group.commit,
+            self.shard_time(group), size,
+        )
+        for entry in entries:
+            store32(at, len(entry))
+            memcpy(at + 4, bytes_of(entry), len(entry))
+            at += 4 + len(entry)
+        follower.next = index + 1
+        follower.told = min64(group.commit, index)
+        return 0
+
+    # ---------------------------------------------------------------- frames in
+
+    def receive(self, Peer peer not None, bytes frame not None):
+        """Take a frame. Raises: ValueError if it is malformed."""
+        cdef const uint8_t* at = bytes_of(frame)
+        cdef const uint8_t* end = at + len(frame)
+        cdef uint64_t numbers[NUMBERS_MAX]
+        cdef size_t size, count, position
+        cdef bint is_current
+        if len(frame) < FRAME_HEAD_SIZE or at[0] != FRAME_VERSION:
+            raise ValueError(f"a frame must have version {FRAME_VERSION} and a complete head")
+        if not self.take_head(peer, at, len(frame)):
+            return
+        is_current = self.session < load64(at + 20) <= peer.sent
+        at += FRAME_HEAD_SIZE
+        while at < end:
+            if end - at < RECORD_HEAD_SIZE:
+                raise ValueError("a record must have a complete head")
+            count, size = at[1], load32(at + 4)
+            if count > NUMBERS_MAX or <size_t>(end - at) < RECORD_HEAD_SIZE + 8 * count + size:
+                raise ValueError("a record must end within its frame")
+            for position in range(<size_t>NUMBERS_MAX):
+                numbers[position] = load64(at + RECORD_HEAD_SIZE + 8 * position) if position < count else 0
+            try:
+                self.take_record(
+                    peer, at[0], load16(at + 2), numbers, at + RECORD_HEAD_SIZE + 8 * count, size, is_current
+                )
+            except EngineError as error:
+                self.control.halt(self.groups[load16(at + 2)], error)
+            at += RECORD_HEAD_SIZE + 8 * count + size
+
+    cdef int take_head(self, Peer peer, const uint8_t* head, size_t size) except -1:
+        """Returns whether the frame is newer than all before it."""
+        cdef uint64_t position = load64(head + 12), echo = load64(head + 20)
+        cdef bint is_new = load64(head + 4) != peer.session, has_gap = load16(head + 2) != peer.gaps_told
+        cdef bint is_heard = peer.echoed < echo <= peer.sent
+        cdef uint32_t flags = head[1] & ~WANTS_ECHO
+        cdef Follower follower
+        if is_new:
+            self.control.meet(peer, load64(head + 4))
+        if position < peer.seen:
+            return False
+        if position > peer.seen:
+            peer.gaps += 1
+            has_gap = True
+        peer.seen, peer.gaps_told = position + size, load16(head + 2)
+        if head[1] & WANTS_ECHO:
+            peer.owes_echo = True
+            if peer.seen - peer.seen_told > ECHO_SIZE or size == FRAME_HEAD_SIZE:
+                self.notify(peer, False)
+        if is_heard:
+            peer.echoed, peer.heard_at, peer.is_late = echo, self.time(), False
+            peer.waiting_since = 0 if echo >= peer.awaited else peer.heard_at
+        if flags != peer.flags:
+            peer.flags = flags
+            self.control.flags_changed()
+        if is_new or has_gap or peer.is_down:
+            self.control.repair(peer, is_new, is_heard)
+        if peer.blocked and is_heard:
+            followers, peer.blocked = peer.blocked, []
+            for follower in followers:
+                follower.is_blocked = False
+                self.feed(follower)
+        if not self.is_ticking:
+            self.control.wake()
+        return True
+
+    cdef int take_record(
+        self, Peer peer, uint8_t kind, uint32_t shard, const uint64_t* numbers, const uint8_t* data, size_t size,
+        bint is_current,
+    ) except -1:
+        cdef Group group
+        if kind == CONTROL:
+            self.control.take(peer, shard, PyBytes_FromStringAndSize(<char*>data, size))
+            return 0
+        group = self.group(shard)
+        if kind == APPEND or kind == BEAT:
+            if (group.term != numbers[0] or group.leader is not peer) and not self.control.follow(
+                group, peer, numbers[0]
+            ):
+                return 0
+            return self.take_append(group, numbers, data, size) if kind == APPEND else self.take_beat(group, numbers)
+        if kind == ACK or kind == CONFIRMED:
+            if group.is_leader and group.term == numbers[0]:
+                self.take_acknowledgement(group, peer, kind, numbers[1])
+        elif kind == CALL:
+            self.take_call(group, peer, numbers, PyBytes_FromStringAndSize(<char*>data, size), is_current)
+        elif kind == ANSWER:
+            call = self.calls.get(numbers[0])
+            group.route_commit = max64(group.route_commit, numbers[1])
+            if call is not None:
+                self.finish(<Call>call, PyBytes_FromStringAndSize(<char*>data, size))
+        else:
+            raise ValueError(f"a record has the unknown kind {kind}")
+        return 0
+
+    cdef int take_append(self, Group group, const uint64_t* numbers, const uint8_t* at, size_t size) except -1:
+        cdef uint64_t index = numbers[1]
+        cdef const uint8_t* end = at + size
+        cdef int64_t offset
+        if self.is_stalled and size:
+            self.control.dropped(group.leader)
+            return 0
+        if index < group.commit:  # what is committed agrees for certain
+            return self.take_entries(group, index, at, end, numbers[3])
+        if not group.is_member or self.term_at(group, index) != <int64_t>numbers[2]:
+            self.control.refuse(group, index, numbers[2])
+            return 0
+        offset = <int64_t>numbers[4] - <int64_t>(<double>self.time() * 1000)
+        if offset < group.clock_offset - 100:  # the stored shard time must not be ahead of the leader's
+            self.touch(group)
+        group.clock_offset, group.stopped_wall_ms = offset, 0
+        return self.take_entries(group, index, at, end, numbers[3])
+
+    cdef int take_entries(
+        self, Group group, uint64_t index, const uint8_t* at, const uint8_t* end, uint64_t commit
+    ) except -1:
+        cdef size_t size
+        while at < end:
+            size = load32(at) if end - at >= 4 else 0
+            if size < ENTRY_HEAD_SIZE or size > <size_t>(end - at - 4):
+                raise ValueError("an entry must have a head, and end within its record")
+            index += 1
+            if group.commit < index <= group.last and self.term_at(group, index) != <int64_t>load64(at + 4):
+                self.control.cut(group, index)
+            if index > group.last:
+                self.extend(group, PyBytes_FromStringAndSize(<char*>at + 4, size))
+            at += 4 + size
+        self.promise(group, max64(index, group.commit))
+        group.commit = max64(group.commit, min64(commit, index))
+        return self.apply(group)
+
+    cdef int take_beat(self, Group group, const uint64_t* numbers) except -1:
+        cdef uint64_t index = min64(numbers[1], group.last)
+        if numbers[2]:
+            self.emit(group.leader, CONFIRMED, group.shard, 2, group.term, numbers[2], 0, 0, 0, 0)
+        # Only at an entry of the leader's own term is this log sure to be the leader's.
+        if index > group.commit and self.term_at(group, index) == <int64_t>group.term:
+            group.commit = index
+            self.apply(group)
+        return 0
+
+    cdef int take_acknowledgement(self, Group group, Peer peer, uint8_t kind, uint64_t number) except -1:
+        cdef Follower follower
+        for follower in group.followers:
+            if follower.peer is peer:
+                break
+        else:
+            return 0
+        if kind == CONFIRMED:
+            follower.confirmed = max64(follower.confirmed, number)
+            return self.release_reads(group)
+        if number > group.last:
+            raise ValueError("an acknowledgement must name an entry of the log")
+        follower.match = max64(follower.match, number)
+        if follower.is_paused and number + 1 >= follower.next:
+            follower.is_paused = False
+            follower.next = follower.match + 1
+            self.feed(follower)
+        follower.next = max64(follower.next, follower.match + 1)
+        return self.advance(group)
+
+    # ---------------------------------------------------------------- calls
+
+    def submit(self, uint32_t shard, uint32_t kind, bytes payload not None, done, decode, double timeout_s):
+        """Have a call served by the shard's leader. `done` gets `decode` of the outcome, or an error."""
+        cdef Call call = Call.__new__(Call)
+        self.next_id += 1
+        call.id, call.shard, call.kind, call.payload = self.next_id, shard, kind, payload
+        call.done, call.decode, call.deadline = done, decode, <double>self.time() + timeout_s
+        self.calls[call.id] = call
+        self.calls_bytes += len(payload)
+        if self.is_closed or <uint64_t>len(self.calls) > self.calls_max or self.calls_bytes > self.calls_bytes_max:
+            self.control.turn_away(call)
+        else:
+            self.route(call)
+
+    cpdef int route(self, Call call) except -1:
+        """Serve a call of this node, forward it, or leave it with `control` until there is a leader."""
+        cdef Group group
+        cdef Peer peer
+        cdef bint is_vouched
+        if call.is_over or self.is_closed:
+            return 0
+        call.target = None
+        try:
+            group = self.group(call.shard)
+            peer = group.route
+            if call.kind == STALE_CALL and (group.is_leader or group.is_local) and not group.is_halted:
+                if not group.is_leader and peer is None:
+                    self.control.seek(group)
+                call.now = self.shard_time(group)
+                return self.answer(group, call)
+            if group.is_leader:
+                return self.serve(group, call, False)
+        except EngineError as error:
+            self.control.fail(call, error)
+            return 0
+        if peer is None or peer.is_down:
+            self.control.park(group, call)
+            return 0
+        call.target = peer
+        call.attempt += 1
+        call.open_attempts += 1
+        if not call.first_term:
+            call.after = max64(group.commit, group.route_commit)
+        is_vouched = group.term == group.route_term and group.is_member and not group.is_silent
+        memcpy(
+            self.emit(
+                peer, CALL, call.shard, 5, call.id, group.route_term, call.first_term, call.after,
+                call.kind | (VOUCHED if is_vouched else 0) | <uint64_t>call.attempt << 32, len(call.payload),
+            ),
+            bytes_of(call.payload), len(call.payload),
+        )
+        call.first_term = call.first_term or group.route_term
+        self.forwarded += 1
+        return 0
+
+    cdef int take_call(
+        self, Group group, Peer peer, const uint64_t* numbers, bytes payload, bint is_current
+    ) except -1:
+        cdef Call call = Call.__new__(Call)
+        cdef Follower follower
+        cdef bint is_vouched = False
+        call.id, call.shard, call.kind, call.attempt = numbers[0], group.shard, numbers[4] & 255, numbers[4] >> 32
+        call.first_term, call.after, call.payload, call.origin = numbers[2], numbers[3], payload, peer
+        if call.kind > STALE_CALL or not payload:
+            raise ValueError("a call must have a known kind and a payload")
+        if not group.is_leader or group.term != numbers[1]:
+            # An earlier process of this node may have taken a frame that was not made for this one.
+            self.control.redirect(group, call, is_current)
+        elif call.kind == STALE_CALL:
+            call.now = self.shard_time(group)
+            self.answer(group, call)
+        elif call.kind <= SHRINK_CALL and not call.first_term and call.after < group.recent:
+            self.control.redirect(group, call, True)
+        else:
+            if numbers[4] & VOUCHED and call.kind > SHRINK_CALL:
+                for follower in group.followers:
+                    is_vouched |= follower.peer is peer and follower.is_voter
+            self.serve(group, call, is_vouched)
+        return 0
+
+    cdef int serve(self, Group group, Call call, bint is_vouched) except -1:
+        """A call at the leader. is_vouched: it comes from a voter that was in this term after the call began."""
+        if call.kind <= SHRINK_CALL:
+            if (call.first_term or group.transferee or self.is_restricted) and not self.control.admit(group, call):
+                return 0
+            if not call.first_term:
+                call.first_term, call.after = group.term, group.commit
+            call.open_attempts += 1
+            group.writes[self.propose(group, COMMAND_ENTRY, call.payload, call.id)] = call
+            return 0
+        call.index, call.now = max64(group.commit, group.lead_start), self.shard_time(group)
+        call.round = 0 if group.quorum <= 1u + is_vouched else self.round
+        if not call.round and group.applied >= call.index:
+            return self.answer(group, call)
+        group.reads.append(call)
+        if call.round and not group.is_asking:
+            group.is_asking = True
+            self.asking.append(group)
+            self.schedule()
+        return 0
+
+    def ask_all(self, Group group not None):
+        """Ask all voters to confirm the term for the reads that wait."""
+        self.ask(group, True)
+        self.round += 1
+
+    cdef int ask(self, Group group, bint asks_all) except -1:
+        """Ask as many voters as a quorum needs, and those that are late in addition."""
+        cdef Follower follower
+        cdef uint32_t count = 1
+        for follower in group.followers:
+            if follower.is_voter and not follower.peer.is_down and (asks_all or count < group.quorum):
+                self.beat(follower, self.round)
+                count += not (follower.peer.is_late or follower.peer.flags & UNFIT)
+        return 0
+
+    cdef int release_reads(self, Group group) except -1:
+        cdef uint64_t confirmed = quorum_reached(group, <uint64_t>-1, True)
+        cdef Call call
+        calls, group.reads = group.reads, []
+        for call in calls:
+            if call.round <= confirmed and call.index <= group.applied:
+                self.answer(group, call)
+            else:
+                group.reads.append(call)
+        return 0
+
+    cpdef int answer(self, Group group, Call call) except -1:
+        """Run a query against what is applied."""
+        try:
+            if call.kind == INSPECT_CALL:
+                outcome = self.control.inspect(group, call.payload)
+            else:
+                outcome = self.run_query(group, call.payload, call.now, call.kind == STALE_CALL)
+        except Exception as error:  # whatever it is, it belongs to this call
+            self.control.query_failed(group, call, error)
+            return 0
+        if outcome is None:
+            self.control.defer(group, call)
+            return 0
+        return self.finish(call, outcome)
+
+    cpdef int finish(self, Call call, object outcome) except -1:
+        """End a call with the bytes of its outcome; a call of this node also with an error."""
+        cdef bytes data
+        if call.is_over:
+            return 0
+        call.is_over = True
+        if call.origin is None:
+            del self.calls[call.id]
+            self.calls_bytes -= len(call.payload)
+            self.finished.append((call, outcome))
+            return self.schedule()
+        data = outcome
+        memcpy(
+            self.emit(
+                call.origin, ANSWER, call.shard, 2, call.id, (<Group>self.groups[call.shard]).commit, 0, 0, 0,
+                len(data),
+            ),
+            bytes_of(data), len(data),
+        )
+        return 0

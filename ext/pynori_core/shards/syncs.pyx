@@ -1,0 +1,72 @@
+"""Syncs of the stores that end with a wake-up of the event loop, and take the GIL nowhere."""
+
+from libc.string cimport memset
+
+from pynori_core.base cimport ErrorDetail, atomic_load32, atomic_load64, atomic_store32, atomic_store64, error_exception
+from pynori_core.lsm cimport Lsm, Stores, lsm_listen, lsm_pressure, lsm_sync_start
+
+cdef extern from "<sys/eventfd.h>":
+    int eventfd_write(int descriptor, uint64_t value) noexcept nogil
+
+cdef struct SyncState:
+    int descriptor
+    uint64_t wanted             # the position for which the event loop waits; 0: none
+    uint32_t has_failure
+    ErrorDetail failure
+
+
+cdef void sync_ended(void* context, uint64_t position, const ErrorDetail* outcome) noexcept nogil:
+    cdef SyncState* state = <SyncState*>context
+    cdef uint64_t wanted = atomic_load64(&state.wanted)
+    if not wanted or (position < wanted and not outcome.code):
+        return  # the stores also sync by themselves
+    if position < wanted:
+        state.failure = outcome[0]
+        atomic_store32(&state.has_failure, 1)
+    atomic_store64(&state.wanted, 0)
+    eventfd_write(state.descriptor, 1)
+
+
+@cython.final
+@cython.auto_pickle(False)
+cdef class Syncs:
+    """Signals an eventfd after each sync. Must be closed before the stores."""
+
+    cdef Stores stores
+    cdef Lsm* lsm
+    cdef SyncState state
+
+    def __cinit__(self, Stores stores not None, int descriptor):
+        memset(&self.state, 0, sizeof(self.state))
+        self.state.descriptor = descriptor
+        self.lsm = stores.enter()
+        self.stores = stores
+        lsm_listen(self.lsm, sync_ended, &self.state)
+
+    def __dealloc__(self):
+        if self.lsm != NULL:
+            lsm_listen(self.lsm, NULL, NULL)
+
+    def start(self, uint64_t position):
+        """Make the writes up to a position durable. One at a time."""
+        if self.lsm != NULL:
+            atomic_store64(&self.state.wanted, position)
+            lsm_sync_start(self.lsm)
+
+    def pressure(self):
+        """From 0, where writes run freely, to 1,000, where they must stop."""
+        return 0 if self.lsm == NULL else lsm_pressure(self.lsm)
+
+    def take_failure(self):
+        """The error of a sync that has failed since the last call, or None."""
+        if not atomic_load32(&self.state.has_failure):
+            return None
+        failure = error_exception(&self.state.failure)
+        atomic_store32(&self.state.has_failure, 0)
+        return failure
+
+    def close(self):
+        if self.lsm != NULL:
+            lsm_listen(self.lsm, NULL, NULL)
+            self.lsm = NULL
+            self.stores.leave()

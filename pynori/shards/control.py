@@ -1,0 +1,399 @@
+"""The slow path of a host: what the engine hands over, the one timer, and which peers are alive.
+
+A peer is alive while it echoes what it is sent. Nothing is sent to an idle peer, so idle nodes exchange no frames; SWIM
+or the next call finds out that one has died. When a peer goes down, comes back or has missed a frame, all groups that
+share it are looked at once. No group needs a timer of its own for that.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pynori_core.base import CorruptError, EngineError, Poisoned, UnknownOutcome
+from pynori_core.shards import EMPTY, IS_EAGER, IS_LOW, IS_UNFIT, Call, Follower, Group, Peer
+
+from pynori import limits
+from pynori.errors import Overloaded, Unavailable, from_engine
+from pynori.runtime import log
+from pynori.shards import messages
+from pynori.shards.doubts import Doubts
+from pynori.shards.elections import Elections
+from pynori.shards.moves import Moves
+from pynori.shards.node import Node
+from pynori.shards.replicas import Replicas
+from pynori.shards.roles import Roles
+from pynori.shards.routing import Routing
+from pynori.shards.snapshots import Snapshots
+from pynori.shards.types import Timer
+from pynori.shards.watches import Watches
+
+_STOPPING = "the key-value service of this node is stopping"
+_SESSIONS_MAX = 8  # earlier processes of a peer whose frames are still recognised
+
+
+class Control:
+    """The engine calls the methods of the first section, and those that `start` takes from the parts."""
+
+    def start(self, node: Node) -> None:
+        self.node, self._engine = node, node.engine
+        self.replicas = replicas = Replicas(node)
+        self.routing = routing = Routing(node)
+        self.roles = roles = Roles(node, replicas, routing)
+        self.snapshots = Snapshots(node, replicas, roles)
+        self.doubts = Doubts(node, replicas, roles)
+        self.elections = Elections(node, replicas, routing, roles, self.doubts)
+        self.moves = Moves(node, replicas, roles, self.snapshots)
+        self.watches = Watches(node, self.flags_changed)
+        self.park, self.redirect, self.admit, self.fail = routing.park, routing.redirect, routing.admit, routing.fail
+        self.defer, self.query_failed, self.seek = routing.defer, routing.query_failed, node.seek
+        self.follow, self.refuse, self.halt, self.cut = roles.follow, roles.refuse, roles.halt, replicas.cut
+        self.change, self.inspect, self.applied = self.moves.apply, self.moves.inspect, self.watches.applied
+        self.on_leaders: Callable[[], object] = lambda: None
+        self.is_closed = False
+        self.is_broken = False  # the disk must be opened again
+        self._timer: Timer | None = None
+        self._ticked_at = self._swept_at = self._pinged_at = node.loop.time()
+        self._sweep_s = limits.SHARD_SWEEP_MS / 1_000
+        self._sessions: dict[int, dict[int, int]] = {}
+        self._dropped: dict[Peer, None] = {}  # whose entries were dropped
+        self._unloaded: set[int] = set()
+        self._must_sync_again = False
+        node.disk.listen(self._synced)
+        if self.doubts.is_stored:
+            self.doubts.begin(None)
+        self.moves.place()
+        self._read_wall()
+        self.flags_changed()
+        for peer in node.others():
+            self._engine.notify(peer, True)
+        self.wake()
+
+    # ------------------------------------------------------------ for the engine
+
+    def open(self, shard: int) -> Group:
+        group = self.replicas.open(shard)
+        self._load(group)
+        if (hint := self.node.hints.pop(shard, None)) is not None:
+            self.routing.take_hint(None, shard, hint)
+        return group
+
+    def _load(self, group: Group) -> None:
+        try:
+            self.replicas.load(group)
+        except EngineError as error:
+            self._unloaded.add(group.shard)
+            self.roles.halt(group, error)
+
+    def missing(self, group: Group, index: int) -> EngineError:
+        return CorruptError(f"the log of shard {group.shard} lacks entry {index}")
+
+    def turn_away(self, call: Call) -> None:
+        overloaded = Overloaded("too many key-value calls are waiting on this node. Try again later.")
+        self.fail(call, Unavailable(_STOPPING) if self.is_closed else overloaded)
+
+    def callback_failed(self, error: Exception) -> None:
+        log.error("shards", f"handling the result of a call has failed: {error}", error=error)
+
+    def needs_snapshot(self, follower: Follower) -> None:
+        self.snapshots.want(follower)
+
+    def dropped(self, peer: Peer) -> None:
+        self._dropped[peer] = None
+
+    def write_failed(self, error: EngineError) -> None:
+        if self.node.failure is None:
+            log.error("shards", f"writing the shards has failed: {error}")
+        self.node.failure = from_engine(error)
+        self.is_broken = self.is_broken or isinstance(error, Poisoned | UnknownOutcome)
+        self.flags_changed()
+
+    def flags_changed(self) -> None:
+        """Work out what this node's frames say of it, and whether writes need a closer look."""
+        node, engine = self.node, self._engine
+        has_failed = node.failure is not None
+        is_behind = engine.unsynced_bytes > limits.SHARD_UNSYNCED_SIZE_BYTES_MAX
+        engine.is_stalled = has_failed or is_behind or node.disk.is_stalled()
+        is_any_low = any(peer.flags & IS_LOW for peer in node.peers.values())
+        engine.is_restricted = engine.is_stalled or is_any_low or bool(node.low_disk)
+        is_unfit = has_failed or node.is_leaving or bool(self.doubts.guards)
+        flags = bool(node.low_disk) * IS_LOW | is_unfit * IS_UNFIT | bool(self.watches.feeds) * IS_EAGER
+        if flags != engine.flags:
+            engine.flags = flags
+            for peer in node.peers.values():
+                engine.notify(peer, True)
+        if self._dropped and not engine.is_stalled:
+            for peer in self._dropped:
+                peer.gaps += 1
+                engine.notify(peer, True)
+            self._dropped.clear()
+
+    def meet(self, peer: Peer, session: int) -> None:
+        """A frame comes from another process of a peer than the last."""
+        sessions = self._sessions.setdefault(peer.id, {})
+        sessions[peer.session] = peer.seen
+        peer.session, peer.seen = session, sessions.pop(session, session)
+        if len(sessions) > _SESSIONS_MAX:
+            del sessions[next(iter(sessions))]
+
+    def repair(self, peer: Peer, is_restarted: bool, is_heard: bool) -> None:
+        """A peer has restarted or come back, or a frame was lost in either direction: repeat what is open."""
+        node, engine = self.node, self._engine
+        if is_restarted:
+            node.changed_at[peer.id] = node.loop.time()
+            if len(self._sessions[peer.id]) > 1:
+                self._forget_leader(peer)
+        if not is_heard or is_restarted or not peer.is_down:
+            engine.notify(peer, True)
+        if peer.is_down and not is_heard:
+            return
+        was_down, peer.is_down = peer.is_down, False
+        if was_down:
+            node.changed_at[peer.id] = node.loop.time()
+            node.has_new_leaders = True
+        self.snapshots.abort(peer)
+        for group in list(node.groups.values()):
+            if group.is_leader:
+                self._repair_lead(group, peer, is_restarted or was_down)
+            elif was_down and (group.route is None or group.route.is_down):
+                node.seek_in_turn(group)
+        self.routing.resend(peer)
+
+    def _repair_lead(self, group: Group, peer: Peer, must_probe: bool) -> None:
+        follower = self.roles.follower(group, peer.id)
+        if follower is None or not follower.is_voter:
+            self.node.tell(peer, group.shard, self.node.hint(group.shard))
+        if follower is None:
+            return
+        if must_probe or follower.match < group.last or follower.is_paused:
+            self.roles.probe(follower)
+        else:
+            self._engine.beat(follower, 0)
+        if group.reads:
+            self._engine.ask_all(group)
+
+    def take(self, peer: Peer, shard: int, data: bytes) -> None:
+        """A message from the host of a peer. Raises: ValueError."""
+        if shard >= len(self._engine.groups):
+            raise ValueError(f"a shard must be below {len(self._engine.groups)}, got {shard}")
+        match message := messages.decode(data):
+            case messages.Hint():
+                self._take_hint(peer, shard, message)
+            case messages.Redirect():
+                self.routing.take_redirect(peer, shard, message)
+            case messages.Failure():
+                self.routing.take_failure(peer, message)
+            case messages.Wake():
+                self.elections.take_wake(peer, shard, message)
+            case messages.Ballot():
+                self.elections.take_ballot(self._engine.group(shard), peer, message)
+            case messages.Refusal():
+                if (follower := self.roles.take_refusal(self._engine.group(shard), peer, message)) is not None:
+                    self.snapshots.want(follower)
+            case messages.Stand():
+                group = self._engine.group(shard)
+                if self.elections.take_order(group, peer, message.term) and message.is_pinned:
+                    self.moves.pin(group, message.term + 1)
+            case messages.Part():
+                if self.snapshots.take_part(self._engine.group(shard), peer, message):
+                    self.moves.look(shard)
+                    self.watches.changed([shard])
+            case messages.PartTaken():
+                self.snapshots.take_receipt(message)
+            case messages.Lost():
+                if not self.doubts.guards:
+                    log.warn(
+                        "shards", f"shard {shard} lacks entries that this node has acknowledged: its files are old"
+                    )
+                    self.doubts.begin(None)
+            case messages.AskLogs():
+                self.doubts.tell_logs(peer, message)
+            case messages.Logs():
+                self.doubts.take_logs(peer, message)
+            case messages.Poll():
+                self.watches.take_poll(peer, message)
+            case messages.Changed():
+                self.watches.changed(message.shards)
+
+    def _take_hint(self, peer: Peer, shard: int, hint: messages.Hint) -> None:
+        group = self.node.groups.get(shard)
+        if group is not None and group.is_leader and hint.leader and hint.term > group.term:
+            self.roles.enter_term(group, hint.term)
+        self.routing.take_hint(peer, shard, hint)
+
+    def wake(self) -> None:
+        """There is work, so the timer runs at its fast rate."""
+        if not self._engine.is_ticking and not self.is_closed:
+            self._engine.is_ticking = True
+            self._ticked_at = self.node.loop.time()
+            self._arm(self.node.tick_s)
+
+    # ------------------------------------------------------------ peers
+
+    def lose(self, peer: Peer) -> None:
+        """Take a peer for dead, until it echoes a frame."""
+        node = self.node
+        if peer.is_down:
+            return
+        peer.is_down, peer.waiting_since, node.has_new_leaders = True, 0.0, True
+        node.changed_at[peer.id] = node.loop.time()
+        self.snapshots.abort(peer)
+        for group in list(node.groups.values()):
+            if group.route is peer or group.leader is peer:
+                node.seek_in_turn(group)
+        self._ask_again()
+        self.routing.resend(peer)
+        self.wake()
+
+    def _forget_leader(self, peer: Peer) -> None:
+        """A new process leads nothing."""
+        node = self.node
+        node.hints = {shard: hint for shard, hint in node.hints.items() if hint.leader != peer.id}
+        for group in list(node.groups.values()):
+            if group.route is peer:
+                self.routing.take_hint(peer, group.shard, messages.Hint(0, group.term, 0))
+
+    def _ask_again(self) -> None:
+        for group in self.node.groups.values():
+            if group.reads:
+                self._engine.ask_all(group)
+
+    def _watch_peers(self, now: float) -> bool:
+        """Returns whether any of them waits or is waited for."""
+        node, is_busy = self.node, False
+        for peer in list(node.peers.values()):
+            if peer.owes_echo or peer.owed:
+                self._engine.notify(peer, False)
+                is_busy = True
+            if peer.is_down or not peer.waiting_since:
+                continue
+            is_busy = True
+            if now - self._ticked_at > node.election_s / 2:  # this node has stood still, and has not read its input
+                peer.waiting_since = now
+            elif now - peer.waiting_since > node.election_s:
+                self.lose(peer)
+            elif now - peer.waiting_since > 1.5 * node.tick_s:
+                peer.is_late = True
+                self._engine.notify(peer, True)  # which shows it the gap, if a frame was lost
+        return is_busy
+
+    # ------------------------------------------------------------ time
+
+    def _arm(self, delay_s: float) -> None:
+        if self._timer is not None:
+            self._timer.cancel()
+        self._timer = self.node.loop.call_later(delay_s, self._tick)
+
+    def _tick(self) -> None:
+        node, engine, now = self.node, self._engine, self.node.loop.time()
+        engine.is_ticking = True
+        self._timer = None
+        self._arm(node.tick_s)
+        is_busy = self._watch_peers(now)
+        self._ticked_at = now
+        if any(peer.is_late or peer.flags & IS_UNFIT for peer in node.peers.values() if not peer.is_down):
+            self._ask_again()
+        self.routing.tick(now)
+        self.roles.tick(now)
+        self.snapshots.tick(now)
+        self.watches.tick(now)
+        if node.searches:
+            self.elections.search()
+        if now - self._swept_at >= 0.9 * self._sweep_s:
+            self._swept_at = now
+            self._sweep(now)
+        self.moves.tick()
+        is_busy |= self._expire()
+        self.flags_changed()
+        if node.has_new_leaders:
+            node.has_new_leaders = False
+            self.on_leaders()
+        is_busy = is_busy or bool(engine.calls or node.searches or self.roles.transfers or self.moves.moving)
+        if not (is_busy or self.snapshots.is_busy or self.watches.is_polling or engine.is_stalled or self.is_closed):
+            engine.is_ticking = False
+            self._arm(self._sweep_s)
+
+    def _expire(self) -> bool:
+        """Append an empty entry where the state machine waits for its time; returns whether there was one."""
+        node, count = self.node, 0
+        now_ms = int(node.loop.time() * 1_000)
+        for shard, due in node.machine.due.items() if not self._engine.is_stalled else ():
+            group = node.groups[shard]
+            if group.is_leader and due <= now_ms + group.clock_offset and not group.transferee:
+                count += 1
+                self._engine.propose(group, EMPTY, b"")
+        return count > 0
+
+    def _sweep(self, now: float) -> None:
+        node = self.node
+        self._read_wall()
+        self._recover()
+        down = [peer for peer in node.peers.values() if peer.is_down and peer.id in node.placement.nodes]
+        if self._engine.calls or now - self._pinged_at >= limits.SHARD_PING_MS / 1_000:
+            self._pinged_at = now
+            for peer in down:
+                self._engine.notify(peer, True)
+        lost = {
+            peer.id for peer in node.peers.values() if peer.is_down and now - node.changed_at[peer.id] > node.election_s
+        }
+        for group in node.led() if lost else ():
+            if len(group.membership.voters - lost) < group.quorum:
+                self.roles.resign(group)
+        self.doubts.sweep()
+        self.moves.sweep(now)
+        node.machine.sweep(False)
+        try:
+            self.replicas.sweep(self.snapshots.held())
+        except EngineError as error:
+            log.error("shards", f"truncating a log has failed: {error}")
+
+    def _read_wall(self) -> None:
+        wall_ms = self.node.wall_ms()
+        self._engine.wall_offset = wall_ms and wall_ms - int(self.node.loop.time() * 1_000)
+
+    # ------------------------------------------------------------ the disk
+
+    def _synced(self, error: EngineError | None) -> None:
+        if self.is_closed:
+            return
+        if error is not None:
+            self._must_sync_again = True
+            self.write_failed(error)
+            return
+        self._engine.synced()
+        if self.node.failure is not None and not self.is_broken:
+            log.info("shards", "the shards can be written again")
+            self.node.failure = None
+        if self._engine.is_stalled or self._engine.unsynced_bytes > limits.SHARD_UNSYNCED_SIZE_BYTES_MAX:
+            self.flags_changed()
+
+    def _recover(self) -> None:
+        """Try again what has failed."""
+        node = self.node
+        if self.is_broken:
+            return
+        if self._must_sync_again:
+            self._must_sync_again = False
+            node.disk.sync()
+        elif node.failure is not None:
+            self._engine.after_sync(lambda: None)
+        for shard in list(self.roles.halted) if node.failure is None else ():
+            group = node.groups[shard]
+            if not group.is_halted:
+                del self.roles.halted[shard]
+            elif shard not in self._unloaded:
+                group.is_halted = False
+                self._engine.apply(group)
+                if not group.is_halted and group.route is not None:
+                    node.tell(group.route, shard, messages.Wake(False))
+
+    def close(self) -> None:
+        self.is_closed = True
+        if self._timer is not None:
+            self._timer.cancel()
+        self._engine.close()
+        self.watches.close(Unavailable(_STOPPING))
+        for call in list(self._engine.calls.values()):
+            self.fail(call, Unavailable(_STOPPING))
+        self.snapshots.abort(None)
+        self.node.searches.clear()
+        self.node.machine.sweep(True)

@@ -1,0 +1,118 @@
+"""Keeps a node whose files may be an old copy from breaking promises that it has forgotten, shard by shard.
+
+Each shard gets the `VoteGuard` of the cluster's state. The node is silent in a shard until all other members have said
+how far their terms and logs reach. It then follows a leader again, and votes only for a log that reaches as far, until
+its own does. A doubt that is certain is stored, so a restart does not end it.
+"""
+
+from __future__ import annotations
+
+import math
+
+from pynori_core.shards import Group, Peer
+
+from pynori.cluster.consensus.vote_guard import VoteGuard
+from pynori.shards.log_view import LogView
+from pynori.shards.messages import AskLogs, Logs, Wake
+from pynori.shards.node import Node
+from pynori.shards.replicas import NODE_STORE, Replicas
+from pynori.shards.roles import Roles
+
+_DOUBT_KEY = b"doubt"
+
+
+class Doubts:
+    def __init__(self, node: Node, replicas: Replicas, roles: Roles) -> None:
+        self._node, self._engine, self._replicas, self._roles = node, node.engine, replicas, roles
+        self.guards: dict[int, VoteGuard] = {}
+        self.is_stored = node.disk.get(NODE_STORE, _DOUBT_KEY) is not None
+        self._question = 0
+        self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not told about
+        self._named: set[int] = set()  # shards in which somebody takes this node for a member
+
+    def begin(self, wait_ms: float | None) -> None:
+        """wait_ms: after which the files are taken as they are; None: they are certainly old."""
+        node = self._node
+        if self.guards and (self.is_stored or wait_ms is not None):
+            return
+        if wait_ms is None:
+            self.is_stored = True
+            node.disk.batch.put(NODE_STORE, _DOUBT_KEY, b"")
+            self._engine.after_sync(lambda: None)
+        self._question, self._unheard, self._named = node.new_number(), {}, set()
+        for shard in range(len(self._engine.groups)):
+            group = self._engine.group(shard)
+            guard = self.guards[shard] = VoteGuard(LogView(self._engine, group), math.inf)
+            guard.begin(math.inf if wait_ms is None else node.loop.time() + wait_ms / 1_000)
+            group.is_silent, group.leader, group.sender = True, None, None
+            if group.is_leader:
+                self._roles.resign(group)
+        self.sweep()
+
+    def end(self) -> None:
+        for guard in self.guards.values():
+            guard.end()
+        self._look(list(self.guards))
+
+    def sweep(self) -> None:
+        if not self.guards:
+            return
+        node = self._node
+        self._look(list(self.guards))
+        silent = {shard for shard, guard in self.guards.items() if guard.is_silent}
+        for peer in node.others():
+            shards = self._unheard.setdefault(peer.id, set(silent)) & silent
+            if shards and not peer.is_down:
+                node.tell(peer, 0, AskLogs(self._question, sorted(shards)))
+        for shard in sorted(self.guards.keys() - silent):
+            self._rejoin(node.groups[shard])
+
+    def _rejoin(self, group: Group) -> None:
+        """The leader sleeps, and takes this node to have what it once had."""
+        if group.route is None or group.route.is_down:
+            self._node.seek(group)
+        else:
+            self._node.tell(group.route, group.shard, Wake(False))
+
+    def tell_logs(self, peer: Peer, asked: AskLogs) -> None:
+        rows = []
+        for shard in asked.shards:
+            if shard not in self._replicas.records:
+                rows.append((shard, 0, 0, 0, list[int]()))
+            elif not (group := self._engine.group(shard)).is_halted:
+                rows.append((shard, group.term, group.last_term, group.last, sorted(group.membership.members())))
+        self._node.tell(peer, 0, Logs(asked.question, rows))
+
+    def take_logs(self, peer: Peer, logs: Logs) -> None:
+        if logs.question != self._question:
+            return
+        node, rows = self._node, [row for row in logs.rows if row[0] in self.guards]
+        for shard, term, last_term, last, members in rows:
+            self.guards[shard].hear(peer.id, term, (last_term, last))
+            self.guards[shard].hear_voters(peer.id, node.placement.nodes.intersection(members))
+            self._unheard.get(peer.id, set()).discard(shard)
+            if node.id in members:
+                self._named.add(shard)
+        self._look([row[0] for row in rows])
+
+    def _look(self, shards: list[int]) -> None:
+        node, placement, now = self._node, self._node.placement, self._node.loop.time()
+        for shard in shards:
+            group, guard = node.groups[shard], self.guards[shard]
+            members = placement.nodes & {*group.membership.members(), *placement.replicas[shard]}
+            guard.look(node.id, members | {node.id}, now)
+            was_silent, group.is_silent = group.is_silent, guard.is_silent
+            if (floor := guard.floor) is not None:
+                if was_silent and floor.term >= max(group.term, 1):
+                    # It may have voted in that term. A vote for itself stands for that.
+                    self._roles.enter_term(group, floor.term, node.id)
+                if not group.is_member and shard not in self._named:
+                    guard.end()
+            if not guard.is_active:
+                del self.guards[shard]
+            if was_silent and not group.is_silent and group.term:
+                self._rejoin(group)
+        if self.is_stored and not self.guards:
+            self.is_stored = False
+            node.disk.batch.delete(NODE_STORE, _DOUBT_KEY)
+            self._engine.touch(None)

@@ -1,0 +1,212 @@
+"""Finding a leader for a group, and electing one by the Raft core.
+
+A group has no election timer. It looks for a leader when a call needs one, when the leader's node is taken for dead,
+and when it hears that the leader has stepped down. A node of the core exists only for one vote or one campaign: it is
+made from the group, and gives term, vote and the result back to it.
+
+A pre-vote is ignored while the leader's *node* is heard, so a node with a bad link does not depose a busy leader.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pynori_core.base import EngineError
+from pynori_core.shards import Group, Peer
+
+from pynori.cluster.consensus.wire import decode_message, encode_message
+from pynori.cluster.raft.core import step
+from pynori.cluster.raft.options import Options
+from pynori.cluster.raft.reconfigure import switch_membership
+from pynori.cluster.raft.state import RaftState
+from pynori.cluster.raft.types import Message, MessageKind, Role
+from pynori.shards.doubts import Doubts
+from pynori.shards.log_view import LogView
+from pynori.shards.messages import Ballot, Hint, Wake
+from pynori.shards.node import Node, Search
+from pynori.shards.replicas import Replicas
+from pynori.shards.roles import Roles
+from pynori.shards.routing import Routing
+
+_REQUESTS = (MessageKind.PRE_VOTE, MessageKind.VOTE)
+_RESPONSES = (MessageKind.PRE_VOTE_RESPONSE, MessageKind.VOTE_RESPONSE)
+_PROMISES = (MessageKind.VOTE, MessageKind.VOTE_RESPONSE)  # they wait for the sync of term and vote
+_STEPS_UNASKED_MAX = 8  # of a search for which no call waits
+_STEPS_PER_TURN_MAX = 64  # so that frames leave, and other work goes on, while many groups elect
+
+
+class Elections:
+    def __init__(self, node: Node, replicas: Replicas, routing: Routing, roles: Roles, doubts: Doubts) -> None:
+        self._node, self._engine, self._replicas = node, node.engine, replicas
+        self._routing, self._roles, self._doubts = routing, roles, doubts
+        self._options = Options(node.id, lambda bound: 0, pre_vote=True)
+        self._campaigns: dict[int, RaftState] = {}
+        self._is_scheduled = False
+        self.on_unfounded: Callable[[int], object] = lambda shard: None
+        node.on_search = self._search_soon
+
+    # ------------------------------------------------------------ searches
+
+    def _search_soon(self) -> None:
+        if not self._is_scheduled:
+            self._is_scheduled = True
+            self._node.loop.call_soon(self.search)
+
+    def search(self) -> None:
+        """Take the steps that are due."""
+        node, now, count = self._node, self._node.loop.time(), 0
+        self._is_scheduled = False
+        self._engine.touch(None)  # the ticks must run
+        for shard, search in list(node.searches.items()):
+            group = node.groups[shard]
+            if group.is_leader or (
+                group.route is not None and not group.route.is_down and group.route_term >= group.term
+            ):
+                del node.searches[shard]
+                self._campaigns.pop(shard, None)
+            elif search.at <= now and count == _STEPS_PER_TURN_MAX:
+                self._search_soon()
+            elif search.at <= now:
+                count += 1
+                try:
+                    self._step(group, search, now)
+                except EngineError as error:
+                    self._roles.halt(group, error)
+
+    def _step(self, group: Group, search: Search, now: float) -> None:
+        node, shard = self._node, group.shard
+        is_hopeless = group.is_member and not node.has_quorum(group.membership)
+        if shard not in self._routing.parked and (is_hopeless or search.steps >= _STEPS_UNASKED_MAX):
+            del node.searches[shard]
+            self._campaigns.pop(shard, None)
+            return
+        search.at = now + node.jitter(node.election_s / 4) * min(search.steps + 1, 4)
+        search.steps += 1
+        if not node.placement.founders[shard] and not group.term:
+            self.on_unfounded(shard)
+        elif self._may_stand(group) and (search.steps > 1 or group.term or not node.rank(group)):
+            self._run(group, self._core(group), Message(MessageKind.CAMPAIGN))
+        if search.steps == 1 and shard in self._campaigns:
+            return
+        # The membership that is known here may be old, so in the end every node is asked.
+        known = (*node.placement.replicas[shard], *sorted(group.membership.voters), *node.placement.founders[shard])
+        everybody = (*known, *sorted(node.placement.nodes)) if search.steps > len(set(known)) else known
+        asked = [each for each in dict.fromkeys(everybody) if each != node.id and node.is_up(each)]
+        for each in asked[:1] if search.steps == 1 else asked:
+            node.tell(node.peer(each), shard, Wake(shard not in self._campaigns))
+
+    def _may_stand(self, group: Group) -> bool:
+        node = self._node
+        is_fit = not (
+            group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._doubts.guards
+        )
+        return is_fit and node.id in group.membership.voters and group.applied == group.commit
+
+    def take_wake(self, peer: Peer, shard: int, wake: Wake) -> None:
+        node, hint = self._node, self._node.hint(shard)
+        if hint.leader == node.id:
+            self._show_lead(node.groups[shard], peer)
+            return
+        node.tell(peer, shard, hint)
+        if hint.leader == peer.id:  # a leader would not ask
+            self._routing.take_hint(peer, shard, Hint(0, hint.term, 0))
+        elif hint.leader and wake.needs_leader:
+            node.tell(node.peer(hint.leader), shard, Wake(False))
+        if wake.needs_leader and node.id in self._replicas.membership(shard).voters:
+            group = self._engine.group(shard)
+            node.seek(group, node.rank(group) * node.election_s / 4)
+
+    def _show_lead(self, group: Group, peer: Peer) -> None:
+        self._node.tell(peer, group.shard, self._node.hint(group.shard))
+        follower = self._roles.follower(group, peer.id)
+        if follower is not None and not follower.is_paused:
+            self._roles.probe(follower)
+
+    # ------------------------------------------------------------ votes
+
+    def take_ballot(self, group: Group, peer: Peer, ballot: Ballot) -> None:
+        message = decode_message(ballot.message)
+        if message.kind not in _REQUESTS + _RESPONSES or message.source != peer.id or not 0 < message.term < 2**63:
+            raise ValueError(f"a ballot must be about a vote, got a message of kind {message.kind}")
+        guard = self._doubts.guards.get(group.shard)
+        if not group.is_member or group.is_halted or (guard is not None and not guard.lets_in(message)):
+            return
+        if message.kind in _RESPONSES:
+            self._take_response(group, message)
+        elif message.kind == MessageKind.VOTE or not self._is_led(group, peer):
+            self._run(group, self._core(group), message)
+
+    def _is_led(self, group: Group, candidate: Peer) -> bool:
+        """Whether a pre-vote is to be ignored. The candidate is then told who leads."""
+        node, leader = self._node, group.leader
+        if group.is_leader:
+            self._show_lead(group, candidate)
+            return True
+        if leader is None or leader is candidate or leader.is_down:
+            node.seek(group, node.jitter(node.election_s / 4))  # in case the candidate's log is too short
+            return False
+        node.tell(leader, group.shard, Wake(False))
+        return node.loop.time() - leader.heard_at < node.election_s / 2
+
+    def _take_response(self, group: Group, message: Message) -> None:
+        raft = self._campaigns.get(group.shard)
+        # A leader that has shown itself meanwhile may have changed the log.
+        if raft is not None and raft.term == group.term and group.leader is None and not group.is_leader:
+            is_same = (
+                raft.log.last_id() == (group.last, group.last_term) and raft.tracker.membership == group.membership
+            )
+            if is_same and raft.vote == group.vote and self._may_stand(group):
+                self._run(group, raft, message)
+
+    def take_order(self, group: Group, peer: Peer, term: int) -> bool:
+        """The leader hands over; returns whether this node stands."""
+        if term != group.term or group.sender is not peer or not self._may_stand(group):
+            return False
+        self._node.seek(group, self._node.election_s)
+        self._run(group, self._core(group), Message(MessageKind.TIMEOUT_NOW, source=peer.id, term=term))
+        return True
+
+    def _core(self, group: Group) -> RaftState:
+        raft = RaftState(self._options, LogView(self._engine, group))
+        switch_membership(raft, group.membership)
+        raft.term, raft.vote = group.term, group.vote
+        raft.log.committed = raft.log.applying = raft.log.applied = group.commit
+        return raft
+
+    def _run(self, group: Group, raft: RaftState, message: Message) -> None:
+        """One step of the core, and what follows from it."""
+        node, shard = self._node, group.shard
+        step(raft, message)
+        outgoing = [each for each in (*raft.outbox, *raft.durable_outbox) if each.kind in _REQUESTS + _RESPONSES]
+        raft.outbox, raft.durable_outbox = [], []
+        if (raft.term, raft.vote) != (group.term, group.vote):
+            self._take_term(group, raft)
+        if raft.role == Role.LEADER:
+            self._campaigns.pop(shard, None)
+            node.counters["elections"] += 1
+            self._roles.lead(group)
+        elif raft.role != Role.FOLLOWER:
+            self._campaigns[shard], group.leader = raft, None
+        elif self._campaigns.get(shard) is raft:
+            del self._campaigns[shard]
+        if promises := [each for each in outgoing if each.kind in _PROMISES]:
+            self._engine.after_sync(lambda: self._send(group, promises))
+        self._send(group, [each for each in outgoing if each.kind not in _PROMISES])
+
+    def _take_term(self, group: Group, raft: RaftState) -> None:
+        node = self._node
+        if raft.term != group.term:
+            self._roles.enter_term(group, raft.term, raft.vote)
+        else:
+            group.vote = raft.vote
+            self._replicas.save(group)
+        node.seek(group)
+        if raft.vote:  # that election gets its time
+            node.searches[group.shard].at = node.loop.time() + node.jitter(node.election_s)
+
+    def _send(self, group: Group, messages: list[Message]) -> None:
+        for message in messages:
+            if message.target == self._node.id:
+                self._take_response(group, message)
+            else:
+                self._node.tell(self._node.peer(message.target), group.shard, Ballot(encode_message(message)))

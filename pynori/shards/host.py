@@ -1,0 +1,182 @@
+"""All shards of one node: one timer, one frame for each peer, and one write and sync for each round.
+
+A host belongs to one event loop, and reaches time, chance, the network and the disk only through what it is given. So a
+whole cluster of hosts runs in a seeded simulation.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pynori.errors import InvalidArgument, PynoriError, RequestTimeout
+from pynori.runtime.rand import Rand
+from pynori.shards.control import Control
+from pynori.shards.keys import Keys, seconds_of
+from pynori.shards.machine import KeyMachine
+from pynori.shards.node import Node
+from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler, ShardStatus
+
+_SHARDS_MAX = 65_536  # a frame names a shard in two bytes
+
+
+class Host:
+    def __init__(
+        self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
+        wall_ms: Callable[[], int], options: HostOptions | None = None, machine: Machine | None = None,
+    ) -> None:  # fmt: skip
+        """wall_ms: the time of day, or 0 while it is in doubt. machine: in place of the one that `keys` needs.
+
+        Raises: CannotStart for the files of another node, and errors of the disk.
+        """
+        if not 0 < len(placement.replicas) == len(placement.founders) <= _SHARDS_MAX:
+            raise InvalidArgument(f"the shard count must be between 1 and {_SHARDS_MAX}, got {len(placement.replicas)}")
+        machine = machine or KeyMachine()
+        self.on_leaders: Callable[[], object] = lambda: None
+        self.on_unfounded: Callable[[int], object] = lambda shard: None  # a call waits for a shard without founders
+        self._control = control = Control()
+        self._node = node = Node(
+            node_id, placement, disk, network, loop, rand, wall_ms, options or HostOptions(), machine, control
+        )
+        self.engine = node.engine
+        machine.attach(node.engine, disk, loop)
+        control.start(node)
+        control.on_leaders = lambda: self.on_leaders()
+        control.elections.on_unfounded = lambda shard: self.on_unfounded(shard)
+        self.keys = Keys(node, control.watches)
+
+    # ------------------------------------------------------------ what happens around it
+
+    def receive(self, node_id: int, frame: bytes) -> None:
+        """Raises: ValueError for a malformed frame."""
+        if not self._control.is_closed and node_id != self._node.id:
+            self.engine.receive(self._node.peer(node_id), frame)
+
+    def link_made(self, node_id: int) -> None:
+        if node_id != self._node.id:
+            self.engine.notify(self._node.peer(node_id), True)
+
+    def link_lost(self, node_id: int) -> None:
+        if not self._control.is_closed:
+            self._control.lose(self._node.peer(node_id))
+
+    def set_alive(self, node_id: int, is_alive: bool) -> None:
+        """What others say of a node. It counts unless this node knows better."""
+        node = self._node
+        if node_id == node.id or self._control.is_closed:
+            return
+        peer = node.peer(node_id)
+        if is_alive == peer.is_down:
+            self.engine.notify(peer, True)
+        if not is_alive and node.loop.time() - peer.heard_at > node.election_s:
+            self._control.lose(peer)
+
+    def place(self, placement: Placement) -> None:
+        node, earlier = self._node, self._node.placement
+        node.placement = placement
+        self._control.replicas.place()
+        self._control.moves.place()
+        for node_id in sorted(earlier.nodes - placement.nodes - {node.id}):
+            self.link_lost(node_id)
+        for node_id in sorted(placement.nodes - earlier.nodes - {node.id}):
+            self.engine.notify(node.peer(node_id), True)
+        for shard, search in node.searches.items():
+            if not earlier.founders[shard]:
+                search.at, search.steps = 0.0, 0
+        node.on_search()
+
+    def refuse_writes(self, reason: str) -> None:
+        """Refuse puts to the shards with a replica here; with "", accept them again."""
+        self._node.low_disk = reason
+        self._control.flags_changed()
+
+    def doubt(self, wait_ms: float | None) -> None:
+        """The files may be an old copy. wait_ms: after which they are taken as they are; None: it is certain.
+
+        The placement must be current, since it says whom to ask.
+        """
+        self._control.doubts.begin(wait_ms)
+        self._control.flags_changed()
+
+    def resume_voting(self) -> None:
+        self._control.doubts.end()
+
+    def hand_over(self) -> None:
+        """Give all leads away, and take none any more."""
+        self._node.is_leaving = True
+        self._control.flags_changed()
+        self._control.moves.give_away()
+
+    def close(self) -> None:
+        """Fail the calls that wait. The disk and the network stay open."""
+        if not self._control.is_closed:
+            self._control.close()
+
+    # ------------------------------------------------------------ calls
+
+    def members(self, shard: int, done: Callable[[Members | PynoriError], object], timeout_ms: float = 0) -> None:
+        """The membership of a shard, which must exist, as its leader confirms it."""
+        self._control.moves.members(shard, done, seconds_of(timeout_ms))
+
+    def transfer(
+        self, shard: int, node_id: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
+    ) -> None:
+        """Make a voter the leader, until it fails or the shard's placement changes."""
+        loop = self._node.loop
+        deadline = loop.time() + seconds_of(timeout_ms)
+
+        def ask() -> None:
+            self._control.moves.members(shard, take, max(deadline - loop.time(), self._node.tick_s), node_id)
+
+        def take(members: Members | PynoriError) -> None:
+            if isinstance(members, PynoriError) or members.leader == node_id:
+                done(members if isinstance(members, PynoriError) else None)
+            elif loop.time() >= deadline:
+                done(RequestTimeout(f"node {node_id} did not take the lead of shard {shard} in time"))
+            else:
+                loop.call_later(self._node.tick_s, ask)
+
+        ask()
+
+    # ------------------------------------------------------------ what can be seen
+
+    @property
+    def failure(self) -> PynoriError | None:
+        """Why the disk takes no writes."""
+        return self._node.failure
+
+    @property
+    def needs_restart(self) -> bool:
+        """Whether the failure lasts until the disk is opened again, under a new host."""
+        return self._control.is_broken
+
+    def leaders(self) -> list[int]:
+        """By shard; 0: none is known."""
+        node = self._node
+        leaders = [node.hint(shard).leader for shard in range(len(self.engine.groups))]
+        return [each if node.is_up(each) else 0 for each in leaders]
+
+    def status(self) -> list[ShardStatus]:
+        """Of the replicas on this node that have been used."""
+        node, control, found = self._node, self._control, []
+        for shard, record in sorted(control.replicas.records.items()):
+            group, membership = node.groups.get(shard), control.replicas.membership(shard)
+            if not membership.voters:
+                continue
+            applied = control.replicas.applied(shard) if group is None else group.applied
+            found.append(ShardStatus(
+                shard, node.hint(shard).leader, group is not None and group.is_leader, record.term,
+                applied if group is None else group.commit, applied, tuple(record.voters), tuple(record.learners),
+                group is not None, node.has_quorum(membership), shard in control.doubts.guards,
+                node.leader_changes[shard], control.roles.halted.get(shard, ""),
+            ))  # fmt: skip
+        return found
+
+    def counters(self) -> dict[str, int]:
+        node, engine = self._node, self.engine
+        names = ("elections", "retried", "snapshots_sent", "snapshots_received", "moves", "truncations")
+        return {
+            **{name: node.counters[name] for name in names},
+            "frames_sent": engine.frames_sent, "bytes_sent": engine.bytes_sent, "rounds": engine.rounds,
+            "forwarded": engine.forwarded, "leader_changes": node.leader_changes.total(), "calls": len(engine.calls),
+            "log_bytes": sum(group.log_bytes for group in node.groups.values()), "open_shards": len(node.groups),
+        }  # fmt: skip

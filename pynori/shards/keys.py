@@ -1,0 +1,206 @@
+"""The calls of the key-value service, on any node.
+
+Each takes a callback, which gets the result or an error exactly once, possibly before the call returns. No call raises.
+A timeout of 0 means KV_TIMEOUT_MS.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from functools import partial
+
+from pynori_core.shards import GROW, READ, SHRINK, STALE, Result, result_of, shard_of
+
+from pynori import limits
+from pynori.errors import InvalidArgument, KeyMissing, LimitExceeded, PynoriError, VersionMismatch
+from pynori.shards import commands
+from pynori.shards.commands import CHANGE_HEAD, CONDITION, DELETE, MISMATCH, NO_VERSION, PUT
+from pynori.shards.exports import Export, Restore
+from pynori.shards.node import Node
+from pynori.shards.scans import Scan
+from pynori.shards.types import Page, Put, Version
+from pynori.shards.watches import Deliver, Watch, Watches, positions_of
+
+Done = Callable[[Result | PynoriError], object]
+DoneMany = Callable[[list[Result | PynoriError]], object]
+
+_GET = bytes([commands.GET])
+_KEY_MAX, _VALUE_MAX = limits.KV_KEY_SIZE_BYTES_MAX, limits.KV_VALUE_SIZE_BYTES_MAX
+_CALL_S = limits.KV_TIMEOUT_MS / 1_000
+_pack_head = CHANGE_HEAD.pack
+
+
+def seconds_of(timeout_ms: float) -> float:
+    return min(timeout_ms, limits.KV_TIMEOUT_MS_MAX) / 1_000 if timeout_ms > 0 else _CALL_S
+
+
+class Keys:
+    def __init__(self, node: Node, watches: Watches) -> None:
+        self._node, self._watches, self._submit = node, watches, node.engine.submit
+        self._count = len(node.engine.groups)
+
+    def get(self, key: bytes, done: Done, timeout_ms: float = 0, stale: bool = False) -> None:
+        """stale: from the nearest replica, which may not have the latest writes."""
+        if not 0 < len(key) <= _KEY_MAX:
+            done(_bad_key(key))
+            return
+        timeout_s = seconds_of(timeout_ms) if timeout_ms else _CALL_S
+        self._submit(shard_of(key, self._count), STALE if stale else READ, _GET + key, done, result_of, timeout_s)
+
+    def put(
+        self, key: bytes, value: bytes, done: Done, timeout_ms: float = 0, ttl_ms: int = 0,
+        if_match: Version | None = None, idempotency_key: bytes = b"",
+    ) -> None:  # fmt: skip
+        """if_match: the version that the key must have; (0, 0): it must not exist."""
+        if ttl_ms or if_match or idempotency_key or not 0 < len(key) <= _KEY_MAX or len(value) > _VALUE_MAX:
+            self._change(PUT, Put(key, value, ttl_ms, if_match, idempotency_key), done, timeout_ms)
+            return
+        command = _pack_head(PUT, 0, len(key), 0, 0) + key + value
+        timeout_s = seconds_of(timeout_ms) if timeout_ms else _CALL_S
+        self._submit(shard_of(key, self._count), GROW, command, done, result_of, timeout_s)
+
+    def delete(
+        self,
+        key: bytes,
+        done: Done,
+        timeout_ms: float = 0,
+        if_match: Version | None = None,
+        idempotency_key: bytes = b"",
+    ) -> None:
+        self._change(DELETE, Put(key, b"", 0, if_match, idempotency_key), done, timeout_ms)
+
+    def _change(self, operation: int, put: Put, done: Done, timeout_ms: float) -> None:
+        key, value, ttl_ms, if_match, idempotency_key = put
+        if (error := _refusal(put)) is not None:
+            done(error)
+            return
+        head = _pack_head(operation, if_match is not None, len(key), len(idempotency_key), ttl_ms)
+        command = b"".join((head, key, idempotency_key, b"" if if_match is None else CONDITION.pack(*if_match), value))
+        kind = GROW if operation == PUT else SHRINK
+        self._submit(shard_of(key, self._count), kind, command, done, _changed, seconds_of(timeout_ms))
+
+    def get_many(self, keys: Sequence[bytes], done: DoneMany, timeout_ms: float = 0, stale: bool = False) -> None:
+        """One outcome for each key. They are not read at one instant."""
+        for key, take in zip(keys, _gathering(len(keys), done), strict=True):
+            self.get(key, take, timeout_ms, stale)
+
+    def put_many(self, puts: Sequence[Put], done: DoneMany, timeout_ms: float = 0) -> None:
+        """One outcome for each put; some may succeed while others fail. Puts of one key are made in their order."""
+        takes, following, latest = _gathering(len(puts), done), dict[int, int](), dict[bytes, int]()
+
+        def start(position: int) -> None:
+            while (error := _refusal(puts[position])) is not None:
+                takes[position](error)
+                if (position := following.get(position, -1)) < 0:
+                    return
+            self._change(PUT, puts[position], partial(finish, position), timeout_ms)
+
+        def finish(position: int, outcome: Result | PynoriError) -> None:
+            takes[position](outcome)
+            if position in following:
+                start(following[position])
+
+        first = []
+        for position, put in enumerate(puts):
+            if put.key in latest:
+                following[latest[put.key]] = position
+            else:
+                first.append(position)
+            latest[put.key] = position
+        for position in first:
+            start(position)
+
+    def scan(
+        self, prefix: bytes, done: Callable[[Page | PynoriError], object], timeout_ms: float = 0,
+        after: bytes | None = None, limit: int = 1_000, stale: bool = False, keys_only: bool = False,
+    ) -> None:  # fmt: skip
+        """A page of at most `limit` keys. It may have fewer although more follow, but then it has at least one."""
+        if max(len(prefix), len(after or b"")) > _KEY_MAX:
+            done(_bad_key(max(prefix, after or b"", key=len)))
+        elif limit < 1:
+            done(InvalidArgument(f"the limit of a scan must be at least 1, got {limit}"))
+        else:
+            limit = min(limit, limits.KV_PAGE_KEYS_MAX)
+            Scan(self._node.engine, prefix, done, seconds_of(timeout_ms), limit, stale, keys_only).start(after)
+
+    def watch(
+        self, key: bytes, deliver: Deliver, is_prefix: bool = False, after_index: int | None = None, resume: bytes = b""
+    ) -> Watch:
+        """Deliver an empty list once the watch stands, then the changes; an error ends it.
+
+        It begins now, after the version with the index `after_index` (of one key), or at the token `resume`.
+        """
+        shard = shard_of(key, self._count)
+        shards = range(self._count) if is_prefix else range(shard, shard + 1)
+        watch = Watch(self._watches, key, is_prefix, shards, deliver)
+        try:
+            if not (is_prefix or key) or len(key) > _KEY_MAX:
+                raise _bad_key(key)
+            if after_index is not None and (resume or len(shards) > 1):
+                raise InvalidArgument(
+                    "a version can only start the watch of one key, since each shard counts its own versions. Resume"
+                    " the watch of a prefix with the token of a scan or of an earlier watch."
+                )
+            if after_index is not None and not 0 <= after_index < 2**63:
+                raise InvalidArgument(f"the index of a version must be between 0 and {2**63 - 1}, got {after_index}")
+            positions = positions_of(resume, shards, self._count) if resume else {}
+        except PynoriError as error:
+            self._watches.end(watch, error)
+            return watch
+        self._watches.start(watch, positions if after_index is None else {shard: after_index})
+        return watch
+
+    def export(self, shard: int, deliver: Callable[[bytes | PynoriError | None], object]) -> Export:
+        """shard: must exist."""
+        return Export(self._node.engine, shard, self._node.new_number(), deliver)
+
+    def restore(
+        self, shard: int, read: Callable[[Callable[[bytes | None], None]], object],
+        done: Callable[[PynoriError | None], object],
+    ) -> None:  # fmt: skip
+        """Replace the keys of a shard, which must exist. `read` is given a function for the next part, or None."""
+        Restore(self._node.engine, shard, read, done).start()
+
+
+def _changed(outcome: bytes) -> Result | PynoriError:
+    if outcome[0] == NO_VERSION:
+        return KeyMissing("the condition names a version, but the key does not exist")
+    result = result_of(outcome)
+    if outcome[0] == MISMATCH:
+        return VersionMismatch(f"the condition does not hold: the key has term {result.term} and index {result.index}")
+    return result
+
+
+def _bad_key(key: bytes) -> PynoriError:
+    if not key:
+        return InvalidArgument("a key must have at least one byte")
+    return LimitExceeded(f"a key must have at most {_KEY_MAX} bytes, got {len(key)}")
+
+
+def _refusal(put: Put) -> PynoriError | None:
+    key, value, ttl_ms, if_match, idempotency_key = put
+    if not 0 < len(key) <= _KEY_MAX:
+        return _bad_key(key)
+    if len(value) > _VALUE_MAX:
+        return LimitExceeded(f"a value must have at most {_VALUE_MAX} bytes, got {len(value)}")
+    if len(idempotency_key) > (most := limits.KV_IDEMPOTENCY_KEY_SIZE_BYTES_MAX):
+        return LimitExceeded(f"an idempotency key must have at most {most} bytes, got {len(idempotency_key)}")
+    if not 0 <= ttl_ms <= limits.KV_TTL_MS_MAX:
+        return InvalidArgument(f"a TTL must be between 0 and {limits.KV_TTL_MS_MAX} ms, got {ttl_ms}")
+    if if_match is not None and not 0 <= min(if_match) <= max(if_match) < 2**64:
+        return InvalidArgument(f"a version must be two unsigned 64-bit integers, got {if_match}")
+    return None
+
+
+def _gathering(count: int, done: DoneMany) -> list[Done]:
+    """Callbacks that together call `done` with their outcomes, in their order."""
+    outcomes: dict[int, Result | PynoriError] = {}
+
+    def take(position: int, outcome: Result | PynoriError) -> None:
+        outcomes[position] = outcome
+        if len(outcomes) == count:
+            done([outcomes[each] for each in range(count)])
+
+    if not count:
+        done([])
+    return [partial(take, position) for position in range(count)]

@@ -1,0 +1,133 @@
+"""What all parts of one host share: its engine, its peers, the placement, and the groups that look for a leader."""
+
+from __future__ import annotations
+
+import struct
+from collections import Counter
+from collections.abc import Callable
+from dataclasses import dataclass
+
+from pynori_core.shards import Engine, Group, Peer
+
+from pynori import limits
+from pynori.cluster.raft.types import Membership
+from pynori.errors import PynoriError
+from pynori.runtime.rand import Rand
+from pynori.shards import messages
+from pynori.shards.messages import AnyMessage, Hint
+from pynori.shards.types import Disk, HostOptions, Machine, Network, Placement, Scheduler
+
+ENTRY = struct.Struct("<QQQB")  # the head of an entry: term, shard time, call id, kind
+NO_HINT = Hint(0, 0, 0)
+
+
+def log_key(index: int) -> bytes:
+    return index.to_bytes(8, "big")
+
+
+def outcome_key(index: int) -> bytes:
+    return log_key(index) + b"o"
+
+
+@dataclass(slots=True)
+class Search:
+    """A group looks for a leader. Its next step is due `at` that time."""
+
+    at: float
+    steps: int = 0
+
+
+class Node:
+    """This node's view of the others. Times are seconds of the event loop."""
+
+    def __init__(
+        self, node_id: int, placement: Placement, disk: Disk, network: Network, loop: Scheduler, rand: Rand,
+        wall_ms: Callable[[], int], options: HostOptions, machine: Machine, control: object,
+    ) -> None:  # fmt: skip
+        self.id, self.placement, self.disk, self.loop, self.rand = node_id, placement, disk, loop, rand
+        self.wall_ms, self.options, self.machine = wall_ms, options, machine
+        self.election_s = options.election_ms / 1_000
+        self.tick_s = self.election_s / limits.SHARD_ELECTION_TICKS
+        self.started_at = loop.time()
+        self.engine = Engine(
+            control, machine, disk, network, loop, len(placement.replicas), self.new_number(), limits.SHARD_CALLS_MAX,
+            limits.SHARD_CALLS_SIZE_BYTES_MAX,
+        )  # fmt: skip
+        self.groups: dict[int, Group] = {}  # the open ones
+        self.peers: dict[int, Peer] = {}
+        self.changed_at: dict[int, float] = {}  # by raft id, when a peer went down or came up
+        self.hints: dict[int, Hint] = {}  # of groups that are not open
+        self.searches: dict[int, Search] = {}
+        self.on_search: Callable[[], None] = lambda: None
+        self.counters: Counter[str] = Counter()
+        self.last_leaders: dict[int, int] = {}
+        self.leader_changes: Counter[int] = Counter()
+        self.has_new_leaders = False
+        self.low_disk = ""  # why puts are refused
+        self.failure: PynoriError | None = None  # of the disk
+        self.is_leaving = False
+
+    def new_number(self) -> int:
+        """One that no other process draws, with room to count on from it."""
+        return (int.from_bytes(self.rand.random_bytes(8), "big") >> 2) + 1
+
+    def jitter(self, duration_s: float) -> float:
+        """Between a duration and twice as much."""
+        return duration_s * (1 + self.rand.below(1_000) / 1_000)
+
+    def peer(self, node_id: int) -> Peer:
+        found = self.peers.get(node_id)
+        if found is None:
+            found = self.peers[node_id] = Peer(node_id, self.engine.session)
+        return found
+
+    def others(self) -> list[Peer]:
+        return [self.peer(each) for each in sorted(self.placement.nodes) if each != self.id]
+
+    def tell(self, peer: Peer, shard: int, message: AnyMessage) -> None:
+        self.engine.tell(peer, shard, messages.encode(message))
+
+    def is_up(self, node_id: int) -> bool:
+        """Whether nothing speaks against it."""
+        peer = self.peers.get(node_id)
+        return peer is None or not peer.is_down
+
+    def has_quorum(self, membership: Membership) -> bool:
+        return 2 * sum(map(self.is_up, membership.voters)) > len(membership.voters)
+
+    def led(self) -> list[Group]:
+        return [group for group in self.groups.values() if group.is_leader]
+
+    def hint(self, shard: int) -> Hint:
+        """What this node can say about the leader of a shard."""
+        group = self.groups.get(shard)
+        if group is None:
+            return self.hints.get(shard, NO_HINT)
+        if group.is_leader:
+            return Hint(self.id, group.term, group.commit)
+        leader = 0 if group.route is None or group.route.is_down else group.route.id
+        return Hint(leader, group.route_term if leader else max(group.route_term, group.term), group.commit)
+
+    def saw_leader(self, shard: int, leader: int) -> None:
+        self.has_new_leaders = True
+        if self.last_leaders.setdefault(shard, leader) != leader:
+            self.last_leaders[shard] = leader
+            self.leader_changes[shard] += 1
+
+    def seek(self, group: Group, delay_s: float = 0.0) -> None:
+        """Look for a leader, unless that is going on."""
+        if group.shard not in self.searches:
+            self.searches[group.shard] = Search(self.loop.time() + delay_s)
+            self.on_search()
+
+    def rank(self, group: Group) -> int:
+        """How many live voters are preferred to this node as the leader."""
+        voters = group.membership.voters
+        order = dict.fromkeys((*self.placement.replicas[group.shard], *sorted(voters)))
+        live = [each for each in order if each in voters and self.is_up(each)]
+        return live.index(self.id) if self.id in live else len(live)
+
+    def seek_in_turn(self, group: Group) -> None:
+        """All voters may have noticed the same at once: the preferred one goes first."""
+        if self.id in group.membership.voters and group.term:
+            self.seek(group, self.rank(group) * self.election_s / 2)

@@ -1,0 +1,215 @@
+"""The files of the replicas on one node: opening, truncating, replacing and deleting them. See FORMAT.md.
+
+A start reads one small record for each replica. A group is opened when something first touches it.
+
+A founder without a record has an empty log and the founders as its voters, as all founders had in the beginning. Any
+other node without a state is *blank*: it neither votes nor takes entries until it has got a snapshot. A deleted replica
+keeps its record, so that it is blank and not a founder again.
+"""
+
+from __future__ import annotations
+
+import struct
+from contextlib import closing
+
+import msgspec
+from pynori_core.base import CorruptError
+from pynori_core.shards import Group
+
+from pynori import limits
+from pynori.cluster.raft.types import Membership
+from pynori.errors import CannotStart
+from pynori.shards.messages import Position
+from pynori.shards.node import ENTRY, Node, log_key
+
+FORMAT = 1
+NODE_STORE = 0
+_IDENTITY_KEY = b"identity"
+_RECORD_PREFIX, _PROGRESS_PREFIX = b"r", b"p"
+_PROGRESS = struct.Struct("<5Q")  # applied index, its shard time, the shard time and time of day of writing, log size
+
+
+class Record(msgspec.Struct, array_like=True):
+    """What changes seldom. side: which of the shard's two stores holds its state."""
+
+    term: int
+    vote: int
+    side: int
+    before: int
+    before_term: int
+    voters: list[int]
+    learners: list[int]
+
+
+_decode_record = msgspec.msgpack.Decoder(Record).decode
+_encode = msgspec.msgpack.Encoder().encode
+
+
+def spare_store(group: Group) -> int:
+    """Where a snapshot is collected."""
+    return 2 * group.log_store + 3 - group.store
+
+
+class Replicas:
+    def __init__(self, node: Node) -> None:
+        """Raises: CannotStart for files of another node or format."""
+        self._node, self._engine, self._disk = node, node.engine, node.disk
+        self._check_identity()
+        with closing(self._disk.scan(NODE_STORE, _RECORD_PREFIX, b"s")) as cursor:
+            self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
+        self._applied_closed: dict[int, int] = {}
+        self._sweeps = 0
+        self._applied_then: dict[int, int] = {}
+
+    def _check_identity(self) -> None:
+        identity = [FORMAT, self._node.id, len(self._engine.groups)]
+        stored = self._disk.get(NODE_STORE, _IDENTITY_KEY)
+        if stored is None:
+            self._disk.batch.put(NODE_STORE, _IDENTITY_KEY, _encode(identity))
+            self._disk.write()
+        elif (found := msgspec.msgpack.decode(stored)) != identity:
+            raise CannotStart(
+                f"the key-value files must have the format, node id and shard count {identity}, got {found}. They"
+                " belong to another node or a newer version; move them away to start without them."
+            )
+
+    def membership(self, shard: int) -> Membership:
+        """Of a group, whether it is open or not."""
+        if (group := self._node.groups.get(shard)) is not None:
+            return group.membership
+        if (record := self.records.get(shard)) is not None:
+            return Membership(frozenset(record.voters), learners=frozenset(record.learners))
+        founders = self._node.placement.founders[shard]
+        return Membership(frozenset(founders if self._node.id in founders else ()))
+
+    def applied(self, shard: int) -> int:
+        """Of a group that is not open."""
+        if shard not in self._applied_closed:
+            self._applied_closed[shard] = self._progress(shard)[0]
+        return self._applied_closed[shard]
+
+    def _progress(self, shard: int) -> tuple[int, int, int, int, int]:
+        stored = self._disk.get(NODE_STORE, _PROGRESS_PREFIX + shard.to_bytes(2, "big"))
+        return (0, 0, 0, 0, 0) if stored is None else _PROGRESS.unpack(stored)
+
+    def open(self, shard: int) -> Group:
+        node, record = self._node, self.records.get(shard)
+        group = Group(shard, _PROGRESS_PREFIX + shard.to_bytes(2, "big"))
+        group.log_store = 1 + 3 * shard
+        group.store = group.log_store + 1
+        group.clock_offset = -int(node.started_at * 1_000)
+        self.set_membership(group, self.membership(shard))
+        node.groups[shard] = self._engine.groups[shard] = group
+        if record is not None:
+            group.term, group.vote, group.store = record.term, record.vote, group.store + record.side
+            group.before, group.before_term = record.before, record.before_term
+        return group
+
+    def load(self, group: Group) -> None:
+        """Read where the log and the state of a group that was just opened stand."""
+        if group.shard not in self.records:
+            return
+        group.applied, group.stamp, now, group.stopped_wall_ms, group.log_bytes = self._progress(group.shard)
+        group.commit, group.last, group.last_term = group.applied, group.before, group.before_term
+        with closing(self._disk.scan(group.log_store, b"", b"", reverse=True)) as cursor:
+            for key, entry, _ in cursor:
+                if len(key) == 8:
+                    group.last = int.from_bytes(key, "big")
+                    group.last_term, stamp, _, _ = ENTRY.unpack_from(entry)
+                    if stamp > now:
+                        now, group.stopped_wall_ms = stamp, 0
+                    break
+        group.term_start = group.last
+        group.clock_offset += now
+        if not group.before <= group.applied <= group.last:
+            raise CorruptError(f"shard {group.shard} has applied entry {group.applied}, which is not in its log")
+
+    def set_membership(self, group: Group, membership: Membership) -> None:
+        node = self._node
+        group.membership, group.is_member = membership, bool(membership.voters)
+        group.is_local = node.id in membership.voters and node.id in node.placement.replicas[group.shard]
+
+    def place(self) -> None:
+        """The placement has changed."""
+        for shard, group in self._node.groups.items():
+            founders = self._node.placement.founders[shard]
+            is_founded = shard not in self.records and self._node.id in founders
+            self.set_membership(group, Membership(frozenset(founders)) if is_founded else group.membership)
+
+    def save(self, group: Group) -> None:
+        membership = group.membership
+        record = self.records[group.shard] = Record(
+            group.term, group.vote, group.store - group.log_store - 1, group.before, group.before_term,
+            sorted(membership.voters), sorted(membership.learners),
+        )  # fmt: skip
+        self._disk.batch.put(NODE_STORE, _RECORD_PREFIX + group.shard.to_bytes(2, "big"), _encode(record))
+        self._engine.touch(group)
+
+    def cut(self, group: Group, index: int) -> None:
+        """Remove the entries from `index` on, which another leader has replaced."""
+        term = self._engine.term_at(group, index - 1)
+        del group.tail[max(0, len(group.tail) - (group.last - index + 1)) :]
+        self._disk.batch.delete_range(group.log_store, log_key(index), b"")
+        group.last, group.last_term, group.term_start = index - 1, term, index - 1
+        self._engine.touch(group)
+
+    def replace(self, group: Group, position: Position) -> None:
+        """Let the snapshot in the spare store take the place of the state and the log."""
+        for store in (group.store, group.log_store):
+            self._disk.batch.delete_range(store, b"", b"")
+        group.store, group.state, group.tail, group.log_bytes = spare_store(group), None, [], 0
+        group.before = group.applied = group.commit = group.last = group.term_start = position.index
+        group.before_term = group.last_term = position.term
+        group.stamp, group.stopped_wall_ms = position.stamp, 0
+        group.clock_offset = position.now - int(self._node.loop.time() * 1_000)
+        self._node.machine.due.pop(group.shard, None)
+        self.set_membership(group, Membership(frozenset(position.voters), learners=frozenset(position.learners)))
+        self.save(group)
+
+    def delete(self, group: Group) -> None:
+        """Make a replica blank."""
+        self._disk.batch.delete_range(spare_store(group), b"", b"")
+        group.sender = None
+        self.replace(group, Position(0, 0, 0, 0, [], []))
+
+    def sweep(self, held: dict[int, int]) -> None:
+        """Keep the logs within their budget. held: by shard, the index of a snapshot that is being sent."""
+        groups, options = self._node.groups.values(), self._node.options
+        self._sweeps += 1
+        if self._sweeps % limits.SHARD_RECENT_SWEEPS == 0:
+            for group in groups:
+                if group.is_leader:
+                    group.recent = max(group.before, self._applied_then.get(group.shard, 0) - options.log_entries_min)
+                    self._applied_then[group.shard] = group.applied
+        sizes = [group.log_bytes for group in groups]
+        if sum(sizes) <= options.log_size_bytes:
+            return
+        share = _fair_share(sizes, options.log_size_bytes * 3 // 4)
+        longest = sorted((group for group in groups if group.log_bytes > share), key=lambda each: -each.log_bytes)
+        for group in longest[: limits.SHARD_TRUNCATIONS_MAX]:
+            count = group.last - group.before
+            least = min(options.log_entries_min, count * limits.KV_VALUE_SIZE_BYTES_MAX // group.log_bytes)
+            index = min(group.last - max(count * share // group.log_bytes, least), group.applied)
+            if group.shard in held and group.log_bytes < options.log_size_bytes * 4:
+                index = min(index, held[group.shard])
+            if index > group.before and not group.is_halted:
+                self._truncate(group, index)
+
+    def _truncate(self, group: Group, index: int) -> None:
+        group.before_term = self._engine.term_at(group, index)
+        group.log_bytes = group.log_bytes * (group.last - index) // (group.last - group.before)
+        group.before = index
+        group.recent = max(group.recent, index)
+        self._disk.batch.delete_range(group.log_store, b"", log_key(index + 1))
+        self._node.counters["truncations"] += 1
+        self.save(group)
+
+
+def _fair_share(sizes: list[int], budget: int) -> int:
+    """The size to which the largest must be cut for all to fit."""
+    for position, size in enumerate(sorted(sizes)):
+        share = budget // (len(sizes) - position)
+        if size > share:
+            return share
+        budget -= size
+    return max(sizes)

@@ -1,0 +1,183 @@
+"""Leading and following: the changes of role, and the repair of a follower whose log differs from the leader's."""
+
+from __future__ import annotations
+
+from pynori_core.base import EngineError
+from pynori_core.shards import EMPTY, Follower, Group, Peer
+
+from pynori.runtime import log
+from pynori.shards.messages import Lost, Refusal, Stand
+from pynori.shards.node import ENTRY, Node
+from pynori.shards.replicas import Replicas
+from pynori.shards.routing import Routing
+
+
+class Roles:
+    def __init__(self, node: Node, replicas: Replicas, routing: Routing) -> None:
+        self._node, self._engine, self._replicas, self._routing = node, node.engine, replicas, routing
+        self.halted: dict[int, str] = {}  # by shard, why its files cannot be used
+        self.transfers: dict[int, float] = {}  # by shard, when a transfer of the lead is given up
+        self.failed_transfers: dict[int, float] = {}  # by shard, when one was
+
+    def enter_term(self, group: Group, term: int, vote: int = 0) -> None:
+        """Go to a later term, without a leader."""
+        group.term, group.vote, group.leader, group.sender = term, vote, None, None
+        self._replicas.save(group)
+        self.step_down(group)
+        if group.route_term < term and group.route is not None:
+            self._routing.set_route(group, None, group.route_term)
+
+    def follow(self, group: Group, peer: Peer, term: int) -> bool:
+        """A peer speaks as the leader of a term; returns whether it is that of this node's."""
+        if term < group.term:
+            self._node.tell(peer, group.shard, Refusal(group.term))
+            return False
+        if group.is_silent or group.is_halted:
+            self._routing.set_route(group, peer, term)
+            return False
+        if term > group.term:
+            self.enter_term(group, term)
+        elif group.is_leader:
+            raise ValueError(f"term {term} of shard {group.shard} cannot have two leaders")
+        group.leader = group.sender = peer
+        self._routing.set_route(group, peer, term)
+        return True
+
+    def lead(self, group: Group) -> None:
+        """The election is won."""
+        node = self._node
+        self._resume_clock(group)
+        group.is_leader, group.leader, group.sender, group.route = True, None, None, None
+        group.route_term = max(group.route_term, group.term)
+        group.lead_start, group.durable, group.recent = group.last + 1, 0, group.before
+        self.set_followers(group)
+        self._engine.propose(group, EMPTY, b"")
+        node.saw_leader(group.shard, node.id)
+        for peer in node.others():
+            if peer.id not in group.membership.voters and not peer.is_down:
+                node.tell(peer, group.shard, node.hint(group.shard))
+        self._routing.resume(group.shard)
+
+    def _resume_clock(self, group: Group) -> None:
+        """Count the time in which this node did not run, and never let the shard time go back."""
+        now = least = self._engine.shard_time(group)
+        if group.stopped_wall_ms and (wall_ms := self._node.wall_ms()):
+            stopped_at = group.clock_offset + int(self._node.started_at * 1_000)
+            least = stopped_at + wall_ms - group.stopped_wall_ms
+        if group.last > group.before:
+            least = max(least, ENTRY.unpack_from(self._engine.entry(group, group.last))[1])
+        group.clock_offset += max(now, least, group.stamp) - now
+        group.stopped_wall_ms = 0
+
+    def set_followers(self, group: Group) -> None:
+        """Bring a leader's followers in line with its membership."""
+        node, membership = self._node, group.membership
+        kept = {follower.peer.id: follower for follower in group.followers}
+        # All groups of a node ask the same peer first, so that reads need few frames.
+        members = sorted(membership.members() - {node.id}, key=lambda each: (each < node.id, each))
+        group.followers = [kept.pop(each, None) or Follower(group, node.peer(each)) for each in members]
+        group.quorum = len(membership.voters) // 2 + 1
+        for follower in group.followers:
+            follower.is_voter = follower.peer.id in membership.voters
+        for follower in kept.values():
+            follower.is_retired = True
+
+    def step_down(self, group: Group) -> None:
+        if not group.is_leader:
+            return
+        for follower in group.followers:
+            follower.is_retired = True
+        group.is_leader, group.followers, group.transferee = False, [], 0
+        self.transfers.pop(group.shard, None)
+        self._node.has_new_leaders = True
+        self._node.seek(group, self._node.jitter(self._node.election_s))
+        self._routing.release(group)
+
+    def resign(self, group: Group) -> None:
+        """Step down within the term. The followers sleep, so they must be told."""
+        peers = [follower.peer for follower in group.followers]
+        self.step_down(group)
+        for peer in peers:
+            self._node.tell(peer, group.shard, self._node.hint(group.shard))
+
+    def hand_over(self, group: Group, node_id: int, is_pinned: bool = False) -> bool:
+        """Have a voter stand for election, if it has been sent the whole log. Writes wait meanwhile."""
+        follower = self.follower(group, node_id)
+        if group.transferee or follower is None or not follower.is_voter or follower.peer.is_down:
+            return False
+        self._engine.feed(follower)
+        if follower.is_paused or follower.next <= group.last or follower.match < group.lead_start:
+            return False
+        group.transferee = node_id
+        self.transfers[group.shard] = self._node.loop.time() + self._node.election_s
+        self._node.tell(follower.peer, group.shard, Stand(group.term, is_pinned))
+        return True
+
+    def tick(self, now: float) -> None:
+        for shard in [each for each, until in self.transfers.items() if until <= now]:
+            del self.transfers[shard]
+            self.failed_transfers[shard] = now
+            self._node.groups[shard].transferee = 0
+
+    def halt(self, group: Group, error: EngineError) -> None:
+        """The files of a group cannot be read, or not written. It takes no part until `Control` tries again."""
+        if self.halted.get(group.shard) != str(error):
+            log.error("shards", f"shard {group.shard} has stopped on this node: {error}")
+        self.halted[group.shard] = str(error)
+        group.is_halted, group.leader = True, None
+        if group.is_leader:
+            self.resign(group)
+
+    # ------------------------------------------------------------ logs that differ
+
+    @staticmethod
+    def follower(group: Group, node_id: int) -> Follower | None:
+        return next((each for each in group.followers if each.peer.id == node_id), None)
+
+    def probe(self, follower: Follower, before: int | None = None) -> None:
+        """Ask whether the logs agree up to an index, the leader's last by default. Nothing else is sent meanwhile."""
+        group = follower.group
+        follower.next = max(group.last if before is None else before, follower.match) + 1
+        follower.is_paused = True
+        try:
+            self._engine.append_to(follower, 0)
+        except EngineError as error:
+            self.halt(group, error)
+
+    def refuse(self, group: Group, index: int, term: int) -> None:
+        """Tell the leader that the entry before its append is not here, and where the logs may still agree."""
+        assert group.leader is not None
+        hint, hint_term = self._highest_at_most(group, min(index, group.last), term)
+        self._node.tell(group.leader, group.shard, Refusal(group.term, index, hint, hint_term, not group.is_member))
+
+    def take_refusal(self, group: Group, peer: Peer, refusal: Refusal) -> Follower | None:
+        """Returns the follower if only a snapshot can help it."""
+        if refusal.term > group.term:
+            self.enter_term(group, refusal.term)
+        follower = self.follower(group, peer.id)
+        if follower is None or refusal.term != group.term or not refusal.index:
+            return None
+        if follower.is_paused and refusal.index != follower.next - 1:
+            return None  # of an append that was sent before the probe
+        if refusal.hint < follower.match:
+            follower.match = 0
+            if follower.is_voter:
+                self._node.tell(peer, group.shard, Lost())
+        if refusal.is_blank:
+            follower.is_paused, follower.next = True, group.last + 2  # no earlier acknowledgement lifts the pause
+            return follower
+        hint = min(refusal.hint, refusal.index - 1, group.last)
+        self.probe(follower, self._highest_at_most(group, hint, refusal.hint_term)[0] if refusal.hint_term else hint)
+        return None
+
+    def _highest_at_most(self, group: Group, index: int, term: int) -> tuple[int, int]:
+        """Index and term of the last entry up to `index` whose term is at most `term`. Term 0: it is not known."""
+        if index < group.before:
+            return index, 0
+        if group.before_term > term:
+            return group.before - 1, 0
+        low, high = group.before, index
+        while low < high:
+            middle = (low + high + 1) // 2
+            low, high = (middle, high) if self._engine.term_at(group, middle) <= term else (low, middle - 1)
+        return low, self._engine.term_at(group, low)

@@ -1,0 +1,194 @@
+"""The values that callers of a host see, and the interfaces through which a host reaches the world."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, NamedTuple, Protocol
+
+import msgspec
+
+from pynori import limits
+
+if TYPE_CHECKING:
+    from pynori_core.base import EngineError
+    from pynori_core.shards import Engine, Group, Result
+
+Version = tuple[int, int]  # term and index of the entry that wrote a value
+ABSENT: Version = (0, 0)  # as a condition: the key must not exist
+
+
+class Put(NamedTuple):
+    key: bytes
+    value: bytes
+    ttl_ms: int = 0
+    if_match: Version | None = None
+    idempotency_key: bytes = b""
+
+
+class Page(NamedTuple):
+    """Keys in order. resume: a token for a watch that sees every change that this page has not."""
+
+    items: list[tuple[bytes, Result]]
+    more: bool
+    resume: bytes
+
+
+class Event(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """A change of a key. value: None if it was deleted or has expired."""
+
+    key: bytes
+    value: bytes | None
+    term: int
+    index: int
+    shard: int
+    is_expired: bool
+
+
+@dataclass(frozen=True, slots=True)
+class Members:
+    """The membership of a shard as of the entry `index`."""
+
+    leader: int
+    voters: tuple[int, ...]
+    learners: tuple[int, ...]
+    index: int
+    term: int
+
+
+@dataclass(frozen=True, slots=True)
+class Placement:
+    """Where the shards belong, by raft id.
+
+    founders: by shard, the voters with which it is created. Once they are not empty, they must never change.
+    replicas: by shard, the voters that it should have, the preferred leader first.
+    nodes: all nodes that run a host.
+    """
+
+    founders: Sequence[tuple[int, ...]]
+    replicas: Sequence[tuple[int, ...]]
+    nodes: frozenset[int]
+
+
+@dataclass(frozen=True, slots=True)
+class HostOptions:
+    election_ms: int = limits.RAFT_ELECTION_MS
+    moves_max: int = limits.SHARD_MOVES_MAX
+    snapshot_bytes_per_s: int = limits.SHARD_SNAPSHOT_BYTES_PER_S
+    log_size_bytes: int = limits.SHARD_LOGS_SIZE_BYTES  # of all shards of a node
+    log_entries_min: int = limits.SHARD_LOG_ENTRIES_MIN
+
+
+@dataclass(frozen=True, slots=True)
+class ShardStatus:
+    """A replica on this node. is_open: it was touched since the start."""
+
+    shard: int
+    leader: int
+    is_leader: bool
+    term: int
+    commit: int
+    applied: int
+    voters: tuple[int, ...]
+    learners: tuple[int, ...]
+    is_open: bool
+    has_quorum: bool
+    is_in_doubt: bool
+    leader_changes: int
+    failure: str = ""
+
+
+class Timer(Protocol):
+    def cancel(self) -> None: ...
+
+
+class Scheduler(Protocol):
+    """What a host uses of an event loop."""
+
+    def time(self) -> float: ...
+
+    def call_soon(self, callback: Callable[[], object], /) -> object: ...
+
+    def call_later(self, delay_s: float, callback: Callable[[], object], /) -> Timer: ...
+
+
+class Network(Protocol):
+    def send(self, node_id: int, frame: bytes, /) -> object:
+        """Send a frame in a later step. It may get lost, be delayed, repeated or overtaken."""
+
+
+class Batch(Protocol):
+    def put(self, store: int, key: bytes, value: bytes, /) -> None: ...
+
+    def delete(self, store: int, key: bytes, /) -> None: ...
+
+    def delete_range(self, store: int, start: bytes, end: bytes, /) -> None:
+        """An empty `end` means no bound."""
+
+
+class Cursor(Protocol):
+    """Key, value, and a number that shards do not use."""
+
+    def __iter__(self) -> Iterator[tuple[bytes, bytes, int]]: ...
+
+    def close(self) -> None: ...
+
+
+class Disk(Protocol):
+    """Ordered stores, named by numbers. A crash keeps a prefix of the batches. Errors are those of the engine."""
+
+    @property
+    def batch(self) -> Batch:
+        """Always the same object."""
+
+    def write(self) -> None:
+        """Make the batch visible, and empty it."""
+
+    def listen(self, synced: Callable[[EngineError | None], None], /) -> None: ...
+
+    def sync(self) -> None:
+        """Make all writes durable, and tell the listener in a later turn. One at a time."""
+
+    def is_stalled(self) -> bool:
+        """Whether it cannot take more writes at present."""
+
+    def get(self, store: int, key: bytes, /) -> bytes | None: ...
+
+    def peek(self, store: int, key: bytes, /) -> bytes | None:
+        """As `get`, but raises Busy instead of waiting for the device."""
+
+    def warm(self, store: int, key: bytes, then: Callable[[], object], /) -> None:
+        """Fetch a key in the background. While `then` runs, `peek` does not raise Busy."""
+
+    def scan(self, store: int, start: bytes, end: bytes, /, *, reverse: bool = False) -> Cursor:
+        """The keys from `start` up to `end` (empty: no bound), as they are now."""
+
+
+class Machine(Protocol):
+    """The state of the shards. It lives in `group.store`, and may be cached in `group.state`, which a host resets.
+
+    due: by shard, the shard time from which its leader must append an empty entry.
+    """
+
+    due: dict[int, int]
+
+    def attach(self, engine: Engine, disk: Disk, loop: Scheduler) -> None: ...
+
+    def apply(self, group: Group, index: int, entry: bytes, /) -> bytes | None:
+        """Apply a command or an empty entry; all reads come before the first change.
+
+        Returns the outcome, which the log keeps. None stands for a zero byte and the entry's term and index.
+        """
+
+    def query(self, group: Group, query: bytes, now: int, is_stale: bool, /) -> bytes | None:
+        """Returns the outcome; None to be asked again after an entry of shard time `now` or later."""
+
+    def sweep(self, is_closing: bool) -> None:
+        """Release what callers have abandoned, or everything."""
+
+
+class Cold(Exception):
+    """A query needs a key that is not in memory."""
+
+    def __init__(self, store: int, key: bytes) -> None:
+        self.store, self.key = store, key

@@ -1,0 +1,76 @@
+"""A host on real files: restarts, encryption, and the files of another node."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from pynori.errors import CannotStart
+from pynori.runtime.rand import SystemRand
+from pynori.security.keys import Key
+from pynori.shards.disk import LsmDisk
+from pynori.shards.host import Host
+from pynori.shards.types import Placement, Put
+
+
+class Alone:
+    """A node without peers, as a context manager."""
+
+    def __init__(self, directory: Path, key=None, node_id: int = 1, **options) -> None:
+        self.disk, self.node_id = LsmDisk.open(directory, key, **options), node_id
+
+    def send(self, node_id: int, frame: bytes) -> None:
+        raise AssertionError("nobody is there")
+
+    async def __aenter__(self) -> "Alone":
+        replicas = [(self.node_id,)] * 4
+        placement = Placement(replicas, replicas, frozenset({self.node_id}))
+        try:
+            self.host = Host(
+                self.node_id, placement, self.disk, self, asyncio.get_running_loop(), SystemRand(), lambda: 0
+            )
+        except CannotStart:
+            await self.disk.close()
+            raise
+        self.keys = self.host.keys
+        return self
+
+    async def __aexit__(self, *exception) -> None:
+        self.host.close()
+        await self.disk.close()
+
+
+async def call(method, *arguments, **options):
+    future = asyncio.get_running_loop().create_future()
+    method(*arguments, future.set_result, **options)
+    return await future
+
+
+@pytest.mark.parametrize("is_encrypted", [False, True])
+def test_keys_survive_a_restart(tmp_path: Path, is_encrypted: bool) -> None:
+    """Also after a flush; with a key, no file shows them."""
+    key = Key.generate() if is_encrypted else None
+    values = {b"key-%d" % each: b"a secret value %d" % each for each in range(300)}
+
+    async def run() -> None:
+        async with Alone(tmp_path / "kv", key) as node:
+            written = await call(node.keys.put_many, [Put(*each) for each in values.items()])
+            node.disk.lsm.flush()
+            await call(node.keys.delete, b"key-0")
+            rounds = node.disk.round_number
+        async with Alone(tmp_path / "kv", key) as node:
+            assert node.disk.round_number == rounds > 0
+            assert [each.is_open for each in node.host.status()] == [False] * 4
+            read = await call(node.keys.get_many, list(values))
+            assert [(each.value, each.index) for each in read] == [
+                (b"", 0),
+                *((value, each.index) for value, each in list(zip(values.values(), written, strict=True))[1:]),
+            ]
+            assert len((await call(node.keys.scan, b"key-1")).items) == 111
+        with pytest.raises(CannotStart, match="another node"):
+            async with Alone(tmp_path / "kv", key, node_id=2):
+                pass
+
+    asyncio.run(run())
+    files = [each.read_bytes() for each in (tmp_path / "kv").rglob("*") if each.is_file()]
+    assert any(b"secret value" in each for each in files) != is_encrypted
