@@ -75,6 +75,8 @@ set_up() {
             "$python" -m venv "$venv"
             install_requirements
             "$venv/bin/python" -m pip install --quiet --no-build-isolation --editable "$root"
+            "$venv/bin/python" -c 'import ctypes; ctypes.CDLL("libnghttp2.so.14")' 2>/dev/null ||
+                install_requirements kv || echo "Without libnghttp2, the server cannot use --rpc-addr."
             installation_key >"$venv/pynori.installed"
         fi
         "$venv/bin/python" -m compileall -q -j 0 "$root/pynori" # as pip does for an installed package

@@ -26,6 +26,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "cluster": ("cluster", "Show and change the nodes of a cluster."),
     "database": ("database", "Show and change databases, and the nodes that hold them."),
     "subscription": ("subscription", "Show and change data subscriptions."),
+    "kv": ("kv", "Read, write and watch the keys of the key-value service."),
     "certificate": ("certificate", "Create TLS certificates for a cluster, and manage client certificates."),
     "key": ("key", "Create encryption keys, and change a master key."),
     "check": ("check", "Verify the files of a closed database."),

@@ -93,6 +93,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("BODY_RATE_BYTES_PER_SECOND_MIN", "the slowest body", "Look for a slow client or network."),
         Limit("IDLE_TIMEOUT_MS", "an idle connection", "Connect again; clients do so by themselves."),
         Limit("RPC_MESSAGE_SIZE_BYTES_MAX", "a gRPC request", "Send several smaller batches."),
+        Limit("KV_VALUE_SIZE_BYTES_MAX", "a value of the key-value service", "Split the value."),
         Limit("RPC_BATCH_KEYS_MAX", "keys of a batch of the key-value service", "Send several batches."),
         Limit("CONNECTIONS_MAX", "open connections", "Let clients share connections."),
         Limit(

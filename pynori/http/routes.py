@@ -36,6 +36,7 @@ from pynori.http.handlers import (
     index_statistics,
     indexes,
     items,
+    key_value,
     keys,
     monitoring,
     multi_get,
@@ -57,7 +58,7 @@ from pynori.http.handlers import (
     tasks,
     topology,
 )
-from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX
+from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX, KV_VALUE_SIZE_BYTES_MAX
 
 NONE, READ, WRITE = Permission.NONE, Permission.READ, Permission.WRITE
 DATABASE_ADMIN, OPERATOR = Permission.DATABASE_ADMIN, Permission.OPERATOR
@@ -292,6 +293,10 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/health/quick", monitoring.quick, NONE),
     Route("GET", "/info/remote-task/tcp", topology.tcp_of_task, READ),
     Route("GET", "/info/tcp", topology.tcp, READ),
+    Route("GET", "/kv", key_value.scan, READ),
+    Route("DELETE", "/kv/{key}", key_value.delete, READ),
+    Route("GET", "/kv/{key}", key_value.get, READ),
+    Route("PUT", "/kv/{key}", key_value.put, READ, Body.WHOLE, KV_VALUE_SIZE_BYTES_MAX),
     Route("GET", "/license/status", topology.license_status, READ),
     Route("GET", "/livez", monitoring.quick, NONE),
     Route("GET", "/metrics", monitoring.metrics, OPERATOR),

@@ -21,7 +21,7 @@ from pynori_core.rpc import Call, Compressed, Memory, Session
 from pynori import limits
 from pynori.rpc.library import require_library
 from pynori.rpc.schema import Method, Request, Response
-from pynori.rpc.status import ERROR_FIELD, TLS_REQUIRED, Fields, ResetCode, RpcError, Status
+from pynori.rpc.status import ERROR_FIELD, TLS_REQUIRED, Fields, ResetCode, RpcError, Status, refusal_reason
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
 
@@ -121,11 +121,11 @@ class Channel:
             connection.failed("it does not respond")
         elif connection.greeting.result().startswith(b"HTTP/1"):
             raise sockets.HandshakeFailed(f"{self.address} is an HTTP address. Use that of the server's --rpc-addr.")
-        elif TLS_REQUIRED in connection.greeting.result():
+        elif refusal_reason(connection.greeting.result()) == TLS_REQUIRED:
             raise sockets.HandshakeFailed(
                 f"{self.address} requires TLS. Use an https address and a client certificate."
             )
-        if connection.is_leaving:
+        if connection.is_leaving or connection.cause:
             raise ConnectionError(f"{self.address}: {connection.cause or 'it takes no more calls'}")
         self._connection = connection
         return connection
@@ -263,6 +263,7 @@ class _Connection(_Base):
     def data_received(self, data: bytes) -> None:
         if not self.greeting.done():
             self.greeting.set_result(data)
+            self.cause = refusal_reason(data).decode("ascii", "replace")
         super().data_received(data)
 
     def eof_received(self) -> bool:

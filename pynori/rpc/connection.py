@@ -20,7 +20,7 @@ from pynori_core.rpc import Call, Compressed, Memory, Session
 from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
 from pynori.rpc.schema import Message, Method
-from pynori.rpc.status import ResetCode, RpcError, Status, as_rpc_error, trailers_of
+from pynori.rpc.status import RpcError, Status, as_rpc_error, trailers_of
 from pynori.runtime import log
 
 ENCODINGS = (b"identity", b"gzip", b"deflate")
@@ -230,10 +230,6 @@ class Connection(_Base):
             elapsed_ms = call.elapsed_ms()
             if 0 <= call.timeout * 1_000 < elapsed_ms or elapsed_ms > limits.RPC_REQUEST_TIMEOUT_MS:
                 fail(call, RpcError(Status.DEADLINE_EXCEEDED, "the request has not arrived in time"))
-
-    def leave(self, code: ResetCode, cause: str) -> None:
-        """Take no more calls."""
-        self.go_away(code, cause.encode("ascii"))
 
     # ---------------------------------------------------------------- room for large messages
 

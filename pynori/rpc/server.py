@@ -7,7 +7,7 @@ import asyncio
 from pynori import limits
 from pynori.errors import Unavailable
 from pynori.rpc.connection import Connection, Route, Shared
-from pynori.rpc.status import ResetCode
+from pynori.rpc.status import refusal_frame
 from pynori.rpc.stream import Stream
 
 
@@ -24,8 +24,7 @@ class RpcServer(Shared):
     def opened(self, connection: Connection) -> None:
         if self.is_stopping or len(self.connections) >= limits.CONNECTIONS_MAX:
             full = f"the server has reached CONNECTIONS_MAX ({limits.CONNECTIONS_MAX}) open connections"
-            connection.leave(ResetCode.NO_ERROR, "the server is stopping" if self.is_stopping else full)
-            connection.flush()
+            connection.transport.write(refusal_frame(b"the server is stopping" if self.is_stopping else full.encode()))
             connection.transport.close()
             connection.close()
             return
@@ -47,7 +46,7 @@ class RpcServer(Shared):
         self._end_streams()
         await self._until_empty(min(grace_seconds, limits.RPC_GOAWAY_WAIT_MS / 1_000))
         for connection in self.connections:
-            connection.leave(ResetCode.NO_ERROR, "the server is stopping")
+            connection.go_away(0, b"the server is stopping")
         self._end_streams()
         await self._until_empty(deadline - self.loop.time())
 

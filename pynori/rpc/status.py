@@ -12,6 +12,7 @@ Fields = tuple[tuple[bytes, bytes], ...]
 ERROR_FIELD = errors.CODE_FIELD.lower().encode("ascii")
 TLS_REQUIRED = b"this server requires TLS and a client certificate"  # the text of its GOAWAY
 MESSAGE_SIZE_MAX = 600  # characters; with their escapes they stay below the 8 KB of trailers that clients take
+_REFUSAL = bytes.fromhex("07 00 00000000 00000000 00000007")  # type, flags, stream; last stream, error code
 _UNESCAPED = "".join(chr(each) for each in range(32, 127) if chr(each) != "%")
 
 
@@ -38,10 +39,8 @@ class Status(IntEnum):
 class ResetCode(IntEnum):
     """The error codes of HTTP/2 that are used here."""
 
-    NO_ERROR = 0
     REFUSED_STREAM = 7
     CANCEL = 8
-    ENHANCE_YOUR_CALM = 11
 
 
 class RpcError(Exception):
@@ -66,7 +65,7 @@ _STATUSES = {
     errors.OperationCanceled.code: Status.CANCELLED,
     errors.DiskFull.code: Status.RESOURCE_EXHAUSTED,
     errors.Corrupt.code: Status.DATA_LOSS,
-    "history_gone": Status.OUT_OF_RANGE,
+    errors.HistoryGone.code: Status.OUT_OF_RANGE,
 }
 
 
@@ -78,6 +77,16 @@ def as_rpc_error(error: errors.PynoriError | RpcError) -> RpcError:
     codes = (getattr(each, "code", "") for each in type(error).__mro__)
     status = next((_STATUSES[code] for code in codes if code in _STATUSES), Status.INTERNAL)
     return RpcError(status, error.message, error.code)
+
+
+def refusal_frame(reason: bytes) -> bytes:
+    """A GOAWAY in place of the server's SETTINGS. After SETTINGS, gRPC's clients would reconnect without a pause."""
+    return (8 + len(reason)).to_bytes(3) + _REFUSAL + reason
+
+
+def refusal_reason(greeting: bytes) -> bytes:
+    """The reason in such a frame; empty for anything else."""
+    return greeting[3 + len(_REFUSAL) :][:MESSAGE_SIZE_MAX] if greeting.startswith(_REFUSAL, 3) else b""
 
 
 def trailers_of(error: RpcError) -> Fields:

@@ -28,6 +28,7 @@ MALLOC_MEGABYTES_MAX = 200  # in one piece: the largest document has 64 MB
 RSS_MEGABYTES_MAX = 3000
 INPUT_BYTES_MAX = {
     "json_text": 4096, "blittable": 2048, "page": 256, "journal": 512, "linq": 600, "program": 1024, "http": 1500,
+    "grpc": 1500,
 }  # fmt: skip
 INPUT_BYTES_USUAL = 300
 

@@ -13,6 +13,7 @@ from pynori.linq.lower import parse_map, parse_reduce
 from tests.core.instance import Instance, meet
 from tests.expr.test_evaluate import Drawer
 from tests.fuzz.images import PAGES_MAX
+from tests.rpc.fuzzing import grpc_seeds, protobuf_seeds
 
 JSON = (
     b'{"a":1,"b":[true,false,null,-1.5e3,"\\u00e9\\ud83d\\ude00"],"@metadata":{"@collection":"Things","@id":"things/1"}}',
@@ -144,6 +145,10 @@ def seeds(target: str) -> Iterator[bytes]:
         yield from (b"\x40" + request for request in REQUESTS)
     elif target == "frame":
         yield from frames()
+    elif target == "protobuf":
+        yield from protobuf_seeds()
+    elif target == "grpc":
+        yield from grpc_seeds()
     elif target == "page":
         yield from patches(1, PAGES_MAX, 96)
     elif target == "journal":

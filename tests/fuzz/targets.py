@@ -52,6 +52,7 @@ from pynori.indexes.feeders import make_feeder
 from pynori.server.server import Server
 from tests.core.json_oracle import judge
 from tests.fuzz.images import Image, parse_patches, write_documents
+from tests.rpc.fuzzing import grpc, protobuf
 
 MEMORY_FILESYSTEM = "/dev/shm"
 FILE_SIZE_BYTES_MAX = 64 << 20  # a record may ask for any length of the data file; the disk refuses more than this
@@ -447,4 +448,6 @@ def writer_end(writer: DocumentWriter, id: str, versions: list[str]) -> None:
         writer.execute(batch)
 
 
-TARGETS = (json_text, blittable, change_vector, identifier, framing, page, journal, linq, program, http, frame)
+TARGETS = (
+    json_text, blittable, change_vector, identifier, framing, page, journal, linq, program, http, frame, protobuf, grpc,
+)  # fmt: skip

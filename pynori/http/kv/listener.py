@@ -1,0 +1,151 @@
+"""The gRPC address (`RpcAddress`), with the TLS and the certificates of the main one.
+
+A new node may know the others only by this address. So a connection that does not begin as HTTP/2 goes to an HTTP
+listener whose only route opens a channel between nodes.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import TYPE_CHECKING, cast
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+
+from pynori import limits
+from pynori.http.connection.listener import Listener
+from pynori.http.connection.protocol import Connection
+from pynori.http.core.router import Router
+from pynori.http.kv.admin import admin_routes
+from pynori.http.kv.callers import CallerConnection
+from pynori.http.kv.keys import KeyMethods
+from pynori.http.kv.watches import Watches
+from pynori.rpc import methods
+from pynori.rpc.health import health_routes
+from pynori.rpc.library import require_library
+from pynori.rpc.reflection import with_reflection
+from pynori.rpc.server import RpcServer
+from pynori.rpc.status import TLS_REQUIRED, refusal_frame
+from pynori.runtime.net import sockets
+from pynori.runtime.net.address import Address
+from pynori.runtime.net.tls import Handshakes
+
+if TYPE_CHECKING:
+    from pynori.http.connection.authentication import Door
+
+__all__ = ["RpcListener", "listen_for_rpc", "require_library"]
+
+CHANNEL_PATH = "/cluster/channel"
+PREFACE = b"PRI"  # how HTTP/2 begins
+Accept = Callable[[], asyncio.Protocol]
+
+
+class RpcListener(Listener):
+    """As a `Listener` it has the channels between nodes; `rpc` has the gRPC connections."""
+
+    def __init__(self, main: Listener) -> None:
+        server, service = main.server, main.server.kv
+        assert service is not None
+        router = Router([route for route in main.routes if route.path == CHANNEL_PATH], is_whole_api=False)
+        super().__init__(server, router, main.limits)
+        self.audit = main.audit
+        routes = [
+            *KeyMethods(service, server.metrics).routes(),
+            *Watches(service).routes(),
+            *admin_routes(service, main.audit),
+            *health_routes((methods.KV, methods.META, methods.ADMIN), self._is_ready),
+        ]
+        self.rpc = RpcServer(with_reflection(routes), main.limits.budget_bytes)
+        self.newcomers: dict[_Newcomer, None] = {}  # the oldest first
+        self._rpc_door: Door | None = None
+
+    async def start(self, address: Address) -> None:
+        connect = partial(CallerConnection, self.rpc, self.audit)
+        accept_rpc: Accept = connect
+        accept_http: Accept = partial(Connection, self)
+        if self.server.tls is not None:
+            from pynori.http.connection.authentication import Door
+            from pynori.http.kv.secured import RpcArrival, Sessions
+
+            self.door = Door(self.server, partial(Connection, self), self._last_answer)
+            self._rpc_door = Door(self.server, connect, lambda _: b"")
+            accept_rpc, accept_http = partial(RpcArrival, self._rpc_door), self.door.arrival
+            self.handshakes = Handshakes(Sessions(self.server.tls).begin, refusal_frame(TLS_REQUIRED))
+        accept = partial(_Newcomer, self.newcomers, accept_rpc, accept_http)
+        self.address, self._sockets = await sockets.listen(address, accept, self.handshakes)
+        self.server.metrics.add_source(self._families)
+
+    async def drain(self, grace_seconds: float) -> None:
+        await asyncio.gather(super().drain(grace_seconds), self.rpc.drain(grace_seconds))
+
+    def close(self) -> None:
+        super().close()
+        self.rpc.close()
+        for newcomer in list(self.newcomers):
+            newcomer.cut()
+        if self._rpc_door is not None:
+            self._rpc_door.close()
+
+    def _is_ready(self) -> bool:
+        return not self.rpc.is_stopping and self.server.kv is not None and self.server.kv.is_ready()
+
+    def _families(self) -> Iterator[Metric]:
+        connections = self.rpc.connections
+        yield GaugeMetricFamily("pynori_rpc_connections", "Open gRPC connections.", len(connections))
+        calls = sum(len(each.calls) for each in connections)
+        yield GaugeMetricFamily("pynori_rpc_calls", "Open gRPC calls, including watches.", calls)
+        yield GaugeMetricFamily(
+            "pynori_rpc_buffered_bytes", "Memory of gRPC messages that are being received or sent.",
+            self.rpc.memory.size_bytes,
+        )  # fmt: skip
+
+
+class _Newcomer(asyncio.Protocol):
+    """A connection until its first bytes tell its protocol."""
+
+    _transport: asyncio.Transport
+    _timer: asyncio.TimerHandle
+
+    def __init__(self, all_of_them: dict[_Newcomer, None], accept_rpc: Accept, accept_http: Accept) -> None:
+        self._all = all_of_them
+        self._accept_rpc = accept_rpc
+        self._accept_http = accept_http
+        self._first = b""
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        if len(self._all) >= limits.HANDSHAKES_MAX:
+            next(iter(self._all)).cut()
+        self._all[self] = None
+        self._timer = asyncio.get_running_loop().call_later(limits.HEADER_TIMEOUT_MS / 1_000, self.cut)
+
+    def data_received(self, data: bytes) -> None:
+        self._first += data
+        if len(self._first) >= len(PREFACE):
+            self.connection_lost(None)
+            protocol = self._accept_rpc() if self._first.startswith(PREFACE) else self._accept_http()
+            self._transport.set_protocol(protocol)
+            protocol.connection_made(self._transport)  # the door may put another one in its place
+            if not self._transport.is_closing():
+                cast(asyncio.Protocol, self._transport.get_protocol()).data_received(self._first)
+
+    def cut(self) -> None:
+        self.connection_lost(None)
+        self._transport.abort()
+
+    def connection_lost(self, failure: Exception | None) -> None:
+        self._all.pop(self, None)
+        self._timer.cancel()
+
+
+async def listen_for_rpc(main: Listener, address: Address) -> RpcListener:
+    """Serve the key-value service of the server behind `main`. Raises: CannotStart; as `sockets.listen`."""
+    require_library()
+    listener = RpcListener(main)
+    try:
+        await listener.start(Address(main.address.scheme, address.host, address.port))
+    except OSError:
+        listener.close()
+        raise
+    return listener

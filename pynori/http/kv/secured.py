@@ -1,0 +1,60 @@
+"""TLS at the gRPC address: the node's certificate with ALPN for HTTP/2, and the door of the HTTP address."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from pynori.errors import Forbidden
+from pynori.http.connection.authentication import Arrival, Door
+from pynori.http.kv.callers import StrangerConnection
+from pynori.runtime.net.tls import Session
+from pynori.security.credentials import Credential
+from pynori.security.node import NodeTls
+from pynori.security.sessions import client_session_maker
+
+HTTP_2 = "h2"
+
+
+class Sessions:
+    """Begins the TLS of each connection, with the certificate that the node has at that time."""
+
+    def __init__(self, tls: NodeTls) -> None:
+        self._tls = tls
+        self._prepared: tuple[Credential, Callable[[], Session]] | None = None
+
+    def begin(self, is_for_node: bool) -> Session:
+        if is_for_node:
+            return self._tls.begin_session(True)
+        if self._prepared is None or self._prepared[0] is not self._tls.credential:
+            self._prepared = (self._tls.credential, client_session_maker(self._tls.credential, HTTP_2))
+        return self._prepared[1]()
+
+
+class RpcArrival(Arrival):
+    """gRPC's clients show a reason only as the status of a call, so a stranger is spoken to until the door cuts it."""
+
+    def __init__(self, door: Door) -> None:
+        super().__init__(door)
+        self._stranger: StrangerConnection | None = None
+
+    def _refuse(self, refusal: Forbidden) -> None:
+        super()._refuse(refusal)
+        self._stranger = StrangerConnection(refusal.message)
+        self._stranger.connection_made(self._transport)
+
+    def data_received(self, data: bytes) -> None:
+        if self._stranger is None:
+            super().data_received(data)
+        else:
+            self._stranger.data_received(data)
+
+    def eof_received(self) -> bool:
+        return self._stranger is None and super().eof_received()
+
+    def pause_writing(self) -> None:
+        self.cut()
+
+    def connection_lost(self, failure: Exception | None) -> None:
+        super().connection_lost(failure)
+        if self._stranger is not None:
+            self._stranger.close()

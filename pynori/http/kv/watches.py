@@ -1,0 +1,94 @@
+"""The streams of the key-value service: changes of keys, and views of the cluster.
+
+Neither buffers for a slow client. A watch of keys is paused and reads on from the log; a view is replaced by the next.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterator
+
+from pynori import limits
+from pynori.errors import PynoriError
+from pynori.http.core.access import Permission
+from pynori.http.kv.keys import ENTRY_SIZE_BYTES
+from pynori.rpc import methods
+from pynori.rpc.connection import Route
+from pynori.rpc.messages import ClusterView, Version, WatchEvent, WatchRequest, WatchResponse
+from pynori.rpc.stream import Stream, streaming
+from pynori.server.kv.service import KvService
+from pynori.shards.types import Event
+
+
+class Watches:
+    def __init__(self, service: KvService) -> None:
+        self._service = service
+        self._view_changed = asyncio.Event()
+        self._encoded: tuple[ClusterView | None, bytes] = (None, b"")
+        service.listen_view(self._wake_views)
+
+    def routes(self) -> list[Route]:
+        return [
+            streaming(methods.WATCH, self._watch_keys, Permission.READ),
+            streaming(methods.WATCH_CLUSTER, self._watch_cluster, Permission.READ),
+        ]
+
+    async def _watch_keys(self, stream: Stream, request: WatchRequest) -> None:
+        deliveries: list[list[Event] | PynoriError] = []
+
+        def deliver(delivery: list[Event] | PynoriError) -> None:
+            deliveries.append(delivery)
+            stream.changed.set()
+
+        await self._service.wait_until_serving(limits.RPC_STARTING_WAIT_MS)
+        after_index = None if request.after is None else request.after.index
+        watch = self._service.store.watch(request.key, deliver, request.prefix, after_index, request.resume_token)
+        try:
+            while True:
+                while not deliveries:
+                    await stream.next_event()
+                errors = [each for each in deliveries if isinstance(each, PynoriError)]
+                if errors:  # the client continues from its last token, so the events before are not lost
+                    raise errors[0]
+                events = [event for each in deliveries if isinstance(each, list) for event in each]
+                deliveries.clear()
+                watch.pause()
+                for response in _responses(events, watch.token()):
+                    await stream.send(response)
+                watch.resume()
+        finally:
+            watch.cancel()
+
+    def _wake_views(self) -> None:
+        self._view_changed.set()
+        self._view_changed.clear()
+
+    async def _watch_cluster(self, stream: Stream, known: ClusterView) -> None:
+        await self._service.wait_until_serving(limits.RPC_STARTING_WAIT_MS)
+        sent = None
+        while True:
+            view = self._service.view()
+            if sent is not None and view.epoch <= sent:
+                await self._view_changed.wait()
+                continue
+            if self._encoded[0] is not view:
+                self._encoded = (view, methods.WATCH_CLUSTER.frame_response(view))
+            sent = view.epoch
+            await stream.send_frame(self._encoded[1])
+            await asyncio.sleep(limits.RPC_VIEW_STEP_MS / 1_000)
+
+
+def _responses(events: list[Event], token: bytes) -> Iterator[WatchResponse]:
+    """Only the last one has the token."""
+    group, size_bytes = list[WatchEvent](), 0
+    for event in events:
+        value = event.value or b""
+        event_size_bytes = len(event.key) + len(value) + ENTRY_SIZE_BYTES
+        if size_bytes + event_size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
+            yield WatchResponse(group)
+            group, size_bytes = [], 0
+        size_bytes += event_size_bytes
+        group.append(
+            WatchEvent(event.key, value, Version(event.term, event.index), event.value is None, event.is_expired)
+        )
+    yield WatchResponse(group, token)

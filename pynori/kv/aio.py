@@ -1,0 +1,198 @@
+"""The client of the key-value service for asyncio. `blocking.py` runs it in a thread."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Generator, Iterable, Iterator, Mapping, Sequence
+from typing import Any, TypeVar, Unpack
+
+from pynori import limits
+from pynori.errors import InvalidArgument
+from pynori.kv import values
+from pynori.kv.lock import AsyncLock
+from pynori.kv.options import DEFAULT_ADDRESS, DEFAULT_TIMEOUT_S, TlsKeywords, new_router
+from pynori.kv.retries import Attempts, is_passing
+from pynori.kv.routing import Router
+from pynori.kv.streams import AsyncScan, AsyncWatch
+from pynori.kv.values import Data, Duration, Entry, Version, as_bytes
+from pynori.rpc import messages, methods
+from pynori.rpc.messages import ClusterView, ShardInfo
+from pynori.rpc.status import RpcError, Status
+
+Key = TypeVar("Key", bound=Data)
+_PUT_SIZE_BYTES = 64  # of a batch, for each put beside its key and value
+_SHARD_END = 2**32
+
+
+def aconnect(
+    addresses: str | Sequence[str] = DEFAULT_ADDRESS, *, timeout: float = DEFAULT_TIMEOUT_S, **tls: Unpack[TlsKeywords]
+) -> AsyncClient:
+    """Connect for asyncio, with the arguments of `connect`. Await the call, or use it in `async with`."""
+    return AsyncClient(new_router(addresses, timeout, **tls))
+
+
+class AsyncClient:
+    """The methods of `Client` for asyncio. Any number of tasks of one event loop may share it."""
+
+    def __init__(self, router: Router) -> None:
+        self._router = router
+
+    def __await__(self) -> Generator[Any, None, AsyncClient]:
+        return self.__aenter__().__await__()
+
+    async def __aenter__(self) -> AsyncClient:
+        has_started = False
+        try:
+            await self._router.start()
+            has_started = True
+        finally:
+            if not has_started:
+                await self.close()
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        await self._router.close()
+
+    async def put(
+        self,
+        key: Data,
+        value: Data,
+        *,
+        ttl: Duration | None = None,
+        if_match: Version | None = None,
+        if_absent: bool = False,
+        idempotency_key: str | None = None,
+    ) -> Version:
+        if if_absent and if_match is not None:
+            raise InvalidArgument("if_match and if_absent exclude each other")
+        condition = messages.Version() if if_absent else values.version_message(if_match, "if_match")
+        request = messages.PutRequest(
+            as_bytes(key, "key"), as_bytes(value, "value"), values.ttl_ms(ttl), self._once(idempotency_key), condition
+        )
+        response = await self._router.call(methods.PUT, request, request.key, self._attempts(is_write=True))
+        return values.version_of(response.version)
+
+    async def get(self, key: Data, *, stale: bool = False) -> Entry | None:
+        request = messages.GetRequest(as_bytes(key, "key"), values.consistency(stale))
+        response = await self._router.call(methods.GET, request, request.key, self._attempts(is_write=False))
+        return None if response.version is None else values.entry_of(request.key, response)
+
+    async def delete(self, key: Data, *, if_match: Version | None = None, idempotency_key: str | None = None) -> bool:
+        condition = values.version_message(if_match, "if_match")
+        request = messages.DeleteRequest(as_bytes(key, "key"), self._once(idempotency_key), condition)
+        response = await self._router.call(methods.DELETE, request, request.key, self._attempts(is_write=True))
+        return response.tombstoned
+
+    async def get_many(self, keys: Iterable[Data], *, stale: bool = False) -> list[Entry | None]:
+        if isinstance(keys, str | bytes):
+            raise InvalidArgument("keys must be a list of keys, got a single key")
+        wanted, found = [as_bytes(key, "key") for key in keys], list[Entry | None]()
+        while batch := wanted[len(found) : len(found) + limits.RPC_BATCH_KEYS_MAX]:
+            request = messages.BatchGetRequest(batch, values.consistency(stale))
+            response = await self._router.call(methods.BATCH_GET, request, None, self._attempts(is_write=False))
+            found += [None if each.version is None else values.entry_of(each.key, each) for each in response.entries]
+        return found
+
+    async def put_many(self, items: Mapping[Key, Data], *, ttl: Duration | None = None) -> dict[Key, Version]:
+        if not isinstance(items, Mapping):
+            raise InvalidArgument(f"items must be a mapping of keys to values, got {type(items).__name__}")
+        ttl_ms, keys = values.ttl_ms(ttl), list(items)
+        puts = [
+            messages.PutRequest(as_bytes(key, "key"), as_bytes(items[key], "value"), ttl_ms, self._once(None))
+            for key in keys
+        ]
+        versions = [version for batch in _batches(puts) for version in await self._put_batch(batch)]
+        return dict(zip(keys, versions, strict=True))
+
+    def scan(
+        self,
+        prefix: Data = b"",
+        *,
+        start_after: Data = b"",
+        limit: int | None = None,
+        keys_only: bool = False,
+        stale: bool = False,
+    ) -> AsyncScan:
+        if limit is not None and (not isinstance(limit, int) or limit < 0):
+            raise InvalidArgument(f"limit must be an integer that is not negative, got {limit!r:.60}")
+        bounds = as_bytes(prefix, "prefix"), as_bytes(start_after, "start_after")
+        request = messages.ScanRequest(*bounds, 0, bool(keys_only), values.consistency(stale))
+        return AsyncScan(self._router, request, limit)
+
+    def watch(
+        self,
+        key: Data | None = None,
+        *,
+        prefix: Data | None = None,
+        after: Version | None = None,
+        resume_token: bytes = b"",
+    ) -> AsyncWatch:
+        watched = prefix if key is None else key
+        if watched is None or (key is not None and prefix is not None):
+            raise InvalidArgument("a watch needs either a key or a prefix")
+        start = values.version_message(after, "after"), as_bytes(resume_token, "resume_token")
+        return AsyncWatch(self._router, messages.WatchRequest(as_bytes(watched, "key"), key is None, *start))
+
+    def lock(self, key: Data, *, ttl: Duration = 10, timeout: float | None = None) -> AsyncLock:
+        owner = f"{os.uname().nodename}:{os.getpid()}".encode(errors="replace")
+        return AsyncLock(self._router, as_bytes(key, "key"), values.as_seconds(ttl, "ttl"), timeout, owner)
+
+    async def cluster(self) -> ClusterView:
+        await self._router.start()
+        return self._router.view
+
+    async def snapshot_shard(self, shard: int, destination: str = "") -> ShardInfo:
+        return await self._router.call_once(methods.SNAPSHOT_SHARD, ShardInfo(_shard(shard), (), destination), None)
+
+    async def restore_shard(self, shard: int, source: str = "") -> ShardInfo:
+        return await self._router.call_once(methods.RESTORE_SHARD, ShardInfo(_shard(shard), (), source), None)
+
+    async def transfer_shard(self, shard: int, nodes: Sequence[str] = (), leader: str | None = None) -> ShardInfo:
+        names = dict.fromkeys([*([nodes] if isinstance(nodes, str) else nodes), *([leader] if leader else [])])
+        request = ShardInfo(_shard(shard), [messages.ShardReplica(name, name == leader) for name in names])
+        return await self._router.call_once(methods.TRANSFER_SHARD, request, None)
+
+    def _attempts(self, is_write: bool) -> Attempts:
+        return Attempts(self._router.timeout_s, is_write)
+
+    def _once(self, idempotency_key: str | None) -> str:
+        if idempotency_key is not None and not isinstance(idempotency_key, str):
+            raise InvalidArgument(f"idempotency_key must be a string, got {type(idempotency_key).__name__}")
+        return idempotency_key or self._router.idempotency_key()
+
+    async def _put_batch(self, puts: list[messages.PutRequest]) -> list[Version]:
+        attempts, versions = self._attempts(is_write=True), dict[int, Version]()
+        while places := [place for place in range(len(puts)) if place not in versions]:
+            request = messages.BatchPutRequest([puts[place] for place in places])
+            response = await self._router.call(methods.BATCH_PUT, request, None, attempts)
+            failures = []
+            for place, result in zip(places, response.results, strict=True):
+                if result.code:
+                    key = puts[place].key[:100]
+                    failures.append(RpcError(Status(result.code), f"the key {key!r}: {result.message}", result.error))
+                else:
+                    versions[place] = values.version_of(result.version)
+            if failures:
+                await attempts.failed("", min(failures, key=is_passing))
+        return [versions[place] for place in range(len(puts))]
+
+
+def _batches(puts: list[messages.PutRequest]) -> Iterator[list[messages.PutRequest]]:
+    batch, size_bytes = list[messages.PutRequest](), 0
+    for put in puts:
+        put_size_bytes = len(put.key) + len(put.value) + _PUT_SIZE_BYTES
+        if len(batch) == limits.RPC_BATCH_KEYS_MAX or size_bytes + put_size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
+            yield batch
+            batch, size_bytes = [], 0
+        batch.append(put)
+        size_bytes += put_size_bytes
+    yield batch
+
+
+def _shard(shard: int) -> int:
+    if not isinstance(shard, int) or not 0 <= shard < _SHARD_END:
+        raise InvalidArgument(f"shard must be the number of a shard, got {shard!r:.60}")
+    return shard

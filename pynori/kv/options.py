@@ -1,0 +1,59 @@
+"""From the arguments of `connect` to addresses and TLS."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Sequence
+from typing import TypedDict, Unpack
+
+from pynori import limits
+from pynori.errors import InvalidArgument
+from pynori.kv.routing import Router
+from pynori.kv.values import as_seconds
+from pynori.runtime.net.address import Address, with_scheme
+from pynori.runtime.net.sockets import ClientTls
+
+DEFAULT_PORT = 6000
+DEFAULT_ADDRESS = f"127.0.0.1:{DEFAULT_PORT}"
+DEFAULT_TIMEOUT_S = 10.0
+
+
+class TlsKeywords(TypedDict, total=False):
+    """As those of `pynori.open`."""
+
+    certificate: str | os.PathLike[str] | None
+    certificate_key: str | os.PathLike[str] | None
+    certificate_password: str | None
+    authority: str | os.PathLike[str] | None
+
+
+def new_router(addresses: str | Sequence[str], timeout: float, **keywords: Unpack[TlsKeywords]) -> Router:
+    """Raises: InvalidArgument, CannotStart."""
+    if unknown := keywords.keys() - TlsKeywords.__annotations__.keys():
+        raise TypeError(f"connect() got an unexpected keyword argument '{min(unknown)}'")
+    timeout_s, most_s = as_seconds(timeout, "timeout"), limits.RPC_CLIENT_TIMEOUT_MS_MAX / 1_000
+    if timeout_s > most_s:
+        raise InvalidArgument(f"timeout must be at most {most_s:g} seconds, got {timeout_s:g}")
+    seeds = _parsed(addresses, "https" if any(keywords.values()) else "http")
+    return Router(seeds, _tls(keywords) if seeds[0].is_secure else None, timeout_s)
+
+
+def _parsed(addresses: str | Sequence[str], scheme: str) -> list[Address]:
+    texts = [each.strip() for each in (addresses.split(",") if isinstance(addresses, str) else addresses)]
+    try:
+        seeds = [Address.parse(with_scheme(text, scheme), port=DEFAULT_PORT, exact=True) for text in texts if text]
+    except ValueError as error:
+        raise InvalidArgument(str(error)) from None
+    if len({each.scheme for each in seeds}) != 1:
+        raise InvalidArgument(f"there must be at least one address, and all or none with https, got {addresses!r:.200}")
+    return seeds
+
+
+def _tls(keywords: TlsKeywords) -> ClientTls:
+    from pynori.api.options import Options
+    from pynori.client.tls import client_tls
+
+    tls = client_tls(Options(**keywords))
+    assert tls.context is not None
+    tls.context.set_alpn_protocols(["h2"])
+    return tls

@@ -1,0 +1,92 @@
+"""The attempts of one operation: which failures are worth another, how long each may take, and the final error.
+
+Every write has an idempotency key that all its attempts share, so a repetition is never applied twice.
+"""
+
+from __future__ import annotations
+
+import asyncio
+
+from pynori import errors, limits
+from pynori.rpc.channel import LOST, NOT_SENT, WRONG_PEER
+from pynori.rpc.status import RpcError, Status
+from pynori.runtime.rand import SystemRand
+
+_BY_CODE: dict[str, type[errors.PynoriError]] = {
+    **{
+        each.code: each
+        for each in vars(errors).values()
+        if isinstance(each, type) and issubclass(each, errors.PynoriError)
+    },
+    **dict.fromkeys((NOT_SENT, LOST, WRONG_PEER), errors.NodesNotReachable),
+}
+_BY_STATUS: dict[Status, type[errors.PynoriError]] = {
+    Status.INVALID_ARGUMENT: errors.InvalidArgument,
+    Status.DEADLINE_EXCEEDED: errors.RequestTimeout,
+    Status.PERMISSION_DENIED: errors.Forbidden,
+    Status.FAILED_PRECONDITION: errors.PreconditionFailed,
+    Status.UNAVAILABLE: errors.Unavailable,
+}
+# After these failures a write has certainly not been applied.
+_NOT_APPLIED = (NOT_SENT, WRONG_PEER, errors.NoLeader.code, errors.Overloaded.code, errors.RequestTimeout.code)
+_FIRST_PAUSE_MS = 10
+
+
+def as_error(error: RpcError) -> errors.PynoriError:
+    return (_BY_CODE.get(error.code) or _BY_STATUS.get(error.status, errors.OperationFailed))(error.message)
+
+
+def is_passing(error: RpcError) -> bool:
+    """Whether another node, or a later attempt, may succeed."""
+    return (
+        error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED, Status.CANCELLED)
+        or error.code in (errors.Overloaded.code, errors.UnknownOutcome.code)
+    ) and error.code != WRONG_PEER
+
+
+class Attempts:
+    """`timeout_s` is that of the next attempt."""
+
+    __slots__ = ("_attempt_s", "_deadline", "_failures", "_is_write", "_may_be_applied", "_pause_ms", "_total_s")
+
+    def __init__(self, timeout_s: float, is_write: bool) -> None:
+        self._total_s = timeout_s
+        self._deadline = asyncio.get_running_loop().time() + timeout_s
+        self._attempt_s = limits.RPC_CLIENT_ATTEMPT_MS / 1_000
+        self._is_write = is_write
+        self._may_be_applied = False
+        self._pause_ms = 0
+        self._failures: dict[str, RpcError] = {}  # the last one of each node
+
+    @property
+    def left_s(self) -> float:
+        return self._deadline - asyncio.get_running_loop().time()
+
+    @property
+    def timeout_s(self) -> float:
+        return min(self._attempt_s, self.left_s)
+
+    async def failed(self, node: str, error: RpcError) -> None:
+        """Return when it is time for the next attempt. Raises: the error of the operation, if there is none."""
+        if not is_passing(error):
+            # A condition is decided in the log, where an earlier attempt would have been recognized.
+            if self._may_be_applied and error.status != Status.FAILED_PRECONDITION:
+                raise errors.OutcomeNotKnown(f"the write may have been applied; its repetition failed: {error}")
+            raise as_error(error) from None
+        self._failures[node] = error
+        self._may_be_applied |= self._is_write and error.code not in _NOT_APPLIED
+        if error.status == Status.DEADLINE_EXCEEDED:
+            self._attempt_s *= 2
+        pause_s = (self._pause_ms / 2 + SystemRand().below(self._pause_ms // 2 + 1)) / 1_000
+        self._pause_ms = min(max(2 * self._pause_ms, _FIRST_PAUSE_MS), limits.RPC_CLIENT_RETRY_MS_MAX)
+        if pause_s >= self.left_s:
+            raise self._timed_out() from None
+        await asyncio.sleep(pause_s)
+
+    def _timed_out(self) -> errors.PynoriError:
+        causes = "; ".join(dict.fromkeys(each.message for each in self._failures.values()))
+        if self._may_be_applied:
+            return errors.OutcomeNotKnown(f"the write was not confirmed within {self._total_s:g} s: {causes}")
+        responses = [each for each in self._failures.values() if each.code not in (NOT_SENT, LOST)]
+        kind = type(as_error(responses[-1])) if responses else errors.NodesNotReachable
+        return kind(f"no node has served the call within {self._total_s:g} s: {causes}")

@@ -1,0 +1,192 @@
+"""Which node gets a call: the leader of the key's shard by the watched view of the cluster, or else any that responds.
+
+Every node serves every key, so the view only saves a hop. A call never waits for a connection while another node has
+one, and a client works as well when it can reach only the addresses that it was given.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import itertools
+from collections.abc import Sequence
+from contextlib import suppress
+
+from pynori_core.rpc import shard_of
+
+from pynori import limits
+from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError
+from pynori.kv.retries import Attempts, as_error
+from pynori.rpc import methods
+from pynori.rpc.channel import NOT_SENT, WRONG_PEER, Channel, ClientStream
+from pynori.rpc.messages import ClusterView
+from pynori.rpc.schema import Method, Request, Response
+from pynori.rpc.status import RpcError, Status
+from pynori.runtime.net.address import Address, with_scheme
+from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.rand import SystemRand
+
+DOUBTFUL_ROLES = ("suspect", "failed")
+
+
+class Node:
+    __slots__ = ("avoided_until", "channel", "is_doubtful", "name", "retry_at")
+
+    def __init__(self, address: Address, tls: ClientTls | None) -> None:
+        self.channel = Channel(address, tls)
+        self.name = address.host_and_port
+        self.is_doubtful = False  # by the view
+        self.avoided_until = 0.0  # after a failure, by the loop's clock
+        self.retry_at = 0.0  # of the next connection in the background
+
+
+class Router:
+    """Belongs to the event loop on which it is first used. Raises: CannotStart without libnghttp2."""
+
+    def __init__(self, seeds: Sequence[Address], tls: ClientTls | None, timeout_s: float) -> None:
+        self.timeout_s = timeout_s
+        self.view = ClusterView()
+        self.is_closed = False
+        self._tls = tls
+        self._seeds = seeds
+        self._nodes = {address: Node(address, tls) for address in seeds}
+        self._leaders: list[Node | None] = []  # by shard
+        self._follower: asyncio.Task[None] | None = None
+        self._name = SystemRand().random_bytes(10).hex()
+        self._writes = itertools.count()
+
+    async def start(self) -> None:
+        """Get the view. Raises: NodesNotReachable, Forbidden."""
+        if self._follower is not None:
+            return
+        stream, view = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
+        self._adopt(view)
+        if self._follower is not None or self.is_closed:  # a concurrent call was faster
+            stream.close()
+            return
+        self._follower = asyncio.create_task(self._follow(stream))
+        dialing = [node.channel.prepare() for node in self._nodes.values()]
+        await asyncio.wait(dialing, timeout=limits.RPC_CLIENT_PREPARE_MS / 1_000)
+
+    async def close(self) -> None:
+        self.is_closed = True
+        for node in self._nodes.values():
+            node.channel.close()
+        if self._follower is not None:
+            self._follower.cancel()
+            await asyncio.wait([self._follower])
+
+    def idempotency_key(self) -> str:
+        return f"{self._name}{next(self._writes):x}"
+
+    # ---------------------------------------------------------------- calls
+
+    async def call(
+        self, method: Method[Request, Response], request: Request, key: bytes | None, attempts: Attempts
+    ) -> Response:
+        """A call that may be repeated. Raises: PynoriError."""
+        if self._follower is None:
+            await self.start()
+        while True:
+            node = self._choose(key)
+            try:
+                return await node.channel.call(method, request, attempts.timeout_s)
+            except RpcError as error:
+                await self._failed(node, error, attempts)
+
+    async def call_once(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
+        """A call that is repeated only if no server has seen it. Raises: PynoriError."""
+        await self.start()
+        attempts = Attempts(self.timeout_s, is_write=False)
+        while True:
+            node = self._choose(None)
+            try:
+                return await node.channel.call(method, request, timeout_s)
+            except RpcError as error:
+                if error.code != NOT_SENT:
+                    raise as_error(error) from None
+                await self._failed(node, error, attempts)
+
+    async def open(
+        self, method: Method[Request, Response], request: Request, key: bytes | None, timeout_s: float
+    ) -> tuple[ClientStream[Request, Response], Response]:
+        """A stream of responses, and the first of them. Raises: PynoriError."""
+        attempts = Attempts(timeout_s, is_write=False)
+        while True:
+            node = self._choose(key)
+            try:
+                return await _first_response(node, method, request, attempts.timeout_s)
+            except RpcError as error:
+                await self._failed(node, error, attempts)
+
+    async def _failed(self, node: Node, error: RpcError, attempts: Attempts) -> None:
+        if error.code == WRONG_PEER and len(self._nodes) > 1:  # one node's certificate need not stop the others
+            error = RpcError(error.status, error.message, NOT_SENT)
+        if error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED):
+            node.avoided_until = asyncio.get_running_loop().time() + limits.RPC_CLIENT_AVOID_MS / 1_000
+        await attempts.failed(node.name, error)
+
+    def _choose(self, key: bytes | None) -> Node:
+        if self.is_closed:
+            raise InvalidArgument("the client is closed")
+        now = asyncio.get_running_loop().time()
+        leader = self._leaders[shard_of(key, len(self._leaders))] if key and self._leaders else None
+        if leader is not None and leader.avoided_until < now and not leader.is_doubtful:
+            if leader.channel.is_connected:
+                return leader
+            if leader.retry_at < now:
+                leader.retry_at = now + limits.RPC_CLIENT_AVOID_MS / 1_000
+                leader.channel.prepare()
+        return min(
+            self._nodes.values(),
+            key=lambda node: (max(node.avoided_until, now), not node.channel.is_connected, node.is_doubtful),
+        )
+
+    # ---------------------------------------------------------------- the view
+
+    async def _follow(self, stream: ClientStream[ClusterView, ClusterView] | None) -> None:
+        while True:
+            with suppress(RpcError, PynoriError):  # calls go on with the last view, and report what is wrong
+                if stream is None:
+                    stream, first = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
+                    self._adopt(first)
+                with stream:
+                    while (view := await stream.receive()) is not None:
+                        self._adopt(view)
+            stream = None
+            await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
+
+    def _adopt(self, view: ClusterView) -> None:
+        listed: dict[str, Node] = {}
+        for each in view.nodes:
+            with suppress(ValueError):  # a node without the service has no address
+                address = Address.parse(with_scheme(each.addr, self._seeds[0].scheme))
+                if address not in self._nodes:
+                    self._nodes[address] = Node(address, self._tls)
+                node = listed[each.id] = self._nodes[address]
+                node.is_doubtful = each.role in DOUBTFUL_ROLES
+        for address, node in list(self._nodes.items()):
+            if address not in self._seeds and node not in listed.values():
+                self._nodes.pop(address).channel.close()
+        self.view = view
+        self._leaders = [
+            next((listed.get(each.node_id) for each in shard.replicas if each.leader), None) for shard in view.shards
+        ]
+
+
+async def _first_response(
+    node: Node, method: Method[Request, Response], request: Request, timeout_s: float
+) -> tuple[ClientStream[Request, Response], Response]:
+    stream = first = None
+    try:
+        async with asyncio.timeout(timeout_s):
+            stream = await node.channel.open(method)
+            stream.send(request, is_last=True)
+            first = await stream.receive()
+    except TimeoutError:
+        raise RpcError(Status.DEADLINE_EXCEEDED, f"{node.name} has not responded in time", NOT_SENT) from None
+    finally:
+        if stream is not None and first is None:
+            stream.close()
+    if first is None:
+        raise NodesNotReachable(f"{node.name} has ended the call without a response")
+    return stream, first
