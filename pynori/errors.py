@@ -502,6 +502,12 @@ class NamedDatabaseDoesNotExist(OperationFailed):
         self.name = name
 
 
+class ShardDoesNotExist(OperationFailed):
+    """The key-value service has no shard of this number."""
+
+    code = "shard_does_not_exist"
+
+
 class BackupDoesNotExist(OperationFailed):
     """A folder or a bucket holds no backup, or not the one that is named."""
 

@@ -588,7 +588,24 @@ SCRUB_STEP_PAGES: Final = 64  # pages that the scrubber reads on one snapshot; n
 SCRUB_START_MS: Final = 10 * 60_000  # from the start to the first pass
 SCRUB_PERIOD_MS: Final = 7 * 24 * 3_600_000  # from one pass to the next
 SCRUB_FINDINGS_MAX: Final = 1_000  # findings of one pass; a disk with more has to be replaced
-SHARDS_TOTAL: Final = 1_024  # shards of the key-value service; its published hash fixes the number
+SHARDS_TOTAL: Final = 1_024  # shards of the key-value service, unless a setting says otherwise at its first use
+SHARDS_MAX: Final = 4_096  # each started shard is an entry of the cluster's state, and of the view
+SHARD_REPLICAS_MAX: Final = 9
+SHARD_LOOK_MS: Final = 250  # between two looks at the liveness of nodes, the disk, and the moves to begin
+SHARD_REPORT_MS: Final = 50  # over which new leaders are collected, and between two looks at a moving shard
+SHARD_MOVES_RUNNING_MAX: Final = 32  # in the whole cluster
+SHARD_REGISTRATION_WAIT_MS: Final = 1_000  # of the first use, for nodes that have just joined
+SHARD_DRAIN_WAIT_MS: Final = 20_000  # of a request that removes a node; the draining goes on afterwards
+SHARD_TRANSFER_WAIT_MS: Final = 600_000  # of a request that moves one shard
+SHARD_EXPORT_TRIES_MAX: Final = 8  # of one shard in a snapshot; a change of its leader ends a try
+SHARD_SNAPSHOTS_RUNNING_MAX: Final = 64  # snapshots and restores on one node; each has a thread and a part in memory
+SHARD_SNAPSHOTS_KEPT: Final = 3  # of each shard, in the default folder
+SHARD_SNAPSHOT_RETRY_MS: Final = 5_000  # after a scheduled snapshot has failed; doubles, up to the next limit
+SHARD_SNAPSHOT_RETRY_MS_MAX: Final = 900_000
+SHARD_SAMPLES_MAX: Final = 10  # shards in `shard_samples` of /health, and named in one problem
+SEED_RETRY_MS: Final = 200  # between two rounds through the seed nodes
+SEED_PATIENCE_MS: Final = 5_000  # until a node that cannot join says so, and a founder stops waiting for the others
+SEED_VOTERS_MAX: Final = 7  # further nodes that join by seeds are watchers
 
 # ---- the key-value service: keys and calls
 KV_KEY_SIZE_BYTES_MAX: Final = 1_024

@@ -16,6 +16,7 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 PACKAGES = {
     "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
     "simdjson": "pysimdjson", "OpenSSL": "pyopenssl", "pytest_benchmark": "pytest-benchmark", "bson": "pymongo",
+    "yaml": "pyyaml",
 }  # fmt: skip
 # Whoever uses the fixtures, a backend for a framework, or these libraries' types has them.
 OF_USERS = {"pytest", "ravendb", "asgiref", "django", "langchain_core", "pandas", "pydantic_core"}

@@ -107,7 +107,7 @@ class FileWriter:
         write = self._sink if self._sealed is None else self._sealed.write
         write(_HEAD.pack(piece, len(packed), self._checksum) + packed)
 
-    def finish(self, summary: Summary) -> None:
+    def finish(self, summary: msgspec.Struct) -> None:
         text = msgspec.json.encode(summary)
         self.add(Piece.END, text)
         if self._sealed is not None:
@@ -115,8 +115,8 @@ class FileWriter:
         self._sink(text + _TAIL.pack(len(text), xxh3_64_of(text, VERSION)))
 
 
-class FileReader:
-    """Reads one file; `name` begins the messages. Raises: Corrupt, StorageFailed."""
+class PieceReader:
+    """Reads the pieces of one file; `name` begins the messages. Raises: Corrupt, StorageFailed."""
 
     def __init__(self, file: IO[bytes], name: str) -> None:
         self._file, self._name = file, name
@@ -126,15 +126,12 @@ class FileReader:
         file.seek(end)
         size_bytes, checksum = _TAIL.unpack(self._take(file, _TAIL.size))
         file.seek(max(0, end - size_bytes))
-        self._text = self._take(file, size_bytes) if size_bytes < min(end, limits.BACKUP_PIECE_SIZE_BYTES_MAX) else b""
-        if xxh3_64_of(self._text, VERSION) != checksum:
+        fits = size_bytes < min(end, limits.BACKUP_PIECE_SIZE_BYTES_MAX)
+        self.summary_text = self._take(file, size_bytes) if fits else b""
+        if xxh3_64_of(self.summary_text, VERSION) != checksum:
             self._check_start()
             raise Corrupt(f"{name} is truncated or damaged at its end")
         self._body_size_bytes = end - size_bytes - len(_START)
-        try:
-            self.summary = msgspec.json.decode(self._text, type=Summary)
-        except (msgspec.DecodeError, UnicodeDecodeError) as error:
-            raise Corrupt(f"{name} has a summary that cannot be read: {error}") from None
 
     def _check_start(self) -> None:
         self._file.seek(0)
@@ -144,13 +141,11 @@ class FileReader:
         if start != _START:
             raise StorageFailed(f"{self._name} has format {start[-1]}; this version of Pynori reads format {VERSION}")
 
-    def pieces(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
-        """The verified pieces, still packed. The file is known to be whole when they have ended. Raises: WrongKey."""
+    def verified(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
+        """The pieces, still packed. The file is known to be whole when they have ended. key: None for a plain file."""
         self._check_start()
         body = cast(IO[bytes], _Front(self._file, self._body_size_bytes))
-        if self.summary.is_encrypted:
-            if key is None:
-                raise WrongKey(f"{self._name} is encrypted, and no key was given")
+        if key is not None:
             body = read_sealed(body, key, self._name)
         before, offset = 0, len(_START)
         while True:
@@ -162,7 +157,7 @@ class FileReader:
                 break
             yield Piece(piece), packed
             before, offset = checksum, offset + _HEAD.size + size_bytes
-        if unpack(packed, self._name) != self._text or body.read(1):
+        if unpack(packed, self._name) != self.summary_text or body.read(1):
             raise Corrupt(f"{self._name} is damaged: its summary does not match its content")
 
     def _take(self, file: IO[bytes], size_bytes: int) -> bytes:
@@ -173,6 +168,23 @@ class FileReader:
         if len(taken) < size_bytes:
             raise Corrupt(f"{self._name} is damaged or truncated")
         return taken
+
+
+class FileReader(PieceReader):
+    """Reads the backup of a database."""
+
+    def __init__(self, file: IO[bytes], name: str) -> None:
+        super().__init__(file, name)
+        try:
+            self.summary = msgspec.json.decode(self.summary_text, type=Summary)
+        except (msgspec.DecodeError, UnicodeDecodeError) as error:
+            raise Corrupt(f"{name} has a summary that cannot be read: {error}") from None
+
+    def pieces(self, key: Key | None) -> Iterator[tuple[Piece, bytes]]:
+        """As `verified`. Raises: WrongKey."""
+        if self.summary.is_encrypted and key is None:
+            raise WrongKey(f"{self._name} is encrypted, and no key was given")
+        yield from self.verified(key if self.summary.is_encrypted else None)
 
 
 def unpack(packed: bytes, name: str) -> bytes:

@@ -27,7 +27,7 @@ def command(directory: Path) -> None:
     Only a compaction that a crash interrupted while it replaced the files is finished first.
 
     \b
-    pynori check ./pynori-data                      the cluster's state, all databases and their indexes
+    pynori check ./pynori-data                      the cluster's state, all databases, indexes and shards
     pynori check ./pynori-data/Databases/shop       one database
 
     \b
@@ -36,7 +36,8 @@ def command(directory: Path) -> None:
     from pynori_core.tools import check
 
     problems = 0
-    for environment in dict.fromkeys([*environments(directory), *environments_within(directory / "Indexes")]):
+    within = [each for name in ("Indexes", "Shards") for each in environments_within(directory / name)]
+    for environment in dict.fromkeys([*environments(directory), *within]):
         with using(environment):
             findings = check(str(environment), key_of(environment))
             findings = findings or check_of_index(environment) or check_of_database(environment)

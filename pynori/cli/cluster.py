@@ -6,9 +6,11 @@ from typing import Any
 
 import click
 
+from pynori import limits
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import with_query
+from pynori.runtime.scheduling import threads
 
 
 @click.group
@@ -56,11 +58,27 @@ def add(url: str, address: str, tag: str | None, watcher: bool) -> None:
 @command.command()
 @URL
 @click.argument("tag")
-def remove(url: str, tag: str) -> None:
-    """Remove node TAG from the cluster."""
+@click.option("--force", is_flag=True, help="Do not move its shards first. Those without another replica are lost.")
+def remove(url: str, tag: str, force: bool) -> None:
+    """Remove node TAG from the cluster. If it holds shards, wait until they have moved to other nodes."""
     with server_at(url) as client:
-        client.request("DELETE", with_query("/admin/cluster/node", nodeTag=tag))
+        path = with_query("/admin/cluster/node", nodeTag=tag, force="true" if force else None)
+        moving = client.call("DELETE", path)
+        if moving:
+            say(f"{moving['ShardsLeft']} shards have yet to move. To cancel the removal: pynori cluster keep {tag}")
+        while moving and tag in client.get_json("/cluster/topology")["Topology"]["AllNodes"]:
+            threads.sleep(limits.BACKUP_LOOK_MS)
     say(f"node {tag} was removed")
+
+
+@command.command()
+@URL
+@click.argument("tag")
+def keep(url: str, tag: str) -> None:
+    """Cancel the removal of node TAG while its shards are still moving."""
+    with server_at(url) as client:
+        client.request("POST", with_query("/admin/cluster/node/keep", nodeTag=tag))
+    say(f"node {tag} stays in the cluster")
 
 
 @command.command()

@@ -50,7 +50,7 @@ def key_of(folder: Path) -> Key | None:
         return key
     if master is not None and data is not None:
         ring, (kind, *names) = KeyRing.read(data / KEYS, master), folder.relative_to(data).parts
-        key = ring.system if kind == "System" else (ring.get(names[0]) if names else None) or key
+        key = ring.system if kind in ("System", "Shards") else (ring.get(names[0]) if names else None) or key
     elif data is not None and folder == data / "System":
         raise WrongKey("the cluster's state is encrypted; pass --master-key-file")
     if key is None:

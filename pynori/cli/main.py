@@ -24,6 +24,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "restore": ("restore", "List backups, or restore one as a new database."),
     "explain": ("explain", "Show the query plan and timings of a query."),
     "cluster": ("cluster", "Show and change the nodes of a cluster."),
+    "shard": ("shard", "Show, move, snapshot and restore the shards of the key-value service."),
     "database": ("database", "Show and change databases, and the nodes that hold them."),
     "subscription": ("subscription", "Show and change data subscriptions."),
     "kv": ("kv", "Read, write and watch the keys of the key-value service."),

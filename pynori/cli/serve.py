@@ -28,11 +28,12 @@ from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
 from pynori.errors import BadSetting, CannotStart, PynoriError
 from pynori.runtime import log, resources
-from pynori.runtime.net.address import Address, is_loopback
+from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 from pynori.runtime.net.sockets import require_free
 
 if TYPE_CHECKING:
     from pynori.http.connection.listener import Listener
+    from pynori.server.server import Server
 
 
 class ServeCommand(click.Command):
@@ -55,6 +56,7 @@ def command(arguments: tuple[str, ...]) -> None:
     pynori serve
     pynori serve --url http://127.0.0.1:9000 --data-dir /var/lib/pynori --log-format json
     pynori serve --RunInMemory=true --sample
+    pynori serve --rpc-addr 127.0.0.1:6000 --seed-nodes 127.0.0.1:6001,127.0.0.1:6002
 
     \b
     Exit codes: 0 a signal has stopped the server, 78 a setting is wrong, or its address or folder is in use, 1 failed.
@@ -80,7 +82,6 @@ async def _serve(loaded: Loaded) -> None:
     from pynori_core.base import use_short_slices
     from pynori_core.storage import share_disk
 
-    from pynori.http import listen
     from pynori.runtime.scheduling.fair_pool import FairPool
     from pynori.runtime.scheduling.garbage import FullCollections
     from pynori.server.process.memory import MemoryBudget
@@ -94,11 +95,10 @@ async def _serve(loaded: Loaded) -> None:
     faulthandler.register(signal.SIGUSR1)  # the stacks of all threads, on stderr
     for note in loaded.notes:
         log.info("settings", note)
-    if settings.rpc_addr is not None:
-        log.info("settings", f"RpcAddress {settings.rpc_addr} is ignored: this version has no key-value service")
     address = Address.parse(settings.server_url)
-    with _named("ServerUrl", address):
-        require_free(address)  # before a data directory is made
+    # NoriKV's files often name no HTTP address, also for several servers on one machine.
+    may_move = loaded.is_from_yaml and loaded.origins["server_url"] == "default"
+    _require_addresses(settings, None if may_move else address)
     stopping = _watch_signals()
     memory = MemoryBudget(settings)
     resources.raise_open_files_max()
@@ -115,24 +115,68 @@ async def _serve(loaded: Loaded) -> None:
         if settings.sample:
             await load_sample(server.databases)
         with _named("ServerUrl", address):
-            listener = await listen(server, address)
+            listener = await _listen(server, address, may_move)
         listeners = contextlib.ExitStack()
         try:
             tcp_url = await _listen_for_workers(listener, settings.tcp_url, listeners)
             server.announce(str(listener.address), tcp_url)
+            rpc = await _listen_for_rpc(listener, listeners)
             if settings.parent_process_id is not None:
                 server.tasks.start("parent process monitor", _watch_parent(settings.parent_process_id, stopping))
             async with _probes(listener, settings.health_url) as probe_url:
-                _greet(settings, server.url, server.node_tag, server.databases.names(), probe_url)
+                _greet(settings, server.url, server.node_tag, server.databases.names(), probe_url, rpc)
                 await stopping.wait()
             log.info("serve", "stopping: finishing the requests in progress")
-            await listener.drain(settings.shutdown_grace_seconds)
+            await asyncio.gather(*(each.drain(settings.shutdown_grace_seconds) for each in (listener, rpc) if each))
         finally:
             listeners.close()
             listener.close()
     finally:
         await server.stop()
     log.info("serve", "stopped")
+
+
+def _require_addresses(settings: Settings, address: Address | None) -> None:
+    """Before a data directory is made. Raises: CannotStart."""
+    if address is not None:
+        with _named("ServerUrl", address):
+            require_free(address)
+    if settings.rpc_addr is not None:
+        from pynori.http.kv.listener import require_library
+
+        require_library()
+        rpc_address = Address.parse(settings.rpc_addr, "tcp")
+        with _named("RpcAddress", rpc_address, "--rpc-addr"):
+            require_free(rpc_address)
+
+
+async def _listen(server: Server, address: Address, may_move: bool) -> Listener:
+    """may_move: to a free port, if this one is in use."""
+    from pynori.http import listen
+
+    try:
+        return await listen(server, address)
+    except OSError as error:
+        if not may_move or error.errno != errno.EADDRINUSE:
+            raise
+        log.warn("serve", f"{error.strerror}, so HTTP gets a free port. Set http_addr to choose one.")
+        return await listen(server, replace(address, port=0))
+
+
+async def _listen_for_rpc(main: Listener, listeners: contextlib.ExitStack) -> Listener | None:
+    """Serve the key-value service, if this node has it."""
+    server, settings = main.server, main.server.settings
+    if server.kv is None or settings.rpc_addr is None:
+        return None
+    from pynori.http.kv.listener import listen_for_rpc
+
+    address = Address.parse(settings.rpc_addr, "tcp")
+    with _named("RpcAddress", address, "--rpc-addr"):
+        listener = listeners.enter_context(contextlib.closing(await listen_for_rpc(main, address)))
+    public = Address.parse(settings.public_rpc_addr or settings.rpc_addr, "tcp")
+    host = Address.parse(server.url).host if is_wildcard(public.host) else public.host
+    await server.kv.announce(replace(public, host=host, port=public.port or listener.address.port).host_and_port)
+    return listener
 
 
 async def _listen_for_workers(main: Listener, url: str | None, listeners: contextlib.ExitStack) -> str:
@@ -162,7 +206,9 @@ async def _probes(main: Listener, url: str | None) -> AsyncIterator[str | None]:
         yield str(listener.address)
 
 
-def _greet(settings: Settings, url: str, node_tag: str, databases: list[str], probe_url: str | None) -> None:
+def _greet(
+    settings: Settings, url: str, node_tag: str, databases: list[str], probe_url: str | None, rpc: Listener | None
+) -> None:
     where = "in memory, lost when the server stops" if settings.run_in_memory else str(settings.data_dir.absolute())
     lines = [
         f"Pynori {pynori.__version__}, node {node_tag}, {'secured' if settings.secured else 'unsecured'}",
@@ -170,6 +216,7 @@ def _greet(settings: Settings, url: str, node_tag: str, databases: list[str], pr
         f"Databases: {len(databases)}" + (f" ({', '.join(databases[:5])}{', ...' if len(databases) > 5 else ''})"),
         f"Studio: {url}/studio",
         *([f"Health: {probe_url}/health/quick"] if probe_url else []),
+        *([f"Key-value service (gRPC): {rpc.address.host_and_port}"] if rpc else []),
         f"Server available on: {url}",
         "Ctrl-C to stop",
     ]
@@ -178,8 +225,8 @@ def _greet(settings: Settings, url: str, node_tag: str, databases: list[str], pr
     # The server goes on when the program that has started it no longer reads its output.
     with contextlib.suppress(OSError):
         show(*lines)
-    host = Address.parse(settings.server_url).host
-    if not (settings.secured or is_loopback(host)):
+    hosts = {Address.parse(settings.server_url).host, *([rpc.address.host] if rpc else [])}
+    if not settings.secured and (host := next((each for each in sorted(hosts) if not is_loopback(each)), None)):
         log.warn("serve", f"serving {host} without TLS, as Security.UnsecuredAccessAllowed={settings.unsecured_access}")
 
 

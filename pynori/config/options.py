@@ -23,9 +23,12 @@ class Settings:
     tcp_url: str | None = None
     public_url: str | None = None
     rpc_addr: str | None = None
+    public_rpc_addr: str | None = None
     data_dir: Path = Path("pynori-data")
     run_in_memory: bool = False
     node_id: str | None = None
+    zone: str | None = None
+    seed_nodes: tuple[str, ...] | None = None
     sample: bool = False
     log_format: str = "text"
     log_level: str = "info"
@@ -76,6 +79,17 @@ class Settings:
     master_key_timeout_seconds: int = 30
     health_url: str | None = None
     health_details: bool = False
+    total_shards: int = limits.SHARDS_TOTAL
+    replication_factor: int = 3
+    rebalance_shards_per_second: int = 20
+    rebalance_megabytes_per_second: int = 64
+    lsm_memory_megabytes: int | None = None
+    lsm_flush_megabytes: int | None = None
+    lsm_runs_throttle: int = 16
+    lsm_runs_stall: int = 24
+    lsm_compaction_threads: int = 2
+    lsm_compaction_megabytes_per_second: int = 0
+    lsm_garbage_percent: int = 30
 
     @property
     def secured(self) -> bool:
@@ -190,6 +204,15 @@ def _thumbprints(text: str) -> tuple[str, ...]:
     return tuple(map(thumbprint, filter(None, parts)))
 
 
+def _seeds(text: str) -> tuple[str, ...]:
+    """Each as HOST:PORT. Whether it has TLS follows from this node's settings."""
+    parts = text.replace(",", " ").replace(";", " ").split()
+    addresses = [Address.parse(with_scheme(each.removeprefix("tcp://")), port=0, exact=True) for each in parts]
+    if not all(each.port for each in addresses):
+        raise ValueError(text)
+    return tuple(dict.fromkeys(each.host_and_port for each in addresses))
+
+
 def _path(text: str) -> Path:
     if not text or "\0" in text:
         raise ValueError(text)
@@ -262,8 +285,15 @@ OPTIONS: tuple[Option, ...] = (
         "RpcAddress",
         "rpc_addr",
         TCP_ADDRESS,
-        ("rpc-addr",),
-        "The address of a key-value service. This version does not have that service, and ignores the setting.",
+        ("rpc-addr", "grpc-addr"),
+        "The gRPC address of the key-value service. Without it, this node does not run the service.",
+    ),
+    Option(
+        "PublicRpcAddress",
+        "public_rpc_addr",
+        TCP_ADDRESS,
+        ("public-rpc-addr",),
+        "The gRPC address that is advertised to clients, if they cannot reach the server at RpcAddress.",
     ),
     Option(
         "DataDir",
@@ -286,6 +316,21 @@ OPTIONS: tuple[Option, ...] = (
         ("node-id",),
         "The name of this node in health checks, metrics and log lines. Change vectors hold a tag instead, which the "
         "cluster gives to the node.",
+    ),
+    Option(
+        "Zone",
+        "zone",
+        TEXT,
+        (),
+        "The availability zone or rack of this node. The replicas of a shard are spread over different zones.",
+    ),
+    Option(
+        "Cluster.SeedNodes",
+        "seed_nodes",
+        Kind("addresses of the form HOST:PORT, separated by commas", _seeds),
+        ("seed-nodes", "cluster.seed_nodes"),
+        "The HTTP or gRPC addresses of other nodes. A node without data joins their cluster when it starts. If none of "
+        "them has a cluster yet, they form one as soon as all of them are running.",
     ),
     Option(
         "Sample",
@@ -443,7 +488,7 @@ OPTIONS: tuple[Option, ...] = (
         "replace_after_seconds",
         _integer(2, 10_000_000),
         ("replace-after",),
-        "How long a node may be silent before another node gets a copy of its databases. Only databases with "
+        "How long a node may be silent before other nodes get copies of its shards and databases. Only databases with "
         "DynamicNodesDistribution are copied.",
         "seconds",
     ),
@@ -667,5 +712,90 @@ OPTIONS: tuple[Option, ...] = (
         SWITCH,
         ("health-details",),
         "Health.Url also serves /health and /metrics to anybody. They show the names and sizes of databases.",
+    ),
+    Option(
+        "KeyValue.TotalShards",
+        "total_shards",
+        _integer(1, limits.SHARDS_MAX),
+        ("total-shards", "cluster.total_shards"),
+        "The number of shards of the key-value service. It is fixed when the cluster first uses the service.",
+    ),
+    Option(
+        "KeyValue.ReplicationFactor",
+        "replication_factor",
+        _integer(1, limits.SHARD_REPLICAS_MAX),
+        ("replication-factor", "cluster.replication_factor"),
+        "The number of replicas of each shard, if there are that many nodes. It is fixed when the cluster first uses "
+        "the service.",
+    ),
+    Option(
+        "KeyValue.RebalanceShardsPerSecond",
+        "rebalance_shards_per_second",
+        _integer(1, 10_000),
+        ("rebalance-shards-per-second",),
+        "How many moves of replicas the cluster begins in a second. The setting of the cluster's leader applies.",
+    ),
+    Option(
+        "KeyValue.RebalanceMegabytesPerSecond",
+        "rebalance_megabytes_per_second",
+        _integer(1, 100_000),
+        ("rebalance-megabytes-per-second",),
+        "How fast this node sends the contents of shards to new and lagging replicas.",
+        "MB/s",
+    ),
+    Option(
+        "Lsm.MemoryInMb",
+        "lsm_memory_megabytes",
+        _integer(1, 1_000_000),
+        ("lsm-memory-mb",),
+        "The memory for the memtables and the block cache of all shards of this node. Without this setting it is 256, "
+        "or less under a small memory budget.",
+        "megabytes",
+    ),
+    Option(
+        "Lsm.FlushInMb",
+        "lsm_flush_megabytes",
+        _integer(1, 1_024),
+        ("lsm-flush-mb",),
+        "The size at which a memtable is flushed to a sorted run. Without this setting it is a quarter of "
+        "Lsm.MemoryInMb, at most 64.",
+        "megabytes",
+    ),
+    Option(
+        "Lsm.ThrottleAtRuns",
+        "lsm_runs_throttle",
+        _integer(2, 199),
+        ("lsm-throttle-runs",),
+        "The number of sorted runs at which writes are slowed down, so that compaction can keep up.",
+    ),
+    Option(
+        "Lsm.StallAtRuns",
+        "lsm_runs_stall",
+        _integer(3, 200),
+        ("lsm-stall-runs",),
+        "The number of sorted runs at which writes wait for compaction. It must be above Lsm.ThrottleAtRuns.",
+    ),
+    Option(
+        "Lsm.CompactionThreads",
+        "lsm_compaction_threads",
+        _integer(1, 32),
+        ("lsm-compaction-threads",),
+        "How many compactions run at once.",
+    ),
+    Option(
+        "Lsm.CompactionMegabytesPerSecond",
+        "lsm_compaction_megabytes_per_second",
+        _limit(1),
+        ("lsm-compaction-megabytes-per-second",),
+        "How fast compactions write, which leaves the rest of the disk's throughput to requests.",
+        "MB/s",
+    ),
+    Option(
+        "Lsm.GarbagePercent",
+        "lsm_garbage_percent",
+        _integer(5, 1_000),
+        ("lsm-garbage-percent",),
+        "The share of overwritten, deleted and expired data at which sorted runs are compacted to free space.",
+        "percent",
     ),
 )

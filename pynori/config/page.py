@@ -25,11 +25,12 @@ the default. Names are case-insensitive. `pynori options` prints the same list.
 
 - **Command line**: `--NAME VALUE` or `--NAME=VALUE`. A switch alone, such as `--sample`, is true.
 - **Environment**: the variable of the setting. `RAVEN_` with RavenDB's name works too, such as `RAVEN_ServerUrl`.
-- **Settings file**: JSON or TOML, with names as keys. `{"ServerUrl": {"Tcp": "..."}}` is the same as
+- **Settings file**: JSON, TOML or YAML, with names as keys. `{"ServerUrl": {"Tcp": "..."}}` is the same as
   `{"ServerUrl.Tcp": "..."}`. `--settings FILE` or `PYNORI_SETTINGS` names the file; `PYNORI_SETTINGS` may also hold
   the JSON itself. If neither is given, the server uses the first of these that exists:
   %s.
-  The file is UTF-8 or UTF-16. JSON may have comments and trailing commas.
+  The file is UTF-8 or UTF-16. JSON may have comments and trailing commas. The path of a YAML file may also
+  stand alone as the first argument, as in `norikv-server node.yaml`.
 
 With an invalid value or an unknown name, the server exits with code 78 and one line that says what is allowed. RavenDB
 settings that Pynori does not have are ignored and logged. Unknown settings for TLS and keys are refused instead.
@@ -191,6 +192,7 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
     "Clusters": (
         Limit("CLUSTER_NODES_MAX", "nodes of one cluster", "Start another cluster, and replicate to it."),
         Limit("BACKUP_TASKS_MAX", "backup tasks of a database, or server-wide ones", "Delete a task."),
+        Limit("SHARD_SNAPSHOTS_RUNNING_MAX", "snapshots and restores of shards on one node", "Wait for the others."),
         Limit("DATABASES_MAX", "databases of one cluster", "Start another cluster."),
         Limit("DATABASE_NAME_SIZE_MAX", "characters of a database's name", "Use a shorter name."),
         Limit(

@@ -3,7 +3,8 @@
 The command line takes `--name value`, `--name=value` and, for switches, `--name`, in any case. A variable of the
 environment is `PYNORI_` and a name with underscores for dots and dashes (`PYNORI_SERVERURL`, `PYNORI_DATA_DIR`), or
 `RAVEN_` and RavenDB's name. The file is TOML, or JSON with the comments and trailing commas that RavenDB allows,
-nested or with dots. `PYNORI_SETTINGS` names the file, or holds such an object itself.
+nested or with dots. It may also be NoriKV's YAML, whose path can stand alone as the first argument, and NoriKV's
+`NORIKV_` variables count too. `PYNORI_SETTINGS` names the file, or holds such an object itself.
 
 A wrong value or an unknown name is a `BadSetting`: one line with the key, the value, the source and what is allowed.
 RavenDB's own settings that have no meaning here are noted and passed over, so its drivers and files work unchanged. A
@@ -28,13 +29,14 @@ import msgspec
 from pynori.config.options import OPTIONS, SERVER_ADDRESS, SWITCH, Option, Settings
 from pynori.errors import BadSetting
 from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
-from pynori.runtime.net.address import Address, is_loopback
+from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 
 _STRING = r'("(?:[^"\\\n]|\\.)*")'
 _COMMENT = re.compile(_STRING + r"|//[^\n]*|/\*.*?\*/", re.DOTALL)
 _TRAILING_COMMA = re.compile(_STRING + r"|,(?=\s*[}\]])")
 # Names under which the command line and the environment name the settings file.
 FILE_NAMES = ("settings", "config", "config-path", "c")
+YAML_SUFFIXES = (".yaml", ".yml")
 SEARCHED_FILES = (
     Path("pynori.toml"),
     Path("settings.json"),
@@ -87,6 +89,7 @@ class Loaded:
     settings: Settings
     origins: dict[str, str]  # by field of Settings; "default" where no source names it
     notes: list[str] = field(default_factory=list)
+    is_from_yaml: bool = False
 
 
 @dataclass(frozen=True, slots=True)
@@ -130,7 +133,7 @@ def load(arguments: Sequence[str], environment: Mapping[str, str] | None = None,
     _check(settings, origins)
     if settings.secured:
         _refuse_cipher_suites([given for source in sources for given in source])
-    return Loaded(settings, origins, notes)
+    return Loaded(settings, origins, notes, file is not None and file.suffix.lower() in YAML_SUFFIXES)
 
 
 def _parse(option: Option, given: _Given) -> Any:
@@ -155,8 +158,9 @@ def _option_of(given: _Given, notes: list[str]) -> Option | None:
             f"{_did_you_mean(given.key, MISSPELLED)}; see: pynori options"
         )
     is_in_section = "." in lowered and lowered.split(".")[0] in RAVENDB_SECTIONS
+    is_telemetry = lowered.startswith("telemetry.")  # NoriKV's
     is_misspelled = is_in_section and _did_you_mean(given.key, MISSPELLED)
-    if not is_misspelled and (given.lenient or is_in_section or lowered in RAVENDB_SETTINGS):
+    if not is_misspelled and (given.lenient or is_in_section or lowered in RAVENDB_SETTINGS or is_telemetry):
         notes.append(f"{given.key} (from {given.source}) is not supported and is ignored")
         return None
     raise BadSetting(
@@ -175,6 +179,7 @@ def _check(settings: Settings, origins: Mapping[str, str]) -> None:
     for name, origin, url, scheme in (
         ("ServerUrl", origins["server_url"], settings.server_url, "http"),
         ("ServerUrl.Tcp", origins["tcp_url"], settings.tcp_url, "tcp"),
+        ("RpcAddress", origins["rpc_addr"], settings.rpc_addr, "tcp"),
     ):
         if url is None or settings.secured:
             continue
@@ -183,6 +188,21 @@ def _check(settings: Settings, origins: Mapping[str, str]) -> None:
                 f"{name}: '{url}' (from {origin}) would serve other machines without TLS. Use a loopback "
                 "address, or set Security.Certificate.Path or Security.UnsecuredAccessAllowed=PrivateNetwork."
             )
+    if settings.seed_nodes and is_wildcard(Address.parse(settings.public_url or settings.server_url).host):
+        raise BadSetting(
+            f"Cluster.SeedNodes (from {origins['seed_nodes']}) needs PublicServerUrl, because other nodes cannot reach "
+            f"this one at {settings.server_url}"
+        )
+    if 0 < (settings.lsm_memory_megabytes or 0) < 2 * (settings.lsm_flush_megabytes or 0):
+        raise BadSetting(
+            f"Lsm.FlushInMb must be at most half of Lsm.MemoryInMb ({settings.lsm_memory_megabytes}), "
+            f"got {settings.lsm_flush_megabytes} (from {origins['lsm_flush_megabytes']})"
+        )
+    if settings.lsm_runs_stall <= settings.lsm_runs_throttle:
+        raise BadSetting(
+            f"Lsm.StallAtRuns must be above Lsm.ThrottleAtRuns ({settings.lsm_runs_throttle}), "
+            f"got {settings.lsm_runs_stall} (from {origins['lsm_runs_stall']})"
+        )
 
 
 def _refuse_cipher_suites(all_given: Sequence[_Given]) -> None:
@@ -219,6 +239,9 @@ def _from_command_line(arguments: Sequence[str]) -> Iterator[_Given]:
     while position < len(arguments):
         word = arguments[position]
         position += 1
+        if position == 1 and not word.startswith("-") and word.lower().endswith(YAML_SUFFIXES):
+            yield _Given(FILE_NAMES[0], word, "the command line")
+            continue
         if not word.startswith("-") or len(word) < 2:
             raise BadSetting(
                 f"'{word}' (from the command line) is not a setting of the form --NAME=VALUE; see: pynori options"
@@ -242,12 +265,14 @@ def _from_command_line(arguments: Sequence[str]) -> Iterator[_Given]:
 
 
 def _from_environment(environment: Mapping[str, str]) -> Iterator[_Given]:
-    ravendb_first = sorted(environment.items(), key=lambda item: not item[0].upper().startswith("RAVEN_"))
-    for variable, value in ravendb_first:
+    ours_last = sorted(environment.items(), key=lambda item: item[0].startswith("PYNORI_"))
+    for variable, value in ours_last:
         prefix, _, rest = variable.partition("_")
         source = f"the environment variable {variable}"
         if prefix.upper() == "RAVEN" and rest:
             yield _Given(rest.replace("_", "."), value, source, lenient=True)
+        elif prefix == "NORIKV" and _canonical(rest) in _BY_SPELLING:
+            yield _Given(rest, value, source)
         elif prefix == "PYNORI" and rest and not rest.startswith("CLIENT_"):
             if rest == "SETTINGS" and value.lstrip().startswith("{"):
                 continue  # the settings themselves, not the name of a file
@@ -276,6 +301,8 @@ def _flattened(tree: Mapping[str, Any], source: str, prefix: str) -> Iterator[_G
             yield from _flattened(value, source, key + ".")
         elif isinstance(value, bool):
             yield _Given(key, "true" if value else "false", source)
+        elif isinstance(value, list):
+            yield _Given(key, ",".join(map(str, value)), source)
         elif value is not None:
             yield _Given(key, str(value), source)
 
@@ -284,11 +311,17 @@ def read_settings_file(path: Path) -> dict[str, Any]:
     """The object of settings in a file. Raises: BadSetting, with the line of what is wrong."""
     try:
         text = _decode(path.read_bytes())
-        tree = tomllib.loads(text) if path.suffix.lower() == ".toml" else _parse_json(text)
+        suffix = path.suffix.lower()
+        tree = (
+            tomllib.loads(text)
+            if suffix == ".toml"
+            else (_parse_yaml if suffix in YAML_SUFFIXES else _parse_json)(text)
+        )
     except OSError as error:
         raise BadSetting(f"settings: '{path}' cannot be read: {error.strerror}. Give the path of a file.") from None
     except (ValueError, RecursionError) as error:
-        raise BadSetting(f"settings: '{path}' must be JSON, or TOML if it is named *.toml: {error}") from None
+        forms = "YAML" if path.suffix.lower() in YAML_SUFFIXES else "JSON, or TOML if it is named *.toml"
+        raise BadSetting(f"settings: '{path}' must be {forms}: {error}") from None
     if not isinstance(tree, dict):
         raise BadSetting(f"settings: '{path}' must contain an object of settings")
     return tree
@@ -302,6 +335,21 @@ def _decode(content: bytes) -> str:
         line = content.count(b"\n", 0, error.start) + 1
         raise ValueError(f"line {line} is not {encoding.upper()}. Save the file as UTF-8") from None
     return re.sub(r"\r\n?", "\n", text.lstrip(BYTE_ORDER_MARK))
+
+
+def _parse_yaml(text: str) -> Any:
+    """Every scalar stays a string: YAML would read the zone `no` as false, and the name `010` as 8."""
+    import yaml
+
+    def without_nulls(value: Any) -> Any:
+        if isinstance(value, dict):
+            return {name: without_nulls(each) for name, each in value.items() if each not in ("", "~", "null")}
+        return value
+
+    try:
+        return without_nulls(yaml.load(text, yaml.BaseLoader))
+    except yaml.YAMLError as error:
+        raise ValueError(" ".join(str(error).replace('in "<unicode string>",', "at").split())) from None
 
 
 def _parse_json(text: str) -> Any:

@@ -53,6 +53,10 @@ class KeyRing:
         self._changing = threading.Lock()
         self.source = KEYS  # the file that it was read from
 
+    @property
+    def master(self) -> Key | None:
+        return self._master
+
     @classmethod
     def read(cls, path: Path, master: Key) -> KeyRing:
         """Read the first of the files that is intact, and change none. Raises: WrongKey, StorageFailed."""

@@ -1,7 +1,7 @@
-"""The responses of `/health/quick` and `/readyz` for load balancers, and of `/health` for people.
+"""The responses of `/livez`, `/health/quick` and `/readyz` for load balancers, and of `/health` for people.
 
-The first two compare a few values in memory. The last has the problems of all services. Its list of shards has one
-entry, shard 0: the cluster's own state, which is active while this node can reach a majority.
+The first three compare a few values in memory. The last has the problems of all services, and the shards. Until this
+node has a replica of shard 0, that entry shows the cluster's own state, which is active while it has a majority.
 """
 
 from __future__ import annotations
@@ -15,16 +15,21 @@ from pynori.server.server import Server
 from pynori.server.services.disk_watch import DiskSpace
 
 
-def quick(server: Server) -> tuple[int, bytes]:
-    """Status and body of `/health/quick`."""
+def live(server: Server) -> tuple[int, bytes]:
+    """Status and body of `/livez`."""
     if server.is_running and server.state.driver.failure is None:
         return 200, b"OK"
     return 503, b"UNAVAILABLE"
 
 
+def quick(server: Server) -> tuple[int, bytes]:
+    """Status and body of `/health/quick`: as `live`, and a node of the key-value service must reach a quorum."""
+    return live(server) if server.kv is None or server.kv.is_ready() else (503, b"UNAVAILABLE")
+
+
 def ready(server: Server) -> tuple[int, bytes]:
     """Status and body of `/readyz`: as `quick`, and unavailable also where a restart would not help."""
-    return quick(server) if all(each.is_ready() for each in server.services) else (503, b"UNAVAILABLE")
+    return live(server) if all(each.is_ready() for each in server.services) else (503, b"UNAVAILABLE")
 
 
 def full(server: Server) -> dict[str, Any]:
@@ -35,23 +40,10 @@ def full(server: Server) -> dict[str, Any]:
         problems.append(Problem("server", text, severity=Severity.CRITICAL, since=server.clock.now()))
     space = None if server.disk_watch is None else server.disk_watch.measure()
     certificate = server.certificate_health
-    has_majority = not server.state.driver.is_cut_off
-    index = server.state.raft_index
     return {
         "status": _status(server, problems),
         **_node(server),
-        "total_shards": limits.SHARDS_TOTAL,
-        "active_shards": int(has_majority),
-        "shards": [
-            {
-                "id": 0,
-                "status": "active" if has_majority else "inactive",
-                "is_leader": server.state.driver.is_leader,
-                "term": server.state.driver.term,
-                "commit_index": index,
-                "applied_index": index,
-            }
-        ],
+        **_shards(server),
         "databases": len(server.databases.names()),
         "disk": _disk(space),
         **({} if certificate is None else {"certificate": certificate.shape()}),
@@ -64,6 +56,21 @@ def of_databases(server: Server, names: list[str]) -> dict[str, Any]:
     own = {ALL_DATABASES, *(name.lower() for name in names)}
     problems = [each for each in server.problems() if (each.database or "").lower() in own]
     return {"status": _status(server, problems), **_node(server), "databases": len(names), **_lists(problems)}
+
+
+def _shards(server: Server) -> dict[str, Any]:
+    driver, index = server.state.driver, server.state.raft_index
+    first = {
+        "id": 0,
+        "status": "inactive" if driver.is_cut_off else "active",
+        "is_leader": driver.is_leader,
+        "term": driver.term,
+        "commit_index": index,
+        "applied_index": index,
+    }
+    if server.kv is not None:
+        return server.kv.shards_health(first)
+    return {"total_shards": limits.SHARDS_TOTAL, "active_shards": int(not driver.is_cut_off), "shards": [first]}
 
 
 def _status(server: Server, problems: list[Problem]) -> str:

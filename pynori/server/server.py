@@ -19,7 +19,7 @@ from pynori_core.base import EngineError
 import pynori
 from pynori import limits
 from pynori.cluster.state import ClusterState
-from pynori.cluster.state.nodes import Nodes
+from pynori.cluster.state.nodes import SEED_OPERATION, Nodes
 from pynori.config import Settings
 from pynori.documents.database import DatabaseOptions
 from pynori.errors import BadRequest, CannotStart, from_engine
@@ -40,8 +40,9 @@ from pynori.server.base.service import Service
 from pynori.server.databases import keys
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.loading import UnloadRules
+from pynori.server.kv.supervision import ShardSupervision
 from pynori.server.parts.tenants.settings import default_limits
-from pynori.server.process.data_directory import AUDIT, DataDirectory
+from pynori.server.process.data_directory import AUDIT, SHARDS, DataDirectory
 from pynori.server.process.log_configuration import LogConfiguration
 from pynori.server.process.pressure import PressureWatch
 from pynori.server.security.audit import AuditLog
@@ -53,6 +54,7 @@ from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.etl import EtlService
 from pynori.server.services.imports import Imports
 from pynori.server.services.scrubber import Scrubber
+from pynori.server.services.seeds import Seeds
 from pynori.server.services.subscriptions import SubscriptionService
 from pynori.server.services.supervision import Supervision
 from pynori.server.tasks.cdc_slots import CdcSlots
@@ -61,6 +63,7 @@ from pynori.vectors.service import EmbeddingService
 
 if TYPE_CHECKING:
     from pynori.security.node import NodeTls
+    from pynori.server.kv.service import KvService
     from pynori.server.security.certificate_health import CertificateHealth
     from pynori.server.security.renewal import Renewal
 
@@ -93,6 +96,7 @@ class Server:
     channels: dict[str, Callable[[dict[str, Any]], Channel]]
     renewal: Renewal | None = None  # these two only when it is secured
     certificate_health: CertificateHealth | None = None
+    kv: KvService | None = None  # only with an RpcAddress
     is_running: bool
     want_stop: Callable[[], None]  # asks whoever runs the server to stop it
 
@@ -111,6 +115,7 @@ class Server:
         self.operations = Operations(clock)
         self.imports = Imports(None if directory is None else directory.imports, clock)
         self.nodes = Nodes(state)
+        self.seeds = Seeds(state, self.nodes, settings.seed_nodes or ())
         self.query_threads = QueryThreads(settings.query_timeout_seconds * 1_000)
         self.turns = self.query_threads.shares.turns
         self.metrics = Metrics(clock, pynori.__version__)
@@ -133,6 +138,7 @@ class Server:
             "raft": self.cluster.accept,
             "state": state.accept_state,
             "join": self.nodes.accept,
+            SEED_OPERATION: self.seeds.accept,
             "replication": self.databases.accept,
             "compare": self.databases.accept_comparison,
             keys.OPERATION: self.databases.keys.accept,
@@ -148,6 +154,8 @@ class Server:
         self.want_stop = lambda: None
         if tls is not None:
             self._secure(tls)
+        if settings.rpc_addr is not None:
+            self._add_key_value_service(ring)
         self._first_seen: dict[tuple[str | None, str], datetime] = {}  # of the problems, by database and key
         self.services = self._services()
         for service in self.services:
@@ -157,7 +165,7 @@ class Server:
     def _services(self) -> list[Service]:
         """In the order in which they open. A new service is one line here."""
         services = (
-            DatabaseService(self.databases, self.state),
+            DatabaseService(self.databases, self.state, None if self.kv is None else self.kv.leader_changes),
             SubscriptionService(self.databases, self.state),
             EtlService(self.databases, self.state),
             CdcSlots(self.state),
@@ -169,6 +177,9 @@ class Server:
             self.pressure,
             self.certificate_health,
             self.cluster,
+            self.seeds,
+            ShardSupervision(self.state, self.nodes, self.settings, self.clock),
+            self.kv,
         )
         return [each for each in services if each is not None]
 
@@ -198,6 +209,15 @@ class Server:
         self.channels[OPERATION] = self.renewal.accept
         self.certificate_health = CertificateHealth(tls, self.renewal, self.settings, self.clock)
 
+    def _add_key_value_service(self, ring: KeyRing | None) -> None:
+        from pynori.server.kv.service import KvService
+
+        folder = None if self.data_directory is None else self.data_directory.path / SHARDS
+        self.kv = KvService(self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.disk_watch)
+        self.channels["shards"] = self.kv.accept
+        if self.renewal is not None:
+            self.renewal.on_known = self.kv.reconnect
+
     @classmethod
     async def start(
         cls, settings: Settings, clock: Clock | None = None, rand: Rand | None = None, *, on_demand: bool = False
@@ -225,7 +245,7 @@ class Server:
                 settings.probe_period_ms,
                 None if ring is None else ring.system,
             )
-            if settings.node_id is not None:
+            if settings.node_id is not None and not settings.seed_nodes:
                 await state.found()  # settings that name the node ask for a cluster
             server = cls(settings, clock, rand, directory, state, tls, ring)
             if on_demand and directory is not None:

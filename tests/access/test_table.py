@@ -40,7 +40,7 @@ UNUSUAL = {
     "cluster admin": (
         "POST /admin/certificates/replace-cluster-cert, POST /admin/cluster/demote, POST /admin/cluster/promote, "
         "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console, "
-        "POST /admin/cluster/resume-voting"
+        "POST /admin/cluster/resume-voting, POST /admin/cluster/node/keep"
     ),
 }
 

@@ -55,7 +55,7 @@ class Stage:
         self._quiet = quiet
         self._directory = Path(tempfile.mkdtemp(prefix=f"pynori-walk-{name}-"))
         self.backups = self._directory / "backups"  # a folder that all nodes share
-        self._port = _free_port()
+        self._port = free_port()
         self._processes: dict[int, subprocess.Popen[str]] = {}
         self._logs = (self._directory / "log").open("a")
 
@@ -65,13 +65,17 @@ class Stage:
         host = f"127.0.0.{node}" if self.network is None else self.network.host(node)
         return f"http://{host}:{self._port}"
 
+    def line(self, node: int) -> list[str]:
+        """The command that starts a node."""
+        words = ("--url", self.url(node), "--data-dir", str(self.directory(node)), *SETTINGS)
+        return [sys.executable, "-m", "pynori", "serve", *words]
+
     def start(self, *nodes: int) -> None:
         """Start nodes, or start them again on their files."""
         for node in nodes:
             place = () if self.network is None else self.network.command(node)
-            words = ("--url", self.url(node), "--data-dir", str(self.directory(node)), *SETTINGS)
             process = subprocess.Popen(
-                [*place, sys.executable, "-m", "pynori", "serve", *words], cwd=ROOT, stdout=subprocess.PIPE,
+                [*place, *self.line(node)], cwd=ROOT, stdout=subprocess.PIPE,
                 stderr=self._logs, text=True, env=os.environ | self.environments.get(node, {}),
             )  # fmt: skip
             self._processes[node] = process
@@ -90,6 +94,11 @@ class Stage:
             self._processes[node].kill()
         for node in nodes:
             self._processes.pop(node).wait(10)
+
+    def stop(self, node: int) -> None:
+        process = self._processes.pop(node)
+        process.terminate()
+        self.see(f"node {node} stops on SIGTERM", 0, process.wait(60))
 
     def freeze(self, node: int) -> None:
         self._processes[node].send_signal(signal.SIGSTOP)
@@ -229,6 +238,9 @@ class Stage:
             self.failures.append(f"{what}: expected {expected}, seen {seen}")
         return is_so
 
+    def within(self, what: str, seen: float, limit: float, unit: str) -> None:
+        self.see(f"{what} is {seen:.1f} {unit}, at most {limit:g}", True, seen <= limit)
+
     def refused(self, what: str, call: Callable[[], Any], *words: str) -> None:
         """Note whether a call is refused within 10 s with a reason that has these words."""
         begun = time.monotonic()
@@ -269,7 +281,7 @@ def _short(value: Any) -> str:
     return text if len(text) <= 160 else text[:157] + "..."
 
 
-def _free_port() -> int:
+def free_port() -> int:
     """A port that is free on every address of the loopback range."""
     while True:
         with socket.socket() as probe:

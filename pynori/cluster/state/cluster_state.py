@@ -20,7 +20,7 @@ from pynori.cluster.commands.supervisor import SETTINGS
 from pynori.cluster.consensus.driver import Driver
 from pynori.cluster.consensus.store import SMALL_TABLES, Changed, Loaded, Store
 from pynori.cluster.membership.gossip import Gossip
-from pynori.cluster.model import topology
+from pynori.cluster.model import shard_table, topology
 from pynori.cluster.raft.types import Membership
 from pynori.cluster.state.certificates import Certificates
 from pynori.cluster.state.client_configuration import ClientConfiguration
@@ -113,6 +113,7 @@ class ClusterState(Replica):
         self._directory: Path | None = None
         self._marking = asyncio.Lock()
         self._high_water: HighWater | None = None  # of the applied index
+        self.was_removed = False  # from its cluster since its start, and it has joined no other
         self._is_moving = False  # to another cluster, or out of one
 
     @classmethod
@@ -349,7 +350,9 @@ class ClusterState(Replica):
             count = len(self.tables["records"])
             raise OperationFailed(f"a node must have no databases to join a cluster, and this one has {count}")
         keys = {key for key in self.tables["cluster"] if not key.startswith(certificates.PREFIX)}
-        if keys - {"identity", "topology", certificates.KEY, SETTINGS}:
+        if shard_table.LAYOUT in keys:
+            raise OperationFailed("a node must not have used the key-value service to join a cluster")
+        if keys - {"identity", "topology", certificates.KEY, SETTINGS, shard_table.NODES}:
             raise OperationFailed("a node must have no server-wide settings to join a cluster")
         if self._is_moving or old.is_busy:
             raise OperationFailed("this node is being reconfigured. Try again.")
@@ -357,6 +360,7 @@ class ClusterState(Replica):
         node_id = old.node_id if is_same else _new_id(self._rand)
         node = {**self._node, "tag": tag, "topology_id": topology_id, "id": node_id}
         await self._become(node, Membership(), 0)
+        self.was_removed = False
         return int(node["id"])
 
     def _removed(self) -> None:
@@ -367,6 +371,7 @@ class ClusterState(Replica):
         if self._is_moving or self.is_passive:
             return
         log.warn("cluster", f"this node was removed from its cluster, where it was {self.node_tag}: it is passive now")
+        self.was_removed = True
         node_id = _new_id(self._rand)
         node = {**self._node, "tag": FIRST_TAG, "topology_id": guid(self._rand), "id": node_id}
         await self._become(node, Membership(frozenset((node_id,))), 1)

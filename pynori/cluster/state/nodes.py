@@ -14,17 +14,18 @@ from typing import Any, Protocol
 import msgspec
 
 from pynori import limits
-from pynori.cluster.model import topology
+from pynori.cluster.model import shard_table, topology
 from pynori.cluster.raft.membership import MembershipChange
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, NoLeader, OperationFailed, OutcomeNotKnown, PynoriError, RequestTimeout
 from pynori.runtime import log
 from pynori.runtime.net.address import is_secure
-from pynori.runtime.net.channel import Channel, connect
+from pynori.runtime.net.channel import Channel, ChannelClosed, connect
 from pynori.runtime.net.sockets import ClientTls
 from pynori.runtime.scheduling.tasks import Tasks
 
 OPERATION = "join"
+SEED_OPERATION = "seed"  # see `server/services/seeds.py`
 _ANSWER = 1  # JSON: {"id", "certificate"} or {"error"}
 
 
@@ -84,6 +85,8 @@ class Nodes:
             raise InvalidArgument(f"node '{tag}' is already in the cluster")
         if not self._node(state.node_tag)["url"]:
             await self._tell_address()
+        if shard_table.NODES in state.tables["cluster"]:
+            await self._require_shard_commands(url)
         if self.admit is not None:
             await self.admit(url)
         node_id = await self._invite(url, tag)
@@ -95,13 +98,48 @@ class Nodes:
         log.info("cluster", f"node {tag} at {url} has joined as {role.lower()}")
         return tag
 
-    async def remove(self, tag: str) -> None:
-        """Take a node out of the cluster and of all groups of databases. It is passive then, and keeps its files."""
-        node = self._node(tag)
+    async def _require_shard_commands(self, url: str) -> None:
+        """The log has commands that would stop an older node."""
+        try:
+            await ask_node(url, SEED_OPERATION, {}, self._state.tls)
+        except ChannelClosed as error:
+            if "has no operation" not in error.message:
+                raise
+            raise OperationFailed(
+                f"the node at {url} runs a version without the key-value service of this cluster. Upgrade it first."
+            ) from None
+
+    async def remove(self, tag: str, drain: bool = True) -> int:
+        """Take a node out of the cluster and of all groups of databases. It is passive then, and keeps its files.
+
+        drain: its shards move to other nodes first, and the cluster's leader removes it then. Returns how many it
+        still holds after SHARD_DRAIN_WAIT_MS; 0: it was removed.
+        """
+        node, table = self._node(tag), self._state.tables["cluster"]
         if len(topology.urls(self._state.topology, topology.MEMBER)) == 1 and node["role"] == topology.MEMBER:
             raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
+        if drain and node["id"] in shard_table.members(table):
+            await self._state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
+            return await self._drained(node["id"])
         await self._change(topology.removal(tag, node["id"]), lambda: tag not in topology.nodes(self._state.topology))
         log.info("cluster", f"node {tag} was removed")
+        return 0
+
+    async def keep(self, tag: str) -> None:
+        """Stop draining a node."""
+        if (node_id := self._node(tag)["id"]) in shard_table.members(self._state.tables["cluster"]):
+            await self._state.driver.propose("shards.leave", {"id": node_id, "leaving": False})
+
+    async def _drained(self, node_id: int) -> int:
+        table, loop = self._state.tables["cluster"], asyncio.get_running_loop()
+        deadline = loop.time() + limits.SHARD_DRAIN_WAIT_MS / 1_000
+        while node := shard_table.members(table).get(node_id):
+            if not node["leaving"]:
+                raise OperationFailed(f"the removal of node '{node['tag']}' was cancelled")
+            if loop.time() > deadline:
+                return max(1, shard_table.held_by(table, node_id))
+            await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)
+        return 0
 
     async def set_role(self, tag: str, role: str) -> None:
         """Promote a watcher (`Promotable`: it votes when it has caught up) or demote a member to a watcher."""

@@ -12,7 +12,7 @@ from pynori.http.core.router import Router
 from pynori.http.routes import ROUTES
 from pynori.runtime.net.address import Address
 
-QUICK = ("/health/quick", "/livez", "/readyz")
+QUICK = ("/health/quick", "/healthz", "/livez", "/readyz")
 DETAILS = ("/health", "/metrics")  # they name databases
 
 

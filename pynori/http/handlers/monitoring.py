@@ -11,8 +11,14 @@ METRICS = b"text/plain; version=1.0.0; charset=utf-8"
 
 
 def quick(request: Request) -> Response:
-    """Return OK, or UNAVAILABLE with the status 503."""
+    """Return OK, or UNAVAILABLE with the status 503. A node of the key-value service needs a quorum to be OK."""
     status, body = health.quick(request.server)
+    return Response(status, body, content_type=TEXT)
+
+
+def live(request: Request) -> Response:
+    """Return OK, or UNAVAILABLE with the status 503 when the node needs a restart."""
+    status, body = health.live(request.server)
     return Response(status, body, content_type=TEXT)
 
 

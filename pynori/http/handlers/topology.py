@@ -73,8 +73,14 @@ async def add_node(request: Request) -> Response:
 
 
 async def remove_node(request: Request) -> Response:
-    """Remove a node from the cluster."""
-    await request.server.nodes.remove(request.required("nodetag"))
+    """Remove a node from the cluster, after its shards unless `force` is set. 202: they are still moving."""
+    left = await request.server.nodes.remove(request.required("nodetag"), drain=not request.flag("force"))
+    return json_response({"ShardsLeft": left}, 202) if left else Response(204)
+
+
+async def keep_node(request: Request) -> Response:
+    """Cancel the removal of a node whose shards are still moving."""
+    await request.server.nodes.keep(request.required("nodetag"))
     return Response(204)
 
 
@@ -92,7 +98,9 @@ async def demote_node(request: Request) -> Response:
 
 def resume_voting(request: Request) -> Response:
     """Let this node vote although its files may be an old copy. Changes that only it and lost nodes had are lost."""
-    return json_response({"WasAbstaining": request.server.state.driver.resume_voting()})
+    server = request.server
+    was_abstaining = server.kv is not None and server.kv.resume_voting()
+    return json_response({"WasAbstaining": server.state.driver.resume_voting() or was_abstaining})
 
 
 def reelect(request: Request) -> Response:

@@ -106,6 +106,11 @@ def is_loopback(host: str) -> bool:
     return host == "localhost" or host == "::1" or (host.startswith("127.") and host.replace(".", "").isdigit())
 
 
+def is_wildcard(host: str) -> bool:
+    """Whether an address stands for all interfaces, so that nobody can dial it."""
+    return host in ("0.0.0.0", "::")
+
+
 def require_plain(address: Address) -> None:
     """Raises: ValueError, when an address asks for TLS. For whoever has no certificate to serve it with."""
     if address.is_secure:

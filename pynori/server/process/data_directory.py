@@ -3,6 +3,7 @@
 `PYNORI` has the number of the format and the version that made the folder. `lock` names the process that uses it; the
 kernel holds the lock as long as the process lives. `run.json` has the addresses of the server while it runs. `System`
 has the cluster's state, `Databases` a folder for each database, `Imports` the ids of unfinished imports.
+`Shards` has the replicas of the key-value service.
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from pynori.errors import CannotStart
 from pynori.runtime.folders import sync_directory
 
 FORMAT = 1
+SHARDS = "Shards"
 AUDIT = "Audit"  # the folder of a secured server's audit log, unless a setting names another one
 
 

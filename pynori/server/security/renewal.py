@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from dataclasses import replace
 from typing import Any
 
@@ -51,6 +51,7 @@ class Renewal:
         self._in_use = frozenset[str]()
         self._retired: dict[str, float] = {}  # fingerprint -> the monotonic time until which it still counts
         self._is_stored = False  # the start may have found a new file
+        self.on_known: Callable[[], None] = lambda: None  # the other nodes know this one by another certificate now
         state.listen(self._state_changed)
         self._name_peers()
 
@@ -238,6 +239,7 @@ class Renewal:
         self._changed.set()
         if held.known != before.known:
             self._state.driver.transport.open_anew()
+            self.on_known()
         if new != before.serving.certificate:
             log.info("tls", f"serving the certificate {new.thumbprint}, valid until {new.not_after:%Y-%m-%d}")
 

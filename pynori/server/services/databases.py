@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily
 from prometheus_client.metrics_core import Metric
@@ -54,9 +54,12 @@ _DATABASE_COUNTERS = (
 class DatabaseService(Service):
     """Reopens databases that have failed, unloads idle ones, and reports on all of them."""
 
-    def __init__(self, databases: Databases, state: ClusterState) -> None:
+    def __init__(
+        self, databases: Databases, state: ClusterState, shard_leader_changes: Callable[[], int] | None
+    ) -> None:
         self._databases = databases
         self._state = state
+        self._shard_leader_changes = shard_leader_changes  # on a node of the key-value service
 
     async def run(self) -> None:
         await asyncio.gather(self._databases.watch(), self._databases.loading.run())
@@ -70,7 +73,12 @@ class DatabaseService(Service):
         return self._databases.problems() + open_files.problems()
 
     def families(self) -> Iterator[Metric]:
-        return server_families(self._databases, self._state)
+        yield from server_families(self._databases, self._state)
+        changes = CounterMetricFamily("raft_leader_changes", "Changes of leader by group.", labels=["group"])
+        changes.add_metric(["cluster"], self._state.driver.leaders.changes)
+        if self._shard_leader_changes is not None:
+            changes.add_metric(["shards"], self._shard_leader_changes())
+        yield changes
 
 
 def server_families(databases: Databases, state: ClusterState) -> Iterator[Metric]:
@@ -88,9 +96,6 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     ):
         yield GaugeMetricFamily(f"pynori_{name}", sentence, value=value)
     yield GaugeMetricFamily("pynori_raft_index", "Index of the last applied command.", value=state.raft_index)
-    changes = CounterMetricFamily("raft_leader_changes", "Changes of leader by group.", labels=["group"])
-    changes.add_metric(["cluster"], state.driver.leaders.changes)
-    yield changes
     yield from _gossip_families(state.gossip)
     yield from _database_families(opened)
     yield from _replication_families(opened)

@@ -72,7 +72,7 @@ class Plan:
     created_at: datetime
 
 
-def configuration_of(given: Mapping[str, Any]) -> Configuration:
+def configuration_of(given: Mapping[str, Any], *, needs_destination: bool = True) -> Configuration:
     """Of a one-time backup, or of a task that is to run."""
     given = _completed(given)
     destinations = {kind: given[f"{kind}Settings"] for kind in destination_kinds(given)}
@@ -81,7 +81,7 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
             raise not_supported(f"{kind}Settings", f"backups to {kind}")
         if settings[SCRIPT]:
             raise not_supported(SCRIPT, "a script that computes the destination")
-    if not destinations:
+    if needs_destination and not destinations:
         raise InvalidArgument("a backup must have a destination: 'LocalSettings' with a 'FolderPath', or 'S3Settings'")
     if LOCAL in destinations and not (destinations[LOCAL]["FolderPath"] or "").strip():
         raise InvalidArgument("'LocalSettings' must have a 'FolderPath'")
@@ -92,14 +92,14 @@ def configuration_of(given: Mapping[str, Any]) -> Configuration:
     snapshot = given["SnapshotSettings"] or {}
     has_indexes = given["BackupType"] == "Snapshot" and not snapshot.get("ExcludeIndexes")
     mode = encryption.get("EncryptionMode", "")
-    at = _time(given, RESTORED_AT)
+    at = time_in(given, RESTORED_AT)
     restored = Restored(at, str(given.get(RESTORED_FROM)), bool(given.get("Disabled"))) if at else None
     notes = tuple(_notes(given, snapshot))
     return Configuration(given["BackupType"], destinations, mode, key, has_indexes, notes, restored)
 
 
 def plan_of(task: Mapping[str, Any]) -> Plan:
-    created_at = max(LONG_AGO, _time(task, "CreatedAt") or LONG_AGO)
+    created_at = max(LONG_AGO, time_in(task, "CreatedAt") or LONG_AGO)
     return Plan(
         task["TaskId"], str(task["Name"]), bool(task.get("PinToMentorNode")), configuration_of(task), _schedule(task),
         _retention(_object(task, "RetentionPolicy")), created_at,
@@ -200,7 +200,7 @@ def _retention(policy: Mapping[str, Any]) -> Retention:
     return Retention() if policy.get("Disabled") else Retention(age, count)
 
 
-def _time(given: Mapping[str, Any], name: str) -> datetime | None:
+def time_in(given: Mapping[str, Any], name: str) -> datetime | None:
     try:
         return datetime.fromisoformat(str(given.get(name))).replace(tzinfo=UTC)
     except ValueError:

@@ -1,0 +1,193 @@
+"""`pynori shard`: the placement of the key-value service's shards, their transfers, snapshots and restores."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import click
+
+from pynori.cli import exit_codes
+from pynori.cli.backup_places import KEY_FILE, place_of, result_of
+from pynori.cli.backup_tasks import duration
+from pynori.cli.place import ending_on_errors
+from pynori.cli.server import URL, server_at
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.client.http import with_query
+from pynori.security.keys import key_in
+
+SHARDS = "/admin/shards"
+SUFFIX = ".pynori-kv-snapshot"
+PLACE = click.argument("place", default="")
+SHARD = click.option("--shard", type=click.IntRange(0), help="One shard instead of all.")
+KEY = click.option("--backup-key-file", type=KEY_FILE, help="The key that encrypts the snapshots.")
+NAME = click.option("--name", default="Snapshot", show_default=True, help="The name of the schedule.")
+
+
+@click.group
+def command() -> None:
+    """Show, move, snapshot and restore the shards of the key-value service.
+
+    \b
+    pynori shard status
+    pynori shard snapshot /var/backups/kv
+    pynori shard schedule s3://backups/kv --at @hourly --keep-last 24
+    pynori shard restore /var/backups/kv --shard 17
+
+    PLACE is a folder on the server or s3://BUCKET/FOLDER. Without it, the server uses its default folder.
+    """
+
+
+@command.command()
+@URL
+@click.option("--all", "shows_all", is_flag=True, help="Also list every shard that has been used.")
+@AS_JSON
+def status(url: str, shows_all: bool, as_json: bool) -> None:
+    """Show the nodes with their zones, replicas and leads, and the shards that are moving."""
+    with server_at(url) as client:
+        found = client.get_json(SHARDS)
+    if as_json:
+        print_json(**found)
+        return
+    show(
+        f"{len(found['Shards'])} of {found['TotalShards']} shards in use, replication factor "
+        f"{found['ReplicationFactor']}, {found['ShardsToMove']} to move",
+        f"{'node':16} {'tag':4} {'address':24} {'zone':12} {'state':8} {'replicas':>8} {'leads':>6}",
+    )
+    for node in found["Nodes"]:
+        state = "leaving" if node["IsLeaving"] else node["State"]
+        where = f"{node['Name']:16} {node['Tag']:4} {node['Address']:24} {node['Zone'] or '-':12}"
+        show(f"{where} {state:8} {node['Replicas']:8} {node['Leads']:6}")
+    for shard in found["Shards"]:
+        if shows_all or shard["MovingTo"]:
+            moving = f", moving to {' '.join(shard['MovingTo'])}" if shard["MovingTo"] else ""
+            show(f"shard {shard['Id']} on {' '.join(shard['Replicas'])}, led by {shard['Leader'] or '-'}{moving}")
+
+
+@command.command()
+@URL
+@click.argument("shard", type=click.IntRange(0))
+@click.argument("nodes", nargs=-1)
+@click.option("--leader", metavar="NODE", help="The replica that is to lead.")
+def transfer(url: str, shard: int, nodes: tuple[str, ...], leader: str | None) -> None:
+    """Move the replicas of SHARD to NODES, or only its lead, and wait for that."""
+    moved = _run(url, "transfer", {"Shard": shard, "Replicas": nodes, "Leader": leader})
+    show(f"shard {shard} on {' '.join(moved['Replicas'])}, led by {moved['Leader'] or '-'}")
+
+
+@command.command()
+@URL
+@PLACE
+@SHARD
+@KEY
+def snapshot(url: str, place: str, shard: int | None, backup_key_file: Path | None) -> None:
+    """Write a snapshot to PLACE while the service keeps running."""
+    made = _run(url, "snapshot", {"Shard": shard, **_settings(place, backup_key_file)})
+    show(made["File"])
+    say(f"{made['Shards']} shards in {made['SizeBytes']:,} bytes")
+
+
+@command.command()
+@URL
+@PLACE
+def snapshots(url: str, place: str) -> None:
+    """List the snapshots in PLACE, oldest first."""
+    with server_at(url) as client:
+        found = client.call("POST", f"{SHARDS}/snapshots", _settings(place, None))
+    for each in found["Snapshots"]:
+        show(f"{each['SizeBytes']:15,} {found['Location'].rstrip('/')}/{each['Name']}")
+    if not found["Snapshots"]:
+        say(f"there is no snapshot in {found['Location']}")
+
+
+@command.command()
+@URL
+@PLACE
+@SHARD
+@KEY
+@click.option("--replace", is_flag=True, help="Restore although the shards have keys, which are then lost.")
+def restore(url: str, place: str, shard: int | None, backup_key_file: Path | None, replace: bool) -> None:
+    """Restore the snapshot at PLACE, or the newest one in that folder."""
+    folder, slash, name = place.rpartition("/") if place.endswith(SUFFIX) else (place, "", "")
+    body = {"Shard": shard, "Name": name, "Replace": replace, **_settings(folder or slash, backup_key_file)}
+    restored = _run(url, "restore", body)
+    say(f"{restored['Shards']} shards were restored from {restored['File']}")
+
+
+@command.command()
+@URL
+@click.argument("place")
+@click.option("--at", default="0 2 * * *", show_default=True, metavar="CRON", help="When snapshots are taken.")
+@click.option("--time-zone", default="UTC", show_default=True, help="The time zone, such as Europe/Berlin.")
+@click.option("--keep-for", type=duration, help="Keep snapshots for this duration, such as 14d.")
+@click.option("--keep-last", type=click.IntRange(1), help="Keep this many snapshots.")
+@KEY
+@click.option("--node", help="The preferred node for the snapshots.")
+@click.option("--pin", is_flag=True, help="Do not fail over from --node to another node.")
+@NAME
+def schedule(
+    url: str, place: str, at: str, time_zone: str, keep_for: str | None, keep_last: int | None,
+    backup_key_file: Path | None, node: str | None, pin: bool, name: str,
+) -> None:  # fmt: skip
+    """Take snapshots of all shards to PLACE on a schedule. One of the same name is replaced."""
+    task = {
+        "Name": name, "FullBackupFrequency": at, "TimeZone": time_zone, "MentorNode": node, "PinToMentorNode": pin,
+        "RetentionPolicy": {"MinimumBackupAgeToKeep": keep_for, "MinimumBackupCountToKeep": keep_last},
+    }  # fmt: skip
+    with server_at(url) as client:
+        client.call("PUT", f"{SHARDS}/schedules", task | _settings(place, backup_key_file))
+        found = client.get_json(f"{SHARDS}/schedules")["Schedules"]
+    show(*(line for each in found if each["Name"] == name for line in _lines(each)))
+
+
+@command.command()
+@URL
+@AS_JSON
+@click.option("--check", is_flag=True, help="Exit with 7 if there is no schedule, or one has not succeeded.")
+def schedules(url: str, as_json: bool, check: bool) -> None:
+    """Show the schedules with their last and next snapshots."""
+    with server_at(url) as client:
+        found = client.get_json(f"{SHARDS}/schedules")["Schedules"]
+    if as_json:
+        print_json(schedules=found)
+    else:
+        show(*[line for each in found for line in _lines(each)] or ["no snapshot schedule"])
+    failing = [each["Name"] for each in found if each.get("Error") or not each.get("LastSuccessAt")]
+    if check and (failing or not found):
+        end(exit_codes.PROBLEMS_FOUND, f"{', '.join(failing)} has not succeeded" if found else "there is no schedule")
+
+
+@command.command()
+@URL
+@NAME
+def unschedule(url: str, name: str) -> None:
+    """Delete a schedule. Its snapshots are kept."""
+    with server_at(url) as client:
+        client.request("DELETE", with_query(f"{SHARDS}/schedules", name=name))
+    say(f"The schedule '{name}' was deleted; its snapshots are kept")
+
+
+def _settings(place: str, key_file: Path | None) -> dict[str, Any]:
+    """A place and a key, as the definition of a backup has them."""
+    with ending_on_errors():
+        key, found = key_in(key_file), place_of(place) if place else None
+    where = {"LocalSettings": {"FolderPath": found}} if isinstance(found, str) else {"S3Settings": found}
+    return {**where, "BackupEncryptionSettings": {"Key": key.text()} if key else None}
+
+
+def _run(url: str, action: str, body: dict[str, Any]) -> dict[str, Any]:
+    with server_at(url) as client:
+        started = client.call("POST", f"{SHARDS}/{action}", body)
+        return result_of(client, started, "/operations/state", "/admin/operations/kill")
+
+
+def _lines(schedule: dict[str, Any]) -> Iterator[str]:
+    encrypted = ", encrypted" if schedule["IsEncrypted"] else ""
+    yield f"{schedule['Name']}: '{schedule['FullBackupFrequency']}' to {', '.join(schedule['Destinations'])}{encrypted}"
+    if schedule.get("LastSuccessAt"):
+        yield f"  last {schedule['LastSuccessAt'][:19]} UTC on node {schedule['LastNode']}: {schedule['LastFiles'][0]}"
+    if schedule.get("Error"):
+        yield f"  failed {schedule['LastFailureAt'][:19]} UTC {schedule['Error']}"
+    node = schedule["ResponsibleNode"] or "-"
+    yield f"  next {schedule['NextAt'][:19]} UTC on node {node}" if schedule["NextAt"] else "  disabled"

@@ -1,0 +1,73 @@
+"""The key-value service in the cluster's state: its nodes, its layout, the plan, and the shards that were started.
+
+The plan says where each shard should be. The entry of a started shard says where it is. A shard that was never used
+has no entry, so a new plan moves it at no cost. All values are in the table `cluster`; TABLES.md has their fields.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from pynori.cluster.model import topology
+
+LEVEL: Final = 3  # of the nodes that know the commands
+PREFIX: Final = "kv/"
+NODES: Final = "kv/nodes"
+LAYOUT: Final = "kv/layout"  # from the first use on
+PLAN: Final = "kv/plan"
+SHARD: Final = "kv/shard/"
+SCHEDULES: Final = "kv/schedules"
+
+# A node is lost when it has failed for so long that its shards get other replicas.
+ALIVE, SUSPECT, FAILED, LOST = "alive", "suspect", "failed", "lost"
+
+Value = dict[str, Any]
+
+
+def shard_key(shard: int) -> str:
+    return f"{SHARD}{shard}"
+
+
+def members(table: Mapping[str, Any]) -> dict[int, Value]:
+    """The nodes of the cluster that have registered for the service, by raft id, in the order in which they joined."""
+    registered = table.get(NODES, {}).get("nodes")
+    if not registered:
+        return {}
+    nodes = topology.nodes(table[topology.KEY[1]])
+    return {
+        node["id"]: {**registered[key], "tag": tag}
+        for tag, node in nodes.items()
+        if (key := str(node["id"])) in registered
+    }
+
+
+def planned(plan: Value, shard: int) -> list[int]:
+    """The raft ids of the nodes that should hold a shard, the preferred leader first."""
+    return [plan["nodes"][position][0] for position in plan["shards"][shard]]
+
+
+def plan_value(zones: Mapping[int, str], shards: list[list[int]]) -> Value:
+    """A plan as it is stored. zones: of the nodes that it was made for, by raft id."""
+    positions = {node_id: position for position, node_id in enumerate(zones)}
+    return {
+        "nodes": [[node_id, zone] for node_id, zone in zones.items()],
+        "shards": [[positions[node_id] for node_id in replicas] for replicas in shards],
+    }
+
+
+def zones_of(plan: Value) -> dict[int, str]:
+    return dict(plan["nodes"])
+
+
+def eligible(nodes: Mapping[int, Value], factor: int) -> dict[int, str]:
+    """The zones of the nodes that should hold shards. A lost node keeps its shards unless another can take them."""
+    staying = [node_id for node_id, node in nodes.items() if not node["leaving"]]
+    lost = [node_id for node_id in staying if nodes[node_id]["state"] == LOST]
+    replaced = lost[: max(0, len(staying) - factor)]
+    return {node_id: nodes[node_id]["zone"] for node_id in staying if node_id not in replaced}
+
+
+def held_by(table: Mapping[str, Any], node_id: int) -> int:
+    """The number of started shards of which a node has or gets a replica."""
+    return sum(key.startswith(SHARD) and node_id in value["holders"] for key, value in table.items())

@@ -1,0 +1,223 @@
+"""The replicas of this node as one member of one cluster: the host with its files and links, fed from the table.
+
+The files are in a folder named by the node's raft id and the number of shards.
+A node that leaves its cluster gets a new id, so it keeps those files and never takes them for another cluster's.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import shutil
+from collections.abc import Collection
+from dataclasses import dataclass
+from pathlib import Path
+
+from pynori import limits
+from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.model import topology
+from pynori.cluster.model.shard_table import held_by
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.folder_marks import Origin, read_mark, write_mark
+from pynori.cluster.state.high_water import HighWater
+from pynori.config import Settings
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.folders import sync_directory
+from pynori.runtime.rand import Rand
+from pynori.security.key_ring import is_encrypted
+from pynori.security.keys import Key
+from pynori.server.kv.reports import Reports
+from pynori.server.kv.table import ShardTable
+from pynori.server.kv.views import Views
+from pynori.shards.disk import LsmDisk
+from pynori.shards.host import Host
+from pynori.shards.links import Links
+from pynori.shards.types import HostOptions, Placement
+
+_OLD_COPY = "old-copy"
+
+
+@dataclass(frozen=True, slots=True)
+class Surroundings:
+    """What the parts of the service get from their server."""
+
+    state: ClusterState
+    table: ShardTable
+    views: Views
+    settings: Settings
+    clock: Clock
+    rand: Rand
+    directory: Path | None  # of all the node's shards; None: they are in memory
+    key: Key | None  # for new files
+
+    @property
+    def shard_count(self) -> int:
+        return self.settings.total_shards if self.table.layout is None else int(self.table.layout["shards"])
+
+
+class Hosting:
+    """Open with `open`. It ends when the node gets another id, or the first use fixes another number of shards."""
+
+    def __init__(
+        self, around: Surroundings, node_id: int, shard_count: int, folder: Path | None, disk: LsmDisk
+    ) -> None:
+        state, settings = around.state, around.settings
+        self.node_id = node_id
+        self.shard_count = shard_count
+        self.folder = folder
+        self.disk = disk
+        self._around = around
+        self._founders: list[tuple[int, ...]] = [()] * self.shard_count
+        self._replicas: list[tuple[int, ...]] = [()] * self.shard_count
+        self._read(() if self.is_outdated else around.table.started)
+        self._peers: dict[int, str] = {}
+        self._alive: dict[int, bool] = {}
+        self._was_used = not self.is_outdated and around.table.layout is not None
+        self._knows_rollback = False
+        options = HostOptions(
+            election_ms=settings.election_timeout_ms,
+            snapshot_bytes_per_s=settings.rebalance_megabytes_per_second * limits.MIB,
+        )
+        self.links = Links(state.driver.transport.hello, state.tls)
+        loop = asyncio.get_running_loop()
+        self.host = Host(node_id, self._placement(), disk, self.links, loop, around.rand, self._wall_ms, options)
+        self.links.attach(self.host)
+        self.reports = Reports(self.host, state, around.table, around.views, settings)
+
+    @classmethod
+    async def open(cls, around: Surroundings) -> Hosting:
+        """Raises: StorageFailed, EngineError, OSError."""
+        node_id, count = around.state.driver.node_id, around.shard_count
+        folder = None if around.directory is None else around.directory / f"{node_id:014x}-{count}"
+        is_member = not around.state.driver.is_alone and held_by(around.state.tables["cluster"], node_id) > 0
+        was_used = around.table.layout is not None
+        disk, origin = await asyncio.get_running_loop().run_in_executor(None, _open_files, around, folder, is_member)
+        try:
+            hosting = cls(around, node_id, count, folder, disk)
+        except BaseException:
+            await disk.close()
+            raise
+        hosting._was_used |= was_used
+        hosting._doubt(origin)
+        hosting.reports.start()
+        hosting.look()
+        return hosting
+
+    @property
+    def is_outdated(self) -> bool:
+        return self.node_id != self._around.state.driver.node_id or self.shard_count != self._around.shard_count
+
+    async def close(self) -> None:
+        await self.reports.stop()
+        self.host.close()
+        await self.links.close()
+        await self.disk.close()
+        if self.folder is not None and self.is_outdated and not self._was_used:
+            await asyncio.to_thread(shutil.rmtree, self.folder, ignore_errors=True)
+
+    # ------------------------------------------------------------ from the cluster's state
+
+    def changed(self, shards: Collection[int], is_general: bool) -> None:
+        """The table has changed."""
+        if self.is_outdated:
+            return
+        table = self._around.table
+        self._was_used |= table.layout is not None
+        if self._read(table.started if is_general else shards) or is_general:
+            self.host.place(self._placement())
+        if is_general:
+            self.look()
+        self.reports.changed(shards, is_general)
+
+    def _read(self, shards: Collection[int]) -> bool:
+        """Returns whether the host has to hear of it."""
+        table, has_changed = self._around.table, False
+        for shard in shards:
+            if shard in table.started and (wanted := table.wanted(shard)) != self._replicas[shard]:
+                self._founders[shard] = self._founders[shard] or tuple(table.started[shard]["founders"])
+                self._replicas[shard] = wanted
+                has_changed = True
+        return has_changed
+
+    def _placement(self) -> Placement:
+        return Placement(tuple(self._founders), tuple(self._replicas), frozenset(self._around.table.nodes))
+
+    def look(self) -> None:
+        """Tell the host where the other nodes are, which of them live, and whether this node's files are old."""
+        state, nodes = self._around.state, self._around.table.nodes
+        others = {id: node for id, node in nodes.items() if id != self.node_id}
+        if state.url:
+            urls = topology.urls(state.topology)
+            reached = {id: state.driver.transport.url(id) or urls[node["tag"]] for id, node in others.items()}
+            if (peers := {id: url for id, url in reached.items() if others[id]["address"]}) != self._peers:
+                self._peers = peers
+                self.links.set_peers(peers)
+        for id in others.keys() | self._alive.keys():
+            sight = state.gossip.sight(id)
+            is_alive = id in others and bool(others[id]["address"]) and (not sight or sight.state != Liveness.FAILED)
+            if is_alive != self._alive.get(id, True):
+                self.host.set_alive(id, is_alive)
+            self._alive[id] = is_alive
+        guard = state.driver.guard
+        is_rolled_back = guard.is_active and guard.is_certain
+        if is_rolled_back and not self._knows_rollback:
+            self.host.doubt(None)
+        self._knows_rollback = is_rolled_back
+
+    def _wall_ms(self) -> int:
+        around = self._around
+        return 0 if around.state.gossip.clock_watch.doubt() else int(around.clock.now().timestamp() * 1_000)
+
+    # ------------------------------------------------------------ files that may be an old copy
+
+    def _doubt(self, origin: Origin) -> None:
+        if origin is Origin.COPIED:
+            log.warn("shards", "the files of the shards were copied or lost; each shard votes when it has caught up")
+            self.host.doubt(None)
+            self.host.engine.after_sync(self._doubt_stored)
+        elif origin is Origin.REBOOTED:
+            self.host.doubt(limits.REBOOT_VOTE_WAIT_MS)
+
+    def _doubt_stored(self) -> None:
+        if self.folder is not None:
+            with contextlib.suppress(OSError):
+                (self.folder.parent / _OLD_COPY).unlink()
+
+
+def note_old_copy(directory: Path) -> None:
+    """Keep a doubt about the shards across restarts, until the host has stored it. Blocks."""
+    directory.mkdir(exist_ok=True)
+    (directory / _OLD_COPY).touch()
+    sync_directory(directory)
+
+
+def _open_files(around: Surroundings, folder: Path | None, is_member: bool) -> tuple[LsmDisk, Origin]:
+    """is_member: other nodes may count on what this one has stored. Blocks."""
+    options = _lsm_options(around.settings)
+    if folder is None:
+        return LsmDisk.open(None, around.key, **options), Origin.SAME
+    is_new, high_water = not folder.exists(), HighWater(folder, "")
+    origin = Origin.SAME if not is_member else Origin.COPIED if is_new else read_mark(folder).origin
+    if origin is Origin.COPIED:
+        note_old_copy(folder.parent)
+    folder.parent.mkdir(exist_ok=True)
+    sync_directory(folder.parent.parent)
+    disk = LsmDisk.open(folder, around.key if is_new or is_encrypted(folder) else None, **options)
+    if is_member and (high_water.read() or 0) > disk.round_number:
+        note_old_copy(folder.parent)
+    disk.on_durable = high_water.note
+    write_mark(folder)
+    return disk, Origin.COPIED if (folder.parent / _OLD_COPY).exists() else origin
+
+
+def _lsm_options(settings: Settings) -> dict[str, int]:
+    return {
+        "memory_bytes": (settings.lsm_memory_megabytes or 0) * limits.MIB,
+        "flush_bytes": (settings.lsm_flush_megabytes or 0) * limits.MIB,
+        "runs_throttle": settings.lsm_runs_throttle,
+        "runs_stall": settings.lsm_runs_stall,
+        "compaction_threads": settings.lsm_compaction_threads,
+        "compaction_bytes_per_s": settings.lsm_compaction_megabytes_per_second * limits.MIB,
+        "garbage_percent": settings.lsm_garbage_percent,
+    }

@@ -1,0 +1,166 @@
+"""Where shards should be: replicas spread over zones and nodes, leaders over nodes, with as few moves as possible.
+
+The functions are pure, and give the same result on every node. Zones come before balance: a node that is alone in one
+of three zones holds a replica of every shard. A node without a zone is a zone of its own.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Hashable, Iterator, Mapping, Sequence
+from itertools import chain, filterfalse
+
+_SCATTER = 0x9E3779B97F4A7C15  # 2**64 divided by the golden ratio
+
+
+def place(before: Sequence[Sequence[int]], zones: Mapping[int, str], factor: int) -> list[list[int]]:
+    """The replicas of each shard, the preferred leader first.
+
+    before: the same of the last plan, with an empty list for each shard at first. zones: of all nodes that take shards.
+    """
+    placement = _Placement(before, zones)
+    wanted = min(factor, len(zones))
+    for shard in range(len(before)):
+        placement.thin_out(shard, wanted)
+    for shard in range(len(before)):
+        placement.fill(shard, wanted)
+    placement.even_out()
+    _choose_leaders(placement.shards, before, zones)
+    return placement.shards
+
+
+def zones_missing(zones: Mapping[int, str], factor: int) -> int:
+    """How many more zones it takes to have every replica of a shard in another one."""
+    return max(0, min(factor, len(zones)) - len({zone or node for node, zone in zones.items()}))
+
+
+def next_goal(replicas: Sequence[int], planned: Sequence[int], down: frozenset[int]) -> list[int] | None:
+    """The voters after a shard's next step, which exchanges one replica at most; None: it has no step to take now."""
+    missing = [node for node in planned if node not in replicas]
+    coming = [node for node in missing if node not in down][:1]
+    surplus = sorted((node for node in replicas if node not in planned), key=lambda node: node not in down)
+    leaving = surplus[:1] if len(replicas) + len(coming) > len(planned) else []
+    goal = [node for node in (*replicas, *coming) if node not in leaving]
+    has_majority = 2 * sum(node not in down for node in goal) > len(goal)
+    return goal if (coming or leaving) and has_majority else None
+
+
+class _Placement:
+    def __init__(self, before: Sequence[Sequence[int]], zones: Mapping[int, str]) -> None:
+        self.shards = [[node for node in replicas if node in zones] for replicas in before]
+        self._zones: dict[int, Hashable] = {node: zone or node for node, zone in zones.items()}
+        self._held: dict[int, set[int]] = {node: set() for node in zones}
+        self._new: dict[int, set[int]] = {node: set() for node in zones}  # those that this plan has added
+        for shard, replicas in enumerate(self.shards):
+            for node in replicas:
+                self._held[node].add(shard)
+
+    def thin_out(self, shard: int, wanted: int) -> None:
+        """Drop the replicas that are too many for the shard, or for their zone."""
+        replicas = self.shards[shard]
+        room = self._room(wanted, self._crowds(replicas))
+        for node in sorted(replicas, key=lambda node: len(self._held[node])):
+            if room[self._zones[node]] > 0:
+                room[self._zones[node]] -= 1
+            else:
+                self._drop(shard, node)
+
+    def _room(self, wanted: int, crowds: Counter[Hashable]) -> Counter[Hashable]:
+        """The replicas of each zone in an even spread that keeps the most of those that exist."""
+        sizes = Counter(self._zones.values())
+        room: Counter[Hashable] = Counter()
+        for _ in range(wanted):
+            open_zones = (zone for zone in sizes if room[zone] < sizes[zone])
+            room[min(open_zones, key=lambda zone: (room[zone], room[zone] >= crowds[zone]))] += 1
+        return room
+
+    def fill(self, shard: int, wanted: int) -> None:
+        replicas = self.shards[shard]
+        while len(replicas) < wanted:
+            crowds = self._crowds(replicas)
+            ranked = (
+                (crowds[zone], len(self._held[node]), _scattered(shard, position), node)
+                for position, (node, zone) in enumerate(self._zones.items())
+                if node not in replicas
+            )
+            self._add(shard, min(ranked)[-1])
+
+    def even_out(self) -> None:
+        """Move replicas from nodes to others that have at least two less, for as long as the zones allow."""
+        stuck: set[tuple[int, int]] = set()  # pairs between which nothing could move
+        while self._move_one(stuck) or (stuck and self._move_one(stuck := set())):
+            pass
+
+    def _move_one(self, stuck: set[tuple[int, int]]) -> bool:
+        by_load = sorted(self._held, key=lambda node: len(self._held[node]))
+        for giver in reversed(by_load):
+            for taker in by_load:
+                if len(self._held[giver]) - len(self._held[taker]) < 2:
+                    break
+                shard = None if (giver, taker) in stuck else next(self._movable(giver, taker), None)
+                if shard is not None:
+                    self._drop(shard, giver)
+                    self._add(shard, taker)
+                    return True
+                stuck.add((giver, taker))
+        return False
+
+    def _movable(self, giver: int, taker: int) -> Iterator[int]:
+        """First the replicas that are not on the giver yet, since to place them elsewhere costs nothing."""
+        given, taken = self._zones[giver], self._zones[taker]
+        for shard in filterfalse(self._held[taker].__contains__, chain(self._new[giver], self._held[giver])):
+            zones = [self._zones[node] for node in self.shards[shard]]
+            if given == taken or zones.count(taken) < zones.count(given):
+                yield shard
+
+    def _crowds(self, replicas: Sequence[int]) -> Counter[Hashable]:
+        return Counter(self._zones[node] for node in replicas)
+
+    def _add(self, shard: int, node: int) -> None:
+        self.shards[shard].append(node)
+        self._held[node].add(shard)
+        self._new[node].add(shard)
+
+    def _drop(self, shard: int, node: int) -> None:
+        self.shards[shard].remove(node)
+        self._held[node].remove(shard)
+        self._new[node].discard(shard)
+
+
+def _choose_leaders(shards: list[list[int]], before: Sequence[Sequence[int]], zones: Mapping[int, str]) -> None:
+    """Put the preferred leader of each shard first. It stays the same unless the balance needs another."""
+    kept = [bool(earlier) and earlier[0] in replicas for replicas, earlier in zip(shards, before, strict=True)]
+    led = dict.fromkeys(zones, 0)
+    for shard in sorted(range(len(shards)), key=lambda shard: not kept[shard]):
+        if shards[shard]:
+            leader = before[shard][0] if kept[shard] else min(shards[shard], key=led.__getitem__)
+            _put_first(shards[shard], leader)
+            led[leader] += 1
+    # Large gaps are closed first, so that no leader moves to a node that has to give one away.
+    gap = len(shards)
+    while gap >= 2:
+        if not _close_gaps(shards, led, gap):
+            gap = min(gap - 1, gap * 3 // 4 + 1)
+
+
+def _close_gaps(shards: list[list[int]], led: dict[int, int], gap: int) -> bool:
+    has_moved = False
+    for replicas in filter(None, shards):
+        other = min(replicas, key=led.__getitem__)
+        if led[replicas[0]] - led[other] >= gap:
+            led[replicas[0]] -= 1
+            led[other] += 1
+            _put_first(replicas, other)
+            has_moved = True
+    return has_moved
+
+
+def _put_first(replicas: list[int], node: int) -> None:
+    replicas.remove(node)
+    replicas.insert(0, node)
+
+
+def _scattered(shard: int, position: int) -> int:
+    """An order of equally good nodes that differs by shard, so that a failed node's load falls on all the others."""
+    mixed = (shard * 1_021 + position + 1) * _SCATTER % 2**64
+    return (mixed ^ mixed >> 31) * _SCATTER % 2**64

@@ -1,0 +1,81 @@
+"""What the cluster has agreed on about the key-value service, kept at hand as this node applies it."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from pynori.cluster.consensus.store import Changed
+from pynori.cluster.model import shard_table, topology
+from pynori.cluster.model.shard_table import FAILED, LAYOUT, LOST, NODES, PLAN, SHARD, Value
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.cluster_state import Listeners
+
+_OF_ALL_SHARDS = (NODES, LAYOUT, PLAN, topology.KEY[1])
+
+
+class ShardTable:
+    """The values are shared with the cluster's state, and must not be changed."""
+
+    def __init__(self, state: ClusterState) -> None:
+        self._table = state.tables["cluster"]
+        self.nodes: dict[int, Value] = {}  # that have registered, by raft id
+        self.layout: Value | None = None  # these two from the first use on
+        self.plan: Value | None = None
+        self.started: dict[int, Value] = {}
+        self.moving: set[int] = set()  # the shards that have a goal
+        self.epoch = 0  # the raft index of the last change
+        # They get the shards whose entries have changed, and whether the nodes or the plan have.
+        self.listeners: Listeners[[Collection[int], bool]] = Listeners()
+        state.listen(self._changed)
+        self._changed({("cluster", key) for key in self._table})
+
+    def _changed(self, changed: Changed) -> None:
+        keys = [key for table, key in changed if table == "cluster"]
+        shards = [int(key.removeprefix(SHARD)) for key in keys if key.startswith(SHARD)]
+        is_general = any(key in _OF_ALL_SHARDS for key in keys)
+        for shard in shards:
+            self._read(shard)
+        if is_general:
+            self.nodes = shard_table.members(self._table)
+            self.layout, self.plan = self._table.get(LAYOUT), self._table.get(PLAN)
+            values = (*(self._table.get(key, {}) for key in _OF_ALL_SHARDS), *self.started.values())
+            self.epoch = max(each.get("etag", 0) for each in values)
+        if shards or is_general:
+            self.listeners.call(shards, is_general)
+
+    def _read(self, shard: int) -> None:
+        entry = self._table.get(shard_table.shard_key(shard))
+        self.moving.discard(shard)
+        if entry is None:
+            self.started.pop(shard, None)
+            return
+        self.started[shard] = entry
+        self.epoch = max(self.epoch, entry["etag"])
+        if entry["goal"] is not None:
+            self.moving.add(shard)
+
+    def planned(self, shard: int) -> list[int]:
+        assert self.plan is not None
+        return shard_table.planned(self.plan, shard)
+
+    def wanted(self, shard: int) -> tuple[int, ...]:
+        """The voters that a started shard should have now, in the order in which they should lead."""
+        entry, planned = self.started[shard], self.planned(shard)
+        voters = entry["goal"] or entry["replicas"]
+        return (*(each for each in planned if each in voters), *(each for each in voters if each not in planned))
+
+    def is_down(self, node_id: int) -> bool:
+        return node_id not in self.nodes or self.nodes[node_id]["state"] in (FAILED, LOST)
+
+    def name(self, node_id: int) -> str:
+        """What clients call a node: its NodeId, or else its tag."""
+        node = self.nodes.get(node_id)
+        return "" if node is None else str(node["name"] or node["tag"])
+
+    def misplaced(self) -> list[int]:
+        """The started shards that are not where the plan has them, or have a step to finish."""
+        return [
+            shard
+            for shard, entry in self.started.items()
+            if entry["goal"] is not None or set(entry["replicas"]) != set(self.planned(shard))
+        ]

@@ -1,0 +1,168 @@
+"""Seed nodes: a node without data finds its cluster by the addresses in its settings, and asks the leader to add it.
+
+When no seed has a cluster yet, exactly one node must found it. Each node tells its own seeds, so all of them see the
+same graph of who names whom. A node founds the cluster only when every node that it reaches in that graph has
+responded, all of them reach it in turn, and its id is the lowest. A seed that is down may hold the real cluster, so
+the others wait for it.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model import shard_table, topology
+from pynori.cluster.state import ClusterState
+from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, answer_with, ask_node
+from pynori.errors import OperationFailed, PynoriError
+from pynori.runtime import log
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.problems import Problem
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.base.service import Service
+
+
+class _Answer(msgspec.Struct):
+    id: str  # of the server
+    seeds: list[str] = []
+    is_seeking: bool = False
+    leader: str = ""  # the URL of the node that adds others; "": none is known now
+    error: str = ""  # why the caller was not added
+
+
+class Seeds(Service):
+    """Joins this node to the cluster of its seeds, and responds to nodes that name this one."""
+
+    def __init__(self, state: ClusterState, nodes: Nodes, seeds: tuple[str, ...]) -> None:
+        self._state = state
+        self._nodes = nodes
+        self._seeds = seeds
+        self._is_seeking = bool(seeds) and not self._has_cluster()
+        self.is_settled = not self._is_seeking  # it is in the cluster in which it stays
+        self._obstacle = ""  # once it has lasted for SEED_PATIENCE_MS
+        self._adding = asyncio.Lock()  # two at once would get the same tag
+        self._tasks = Tasks()
+
+    def _has_cluster(self) -> bool:
+        tables = self._state.tables
+        has_data = bool(tables["records"]) or shard_table.LAYOUT in tables["cluster"]
+        return has_data or len(topology.nodes(self._state.topology)) > 1
+
+    def is_ready(self) -> bool:
+        return self.is_settled
+
+    def problems(self) -> list[Problem]:
+        if self.is_settled:
+            return []
+        text = f"this node has not joined the cluster of its seed nodes: {self._obstacle or 'it has just started'}"
+        return [Problem("seeds", text, "Start all seed nodes, or correct Cluster.SeedNodes." if self._obstacle else "")]
+
+    async def stop(self) -> None:
+        await self._tasks.cancel()
+
+    # ------------------------------------------------------------ this node seeks
+
+    async def run(self) -> None:
+        loop = asyncio.get_running_loop()
+        patient_until = loop.time() + limits.SEED_PATIENCE_MS / 1_000
+        while self._is_seeking and not self._has_cluster():
+            try:
+                if self._state.url:
+                    await self._seek()
+            except PynoriError as error:
+                if loop.time() > patient_until and error.message != self._obstacle:
+                    self._obstacle = error.message
+                    log.warn("cluster", f"this node cannot join the cluster of its seed nodes yet: {error.message}")
+            if self._is_seeking and not self._has_cluster():
+                await asyncio.sleep(limits.SEED_RETRY_MS / 1_000)
+        self._is_seeking, self.is_settled = False, True
+
+    async def _seek(self) -> None:
+        """One round. Raises: PynoriError, with what is in the way."""
+        answers: dict[str, _Answer | PynoriError] = {}
+        unasked = list(self._seeds)
+        while unasked and len(answers) < 4 * limits.CLUSTER_NODES_MAX:
+            answers |= zip(unasked, await asyncio.gather(*map(self._try, unasked)), strict=True)
+            found = [each for each in answers.values() if isinstance(each, _Answer)]
+            if members := [each for each in found if not each.is_seeking]:
+                await self._join(max(each.leader for each in members))
+                return
+            unasked = sorted({seed for each in found for seed in each.seeds} - answers.keys())
+        ids = {}
+        for address, answer in answers.items():
+            if isinstance(answer, PynoriError):
+                raise OperationFailed(f"seed node {address} does not respond: {answer.message}")
+            ids[address] = answer.id
+        named = {each.id: {ids.get(seed, "") for seed in each.seeds} for each in found}
+        if not is_founder(self._state.server_id, named):
+            raise OperationFailed("another seed node is to found the cluster, and has not done so")
+        await self._found(len(named))
+
+    async def _try(self, address: str) -> _Answer | PynoriError:
+        try:
+            return await self._ask(f"http://{address}", {})
+        except PynoriError as error:
+            return error
+
+    async def _ask(self, url: str, hello: dict[str, Any]) -> _Answer:
+        try:
+            return msgspec.convert(await ask_node(url, SEED_OPERATION, hello, self._state.tls), _Answer)
+        except msgspec.ValidationError as error:
+            raise OperationFailed(f"the response is not that of a node: {error}") from None
+
+    async def _join(self, leader: str) -> None:
+        if not leader:
+            raise OperationFailed("the cluster has no leader")
+        if error := (await self._ask(leader, {"url": self._state.url})).error:
+            raise OperationFailed(error)
+
+    async def _found(self, count: int) -> None:
+        """The first shards should be founded on all nodes that have started together, so this one waits for them."""
+        await self._state.found()
+        self._is_seeking = False
+        log.info("cluster", "no seed node has a cluster, so this node founds one")
+        for _ in range(limits.SEED_PATIENCE_MS // limits.MEMBERSHIP_POLL_MS):
+            if len(topology.nodes(self._state.topology)) >= count:
+                return
+            await asyncio.sleep(limits.MEMBERSHIP_POLL_MS / 1_000)
+
+    # ------------------------------------------------------------ another node seeks
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Another node asks how this one is, or with its `url` to be added."""
+        channel = Channel(lambda kind, payload: None, lambda reason: None)
+        self._tasks.start("response to a new node", self._respond(channel, hello.get("url")))
+        return channel
+
+    async def _respond(self, channel: Channel, url: object) -> None:
+        state = self._state
+        is_alone = len(topology.nodes(state.topology)) == 1 and state.driver.is_alone
+        leader = state.url if is_alone or state.driver.is_leader else state.driver.transport.url(state.driver.leader_id)
+        is_seeking = self._is_seeking and not self._has_cluster()
+        answer = _Answer(state.server_id, list(self._seeds), is_seeking, leader or "")
+        if state.was_removed:  # its cluster is elsewhere
+            answer.leader = ""
+        if isinstance(url, str):
+            try:
+                await self._add(url, is_leader=answer.leader == state.url and not is_seeking)
+            except PynoriError as error:
+                answer.error = error.message
+        answer_with(channel, msgspec.to_builtins(answer))
+
+    async def _add(self, url: str, is_leader: bool) -> None:
+        if not is_leader:
+            raise OperationFailed("the cluster's leader has changed")
+        async with self._adding:
+            voters = topology.urls(self._state.topology, topology.MEMBER, topology.PROMOTABLE)
+            await self._nodes.add(url, is_watcher=len(voters) >= limits.SEED_VOTERS_MAX)
+
+
+def is_founder(own: str, named: dict[str, set[str]]) -> bool:
+    """named: for each node that this one reaches through its seeds, the nodes that are its seeds."""
+    reaching = {own}
+    while more := {node for node, seeds in named.items() if seeds & reaching} - reaching:
+        reaching |= more
+    return reaching == named.keys() and own == min(named)

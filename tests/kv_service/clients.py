@@ -1,0 +1,98 @@
+"""Clients that put, delete and get a few keys at random, and write down what they are told.
+
+A write is repeated under one idempotency key, at other nodes, until it has a response. The same clients work in the
+simulation and against real processes; only `send` differs.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import random
+from collections import Counter
+from collections.abc import Awaitable, Callable
+from typing import NamedTuple
+
+from tests.cluster.history import NEVER
+from tests.kv_service.history import ABSENT, Call
+
+TRIES_MAX = 12
+
+Version = tuple[int, int]
+
+
+class Request(NamedTuple):
+    kind: str  # as in `Call`
+    key: bytes
+    value: bytes | None = None
+    if_match: Version | None = None
+    token: str = ""
+
+
+class Reply(NamedTuple):
+    outcome: str  # as in `Call`
+    value: bytes | None = None
+    version: Version = (0, ABSENT)
+
+
+Send = Callable[[Request], Awaitable[Reply | None]]  # one try at some node; None: it has failed, or was not answered
+
+
+class Clients:
+    """All clients of one run."""
+
+    def __init__(self, send: Send, now: Callable[[], float], chance: random.Random, key_count: int) -> None:
+        self.history: list[Call] = []
+        self.counts: Counter[str] = Counter()
+        self.keys = [b"%s/%d" % (b"exchanged" if each % 3 == 0 else b"mixed", each) for each in range(key_count)]
+        self.is_stopping = False
+        self.now = now
+        self._send = send
+        self._chance = chance
+        self._written = 0
+
+    async def work(self, pause_s: float) -> None:
+        """One client, until `is_stopping`."""
+        known: dict[bytes, Version] = {}
+        while not self.is_stopping:
+            key = self._chance.choice(self.keys)
+            reply = await self.perform(self._request(key, known.get(key, (0, ABSENT))))
+            if reply is not None and reply.outcome == "done":
+                known[key] = reply.version if self.history[-1].value is not None else (0, ABSENT)
+            await asyncio.sleep(self._chance.expovariate(1 / pause_s))
+
+    def _request(self, key: bytes, known: Version) -> Request:
+        kinds = ("get", "get", "put if") if key.startswith(b"exchanged") else ("get", "get", "put if", "put", "delete")
+        kind = self._chance.choice(kinds)
+        if kind == "get":
+            return Request("get", key)
+        self._written += 1
+        token = str(self._written)
+        if kind == "delete":
+            return Request("delete", key, None, known if known[1] and self._chance.random() < 0.5 else None, token)
+        return Request("put", key, token.encode(), known if kind == "put if" else None, token)
+
+    async def perform(self, request: Request, send: Send | None = None) -> Reply | None:
+        begin, expected = self.now(), None if request.if_match is None else request.if_match[1]
+        for _ in range(1 if request.kind == "get" else TRIES_MAX):
+            reply = await (send or self._send)(request)
+            if reply is not None:
+                value = reply.value if request.kind == "get" else request.value
+                call = Call(
+                    request.kind, request.key, begin, self.now(), value, expected, reply.version[1], reply.outcome
+                )
+                self.history.append(call)
+                self.counts[f"{request.kind} {reply.outcome}"] += 1
+                return reply
+            self.counts[f"{request.kind} failed"] += 1
+            await asyncio.sleep(0.05)
+        if request.kind != "get":
+            self.history.append(Call(request.kind, request.key, begin, NEVER, request.value, expected))
+            self.counts["without response"] += 1
+        return None
+
+    def note_snapshot(self, begin: float, held: dict[bytes, tuple[bytes, int]]) -> None:
+        """A snapshot of all shards has read every key once. held: value and index by key."""
+        for key in self.keys:
+            value, index = held.get(key, (None, ABSENT))
+            self.history.append(Call("get", key, begin, self.now(), value, None, index))
+        self.counts["snapshot"] += 1

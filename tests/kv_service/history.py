@@ -1,0 +1,112 @@
+"""Histories of puts, deletes and gets, and whether they are linearizable.
+
+A delete leaves no version to read, and a refusal tells none, so the versions do not give the whole order as they do
+for compare-exchange values. The order of each key is searched instead, as by Wing and Gong. Keys that only get
+conditional puts also go through `tests/cluster/history.py`, which argues from the versions alone.
+
+An operation without a response may have happened at any moment after its begin, or never.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+
+from tests.cluster import history as by_versions
+from tests.cluster.history import NEVER
+
+ABSENT = 0  # as a condition
+STATES_MAX = 500_000  # that the search of one key looks at
+
+State = tuple[bytes | None, int]  # the value, and the highest index that is known to have been given
+
+
+@dataclass(frozen=True, slots=True)
+class Call:
+    """One operation of a client, from its first try to the response to its last. Times are seconds of one clock."""
+
+    kind: str  # "put", "delete", "get"
+    key: bytes
+    begin: float
+    end: float  # NEVER: there was no response
+    value: bytes | None = None  # written, or read. No two puts have the same one
+    expected: int | None = None  # the index that a write states, or ABSENT; None: it has no condition
+    index: int = 0  # of the version that was written or read
+    outcome: str = "done"  # "refused": the condition did not hold; "missed": a delete found no key
+
+
+def violations(history: Iterable[Call]) -> list[str]:
+    """What no order can explain; empty for a linearizable history."""
+    keys: dict[bytes, list[Call]] = defaultdict(list)
+    for call in history:
+        keys[call.key].append(call)
+    return [text for key, calls in sorted(keys.items()) for text in _violations_of(key, calls)]
+
+
+def _violations_of(key: bytes, calls: list[Call]) -> Iterator[str]:
+    indexes: dict[bytes | None, int] = {None: ABSENT}
+    for call in calls:
+        if call.value is not None and call.index and indexes.setdefault(call.value, call.index) != call.index:
+            yield f"{key!r}: the value {call.value!r} has the versions {indexes[call.value]} and {call.index}"
+            return
+    if all(call.kind == "get" or (call.kind == "put" and call.expected is not None) for call in calls):
+        yield from by_versions.violations(_as_exchange(call) for call in calls if call.outcome == "done")
+    if stuck := _search(sorted(calls, key=lambda call: (call.end == NEVER, call.begin)), indexes):
+        yield f"{key!r}: {stuck}"
+
+
+def _as_exchange(call: Call) -> by_versions.Operation:
+    kind = "read" if call.kind == "get" else "write"
+    return by_versions.Operation(
+        0, kind, repr(call.key), call.begin, call.end, call.value, call.expected or 0, call.index
+    )
+
+
+def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
+    """calls: those with a response first, by their begin. Returns where the longest order ends, or ""."""
+    count = sum(call.end != NEVER for call in calls)
+    start = (0, (None, 0))
+    seen, stack, furthest = {start}, [start], (-1, start[1], calls[0])
+    while stack:
+        done, state = stack.pop()
+        first = (~done & (done + 1)).bit_length() - 1  # all before it are in the order
+        if first >= count:
+            return ""
+        ready, due = [], calls[first]
+        for position in range(first, count):
+            if calls[position].begin > due.end:
+                break
+            if not done >> position & 1:
+                ready.append(position)
+                due = min(due, calls[position], key=lambda call: call.end)
+        furthest = max(furthest, ((done & ~(-1 << count)).bit_count(), state, due), key=lambda each: each[0])
+        ready += [position for position in range(count, len(calls)) if not done >> position & 1]
+        steps = [
+            (done | 1 << position, after)
+            for position in ready
+            if calls[position].begin <= due.end and (after := _after(calls[position], state, indexes)) is not None
+        ]
+        # What changes nothing loses nothing by coming first.
+        steps = [step for step in steps if step[1] == state and step[0] ^ done < 1 << count][:1] or steps
+        stack += [step for step in reversed(steps) if step not in seen]
+        seen.update(steps)
+        if len(seen) > STATES_MAX:
+            return f"no order was found among {STATES_MAX} states, up to {furthest[2]}"
+    return f"no order leads to {furthest[2]}; the longest one ends with {furthest[1]}"
+
+
+def _after(call: Call, state: State, indexes: dict[bytes | None, int]) -> State | None:
+    """The state after a call; None: it cannot have had its outcome in this one."""
+    value, highest = state
+    holds = call.expected is None or call.expected == indexes.get(value)
+    if call.kind == "get":
+        return state if call.value == value else None
+    if call.outcome == "refused":
+        return None if holds else state
+    if not holds or (call.kind == "delete" and (value is None) != (call.outcome == "missed")):
+        return None
+    if call.outcome == "missed":
+        return state
+    index = call.index or (indexes.get(call.value, 0) if call.kind == "put" else 0)
+    return None if 0 < index <= highest else (call.value, max(index, highest))
