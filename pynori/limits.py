@@ -218,9 +218,18 @@ ETL_READ_ITEMS_MAX: Final = 262_144  # that one read, or one count of the lag, e
 ETL_PAUSE_MS: Final = 50  # after a read that reached the end of the stream, so that changes gather
 ETL_TEND_INTERVAL_MS: Final = 10_000  # between measurements of the lag, and stores of a position that only moved
 ETL_TIMEOUT_MS: Final = 60_000  # for a response of a target
+ETL_RETRY_MS_MAX: Final = 15_000  # between two attempts to reach a target
 ETL_STOP_MS: Final = 2_000  # a task that has to end waits so long for the batch that it is writing
 ETL_PARQUET_FILE_SIZE_BYTES: Final = 16 * MIB  # of the documents that go into one set of files
-ETL_PARTITIONS_MAX: Final = 8  # levels of folders below a table
+ETL_PARQUET_ITEMS: Final = 65_536  # their number
+ETL_PARQUET_PAUSE_MS: Final = 10_000  # between two sets of files, unless the task has a schedule or a backlog
+ETL_COLUMNS_MAX: Final = 2_000  # of all Parquet tables of a script; their types are stored with each position
+ETL_VALUE_SIZE_BYTES_MAX: Final = 64 * MIB  # an attachment that goes into a SQL column
+ETL_REQUEST_DOCUMENTS: Final = 256  # in one request to a document database
+ETL_EXTENSION_ITEMS: Final = 1_024  # changed counters, attachments or segments in a batch
+ETL_RETRY_DOCUMENTS: Final = 32  # failed documents that are read at a time
+ETL_STANDBY_ITEMS: Final = 64  # changes that one step of moving the hold on tombstones looks at
+ETL_OUTPUT_KEPT_MS: Final = 600_000  # an instance that stands by keeps the tombstones of index output so long
 
 # ---- queries
 RQL_SIZE_BYTES_MAX: Final = 64 * KIB

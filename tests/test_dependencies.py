@@ -15,7 +15,8 @@ PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 # Modules whose package has another name.
 PACKAGES = {
     "faiss": "faiss-cpu", "nacl": "pynacl", "prometheus_client": "prometheus-client", "quickjs": "quickjs-ng",
-    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl", "pytest_benchmark": "pytest-benchmark", "bson": "pymongo",
+    "simdjson": "pysimdjson", "OpenSSL": "pyopenssl",
+    "confluent_kafka": "confluent-kafka", "pytest_benchmark": "pytest-benchmark", "bson": "pymongo",
     "yaml": "pyyaml",
 }  # fmt: skip
 # Whoever uses the fixtures, a backend for a framework, or these libraries' types has them.
@@ -38,7 +39,7 @@ def imported(folder: Path) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    ("folder", "extras"), [("pynori", ["cloud", "mysql", "postgresql", "security", "tables"]), ("bench", ["bench"])]
+    ("folder", "extras"), [("pynori", ["cloud", "kafka", "rabbitmq", "mysql", "postgresql", "security", "tables"]), ("bench", ["bench"])]
 )
 def test_what_is_imported_is_installed(folder: str, extras: list[str]) -> None:
     """The requirements of the package, with those of its extras, cover the imports of a folder."""

@@ -18,7 +18,7 @@ CORE = ROOT / "ext" / "pynori_core"
 SERVER = ROOT / "pynori"
 # What the raft core and SWIM may not even take from the standard library: whatever is not a function of its input.
 IMPURE = {"time", "datetime", "random", "secrets", "socket", "select", "asyncio", "threading", "os", "sys", "uuid"}
-SHARED_LIBRARIES = {"httptools": {"http", "runtime"}}
+SHARED_LIBRARIES = {"httptools": {"http", "runtime"}, "pyarrow": {"api", "etl"}}
 
 
 class Floors(NamedTuple):

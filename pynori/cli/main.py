@@ -28,6 +28,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "database": ("database", "Show and change databases, and the nodes that hold them."),
     "subscription": ("subscription", "Show and change data subscriptions."),
     "kv": ("kv", "Read, write and watch the keys of the key-value service."),
+    "etl": ("etl", "Create, test and watch ETL tasks, which feed SQL, Parquet, queues and other databases."),
     "certificate": ("certificate", "Create TLS certificates for a cluster, and manage client certificates."),
     "key": ("key", "Create encryption keys, and change a master key."),
     "check": ("check", "Verify the files of a closed database."),

@@ -86,6 +86,8 @@ LIMITS: dict[str, tuple[Limit, ...]] = {
         Limit("ETL_TASKS_MAX", "the ETL tasks of one kind in a database", "Give a task several scripts."),
         Limit("ETL_SCRIPTS_MAX", "the scripts of an ETL task", "Give a script several collections."),
         Limit("ETL_FAILURES_MAX", "the failed documents that an ETL script lists", "Retry or discard them."),
+        Limit("ETL_COLUMNS_MAX", "the Parquet columns of an ETL script", "Load rarely used fields as one object."),
+        Limit("ETL_VALUE_SIZE_BYTES_MAX", "an attachment that ETL writes to SQL", "Load its name instead."),
         Limit("SUBSCRIPTIONS_MAX", "the subscriptions of a database", "Delete unused subscriptions."),
         Limit("SUBSCRIPTION_WORKERS_MAX", "their workers on one node", "Use fewer workers with larger batches."),
         Limit("SUBSCRIPTION_NAME_SIZE_BYTES_MAX", "the name of a subscription", "Use a shorter name."),

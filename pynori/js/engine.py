@@ -57,6 +57,7 @@ EXTENSIONS: dict[str, tuple[tuple[str, ...], re.Pattern[str]]] = {
         re.compile(r"\b(?:counter|counterRaw|incrementCounter|deleteCounter|attachments|archiveAt|unarchive)\b"),
     ),
     "series.js": (("patch", "project"), re.compile(r"\btimeseries\b")),
+    "etl.js": (("etl",), re.compile("")),
     "attachment_texts.js": (("map",), re.compile(r"\bloadAttachments?\b")),
 }
 GIVE = "{const given = (%s);for (const name in given) Object.defineProperty(globalThis, name, { value: given[name] });}"

@@ -1,4 +1,4 @@
-"""Runs a patch or a projection over many documents, as far as its calls are plain.
+"""Runs a patch, a projection or an ETL script over many documents, as far as its calls are plain.
 
 A plain call needs its document and the arguments, gives a value, and does nothing else: it loads, writes and throws
 nothing. Such calls do not depend on each other. They run as native steps (simple.py), or else in child processes side

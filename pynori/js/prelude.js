@@ -401,6 +401,12 @@ const forExtensions = Object.freeze({
 
   // A map that lasts as long as the call, by which a script reads what it has ordered.
   state: () => call.state ??= new Map(),
+
+  // Add a kind of programs. `make` gets its sources, its names, and the functions of this file that kinds are made of.
+  addKind(name, make) {
+    const written = value => write(completed(value, projected));
+    kinds[name] = (sources, names) => make(sources, names, { within, prepared, written });
+  },
 });
 
 // ---- compiling

@@ -1,4 +1,4 @@
-"""Compiles simple patches and projections to native steps (`pynori_core.bulk`), which need no script engine.
+"""Compiles simple patches, projections and ETL scripts to native steps (`pynori_core.bulk`), which need no engine.
 
 A simple script reads, sets and deletes properties, appends to arrays, computes, compares, and decides by `if`. This
 module accepts only texts that are valid JavaScript and whose meaning it knows. Everything else is left to the engine,
@@ -8,6 +8,7 @@ which also words all errors.
 from __future__ import annotations
 
 import re
+from dataclasses import replace
 from functools import lru_cache
 from typing import Final
 
@@ -49,12 +50,13 @@ class NotSimple(ValueError):
 @lru_cache(SCRIPT_CONTEXTS_MAX)
 def steps_of(program: Program) -> ScriptSteps | None:
     """The steps of a program; None when it is not simple."""
-    if program.kind not in NAMING_KINDS or len(program.sources) != 1 or len(program.names) > 1:
+    is_etl = program.kind == "etl"
+    if not is_etl and (program.kind not in NAMING_KINDS or len(program.sources) != 1 or len(program.names) > 1):
         return None
     if len(program.sources[0]) > SCRIPT_SHORT_SOURCE_SIZE_MAX:
         return None
     try:
-        return _Compiler(program).compile()
+        return (_EtlCompiler if is_etl else _Compiler)(program).compile()
     except (ValueError, RecursionError):  # also for too many steps, and for half a surrogate pair
         return None
 
@@ -84,13 +86,22 @@ class _Compiler:
     def compile(self) -> ScriptSteps:
         used = {token for _, token in self._tokens}
         require("??" not in used or used.isdisjoint(("||", "&&")))  # side by side they are an error
-        start = self._step("undefined")
+        start = self._begin()
         if "id" in used:  # kept aside, since the script may change the metadata
             id = self._member(self._member(self._this, "@metadata"), "@id")
-            start = self._step("=", self._scope, self._step("??", id, self._json("null")), text="id")
-        self._step(";", start, self._expression() if self._is_projection else self._statements(END))
+            start = self._step(
+                ";", start, self._step("=", self._scope, self._step("??", id, self._json("null")), text="id")
+            )
+        self._end(self._step(";", start, self._expression() if self._is_projection else self._statements(END)))
         require(self._next == END)
-        return ScriptSteps(self._steps, self._is_projection)
+        return ScriptSteps(self._steps, self._is_projection, isinstance(self, _EtlCompiler))
+
+    def _begin(self) -> int:
+        return self._step("undefined")
+
+    def _end(self, done: int) -> int:
+        """The step that gives the result, after `done`."""
+        return done
 
     # ---- tokens and steps
 
@@ -153,7 +164,7 @@ class _Compiler:
             condition, then = self._in_parentheses(), self._statement()
             return self._step("if", condition, then, *([self._statement()] if self._takes("else") else []))
         if self._takes("return"):
-            return self._ended(self._step("return"))
+            return self._ended(self._step(";", self._end(self._step("undefined")), self._step("return")))
         if self._takes("delete"):
             owner, name = self._target(self._chain())
             require(owner != self._scope)
@@ -278,6 +289,45 @@ class _Compiler:
     def _name(self) -> str:
         require(_NAME.fullmatch(self._next))
         return self._take()
+
+
+class _EtlCompiler(_Compiler):
+    """A call `loadToName({...})` appends to a list, which takes the place of `this` at the end (see etl.js)."""
+
+    def __init__(self, program: Program) -> None:
+        require(program.names[0] != "olap")
+        super().__init__(replace(program, names=()))
+        self._loads = self._member(self._scope, "@loads")
+        self._has_loaded = False
+
+    def _begin(self) -> int:
+        return self._step("=", self._scope, self._json("[]"), text="@loads")
+
+    def _end(self, done: int) -> int:
+        return self._step(";", done, self._step("=", self._scope, self._loads, text="this"))
+
+    def _new_name(self, name: str) -> str:
+        require(not name.startswith("loadTo") and name != "load")
+        return super()._new_name(name)
+
+    def _statement(self) -> int:
+        if not (self._next.startswith("loadTo") and _NAME.fullmatch(self._next)):
+            return super()._statement()
+        name = self._take().removeprefix("loadTo")
+        require(self._takes("("))
+        if not name:
+            require(_is_string(self._next))
+            name = _inside(self._take())
+            require(self._takes(","))
+        # What is not an object is the caller's to refuse: `Script` hands such a document to the engine.
+        load = self._step("push", self._step("push", self._json("[]"), self._json(f'"{name}"')), self._expression())
+        self._has_loaded = True
+        return self._ended(self._closed(self._step("push", self._loads, load), ")"))
+
+    def _target(self, read: int) -> tuple[int, str]:
+        """A loaded object is written at the end, so nothing may change after a load."""
+        require(not self._has_loaded or (self._steps[read][1].decode() in TEXT_METHODS and self._next == ")"))
+        return super()._target(read)
 
 
 def _is_string(token: str) -> bool:

@@ -40,6 +40,8 @@ class Task:
     is_local = False  # every instance runs it for itself
     needs_majority = True  # it pauses without one
     needs_clock = False  # it acts on the time of day, and pauses while the clock is in doubt
+    retry_ms_max: float = limits.TASK_RETRY_MS_MAX
+    is_working: bool | None = None  # whether an endless run has got anywhere; None: once it has lasted a while
 
     def open(self) -> None:
         """This node has become responsible. What the task takes here, it keeps through pauses and retries."""
@@ -89,6 +91,17 @@ class _Assigned:
     failure: str = ""  # of its last run
     failed_since: datetime | None = None
     running: asyncio.Task[None] | None = None
+    recovery: asyncio.TimerHandle | None = None
+
+    def await_recovery(self) -> None:
+        """One that runs until it is cancelled never returns. It has recovered once it has worked for a while."""
+        self.recovery = asyncio.get_running_loop().call_later(limits.TASK_RETRY_MS_MIN / 1_000, self._try_recovery)
+
+    def _try_recovery(self) -> None:
+        if self.task.is_working is False:
+            self.await_recovery()
+        else:
+            self.recover()
 
     def recover(self) -> None:
         self.failure, self.failed_since = "", None
@@ -198,11 +211,11 @@ class TaskRunner(Part):
         if wait_ms := task.delay_ms:
             await asyncio.sleep(wait_ms / 1_000)
         while True:
-            began_ms, longest_ms = clock.monotonic_ms(), task.interval_ms or limits.TASK_RETRY_MS_MAX
+            began_ms, longest_ms = clock.monotonic_ms(), task.interval_ms or task.retry_ms_max
             if not await self._may_run(assigned):
                 wait_ms = min(longest_ms, limits.TASK_RETRY_MS_MIN)
             elif not await self._run_once(assigned):
-                retry_ms = min(max(2 * retry_ms, limits.TASK_RETRY_MS_MIN), limits.TASK_RETRY_MS_MAX)
+                retry_ms = min(max(0 if task.is_working else 2 * retry_ms, limits.TASK_RETRY_MS_MIN), task.retry_ms_max)
                 wait_ms = min(longest_ms, retry_ms)
             elif task.interval_ms is not None:
                 retry_ms, wait_ms = 0, task.interval_ms - (clock.monotonic_ms() - began_ms)
@@ -223,10 +236,8 @@ class TaskRunner(Part):
 
     async def _run_once(self, assigned: _Assigned) -> bool:
         """Returns whether it succeeded."""
-        # One that runs until it is cancelled never returns. It has recovered once it has run for a while.
-        is_endless = assigned.failure and assigned.task.interval_ms is None
-        loop = asyncio.get_running_loop()
-        recovery = loop.call_later(limits.TASK_RETRY_MS_MIN / 1_000, assigned.recover) if is_endless else None
+        if assigned.failure and assigned.task.interval_ms is None:
+            assigned.await_recovery()
         try:
             await assigned.task.run()
         except Exception as error:  # a busy queue, a full disk, or a mistake in this program
@@ -237,7 +248,7 @@ class TaskRunner(Part):
             assigned.failure, assigned.failed_since = failure, assigned.failed_since or self.host.clock.now()
             return False
         finally:
-            if recovery is not None:
-                recovery.cancel()
+            if assigned.recovery is not None:
+                assigned.recovery.cancel()
         assigned.recover()
         return True

@@ -9,6 +9,7 @@ from pynori.errors import BadRequest
 # The modules that each extra of pyproject.toml brings.
 EXTRAS = {"security": ("cryptography", "nacl", "OpenSSL"), "cloud": ("obstore",)}
 EXTRAS |= {"postgresql": ("psycopg",), "mysql": ("pymysql",)}
+EXTRAS |= {"tables": ("pyarrow",), "rabbitmq": ("pika",), "kafka": ("confluent_kafka",)}
 
 
 def require_extra(extra: str, purpose: str) -> None:

@@ -38,7 +38,7 @@ FILE_OPTIONS = ("sslrootcert", "sslcert", "sslkey", "sslcrl", "passfile")
 
 # By our name, which is libpq's where it has one, the spellings of an option without spaces, hyphens and underscores.
 _SERVER_OPTIONS = {
-    "host": "host server datasource address addr networkaddress unixsocket",
+    "host": "host hostname server datasource address addr networkaddress unixsocket",
     "port": "port",
     "database": "database db dbname initialcatalog",
     "user": "user username userid uid",

@@ -46,8 +46,8 @@ def test_the_list_has_the_paths_of_the_installed_python_client() -> None:
 @pytest.mark.parametrize(
     ("method", "target", "body", "feature"),
     [
-        ("PUT", f"{DB}/admin/etl", {}, "ETL tasks"),
-        ("GET", "/Databases/db/ETL/stats", None, "ETL tasks"),
+        ("POST", f"{DB}/admin/etl/snowflake/test", {}, "Snowflake"),
+        ("GET", "/Databases/db/ETL/performance", None, "ETL performance"),
     ],
 )
 def test_a_missing_feature_is_named(method: str, target: str, body: object, feature: str, run: Callable) -> None:

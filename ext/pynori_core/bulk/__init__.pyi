@@ -19,7 +19,9 @@ def write_segment(table: bytes, width: int, tags: list[bytes | None], start: int
 
 @final
 class ScriptSteps:
-    def __init__(self, steps: list[tuple[str, bytes, tuple[int, ...]]], is_projection: bool) -> None: ...
+    def __init__(
+        self, steps: list[tuple[str, bytes, tuple[int, ...]]], is_projection: bool, keeps_undefined: bool = False
+    ) -> None: ...
     def run(self, lines: bytes, arguments: bytes) -> bytes: ...
 
 @final

@@ -43,13 +43,14 @@ cdef class ScriptSteps:
     cdef Step missing              # in the place of an operand: undefined
     cdef list texts                # keeps those of the steps alive
     cdef bint is_projection
+    cdef bint keeps_undefined
 
-    def __cinit__(self, list steps not None, bint is_projection):
+    def __cinit__(self, list steps not None, bint is_projection, bint keeps_undefined=False):
         cdef Py_ssize_t index, place, operand
         cdef bytes text
         if not 0 < len(steps) <= STEPS_MAX:
             raise ValueError("a simple script has 1 to 512 steps")
-        self.is_projection = is_projection
+        self.is_projection, self.keeps_undefined = is_projection, is_projection or keeps_undefined
         self.texts = []
         for index in range(len(steps)):
             operation, text, operands = <tuple?>steps[index]
@@ -69,7 +70,7 @@ cdef class ScriptSteps:
         cdef const Step* root = &self.steps[len(self.texts) - 1]
         cdef Output output
         cdef Run run
-        run.is_projection = self.is_projection
+        run.is_projection, run.keeps_undefined = self.is_projection, self.keeps_undefined
         arena_init(&run.arena, RUN_BYTES_MAX)
         output_init(&output, 2 * documents.size + RUN_BYTES_MAX)
         output_expect(&output, 2 * documents.size + 1)

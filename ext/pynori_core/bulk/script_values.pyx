@@ -55,6 +55,7 @@ cdef struct Run:                   # of a script over one document
     Arena arena
     Value scope                    # an object: `this`, `args` and the variables
     bint is_projection
+    bint keeps_undefined           # a property that is undefined is written as null
     bint has_returned
     bint given_up
 
@@ -294,7 +295,7 @@ cdef void value_write(Run* run, Output* output, Value value, int depth) noexcept
 
 
 cdef void members_write(Run* run, Output* output, Value value, int depth) noexcept nogil:
-    cdef bint drops_undefined = value.kind == OBJECT and not run.is_projection
+    cdef bint drops_undefined = value.kind == OBJECT and not run.keeps_undefined
     cdef size_t start = output.size
     cdef size_t index
     cdef Member* member

@@ -12,7 +12,11 @@ from pynori.errors import RouteNotFound
 
 # By feature: what to use instead, and its paths.
 FEATURES: dict[str, tuple[str, str]] = {
-    "ETL tasks": ("", "~/admin/etl ~/etl /admin/etl"),
+    "ETL to Elasticsearch and Snowflake": ("", "~/admin/etl/elasticsearch ~/admin/etl/snowflake"),
+    "ETL performance statistics": ("/etl/stats or /metrics", "~/etl /admin/etl"),
+    "connection tests of ETL": (
+        "the test of a script", "~/admin/etl/sql/test-connection ~/admin/etl/queue/kafka ~/admin/etl/queue/rabbitmq",
+    ),
     "queue sinks (Kafka, RabbitMQ)": ("", "~/admin/queue-sink ~/queue-sink"),
     "performance reports of CDC sinks": ("/databases/{db}/etl/stats", "~/cdc-sink"),
     "AI agents and GenAI tasks": ("", "~/admin/ai ~/ai /admin/ai /assistant"),

@@ -2,36 +2,102 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Collection
 from typing import Any
 
+from pynori.cluster.commands.task_statuses import FIRST_ID, status_id
 from pynori.cluster.model.records import Record
 from pynori.errors import InvalidArgument
+from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
 from pynori.http.handlers import tasks
 from pynori.http.handlers.databases import record_of
-from pynori.server.databases.ongoing import find_task, named, task_type
-from pynori.server.tasks.etl.kinds import EtlKind, etl_tasks
-from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, RETRIES, STEERING
+from pynori.parts.fields import OBJECT, SWITCH, TEXT, typed
+from pynori.server.databases.ongoing import known_task, named, task_type
+from pynori.server.tasks.etl.kinds import KINDS, OUTGOING, EtlKind, etl_tasks
+from pynori.server.tasks.etl.pipeline import DISCARDS, GENERATIONS, RETRIES, STEERING, Site
 from pynori.server.tasks.responsible import responsible_node
+
+
+async def put(request: Request) -> Response:
+    """Create an ETL task, or replace the one that `id` names. `reset` names scripts that start again."""
+    from pynori.server.tasks.etl import export, outgoing
+
+    given = request.json_object()
+    kind, site = _outgoing_kind(given.get("EtlType")), _site_of(request)
+    task = definition_of(request, kind, given)
+    target, string = outgoing.TARGETS[kind.string_type], kind.string(record_of(request), task)
+    if string:  # otherwise `define` refuses it
+        target.admit(task, string)
+        export.check_channel(site, target, task, string)
+        _admit_channel(request, task)
+    await asyncio.to_thread(outgoing.compile_scripts, kind, site, task)
+    return await define(request, kind, task, request.texts("reset"))
+
+
+async def test(request: Request) -> Response:
+    """Return what an ETL script makes of one document, without writing it."""
+    from pynori.etl.targets.base import encode
+    from pynori.server.tasks.etl import export, outgoing
+
+    kind, site = _outgoing_kind(request.route.path.split("/")[-2]), _site_of(request)
+    switches = dict.fromkeys(("IsDelete", "PerformRolledBackTransaction", "IncludeRows"), SWITCH)
+    options = typed(request.json_object(), DocumentId=TEXT, Configuration=OBJECT, Connection=OBJECT, **switches)
+    if not options.get("DocumentId") or not options.get("Configuration"):
+        raise InvalidArgument("the body must have a 'DocumentId' and a 'Configuration'")
+    task = named(task_type(kind.name), options["Configuration"])
+    if len(task["Transforms"]) != 1:
+        raise InvalidArgument(f"a test must have one script in 'Transforms', got {len(task['Transforms'])}")
+    string = options.get("Connection") or kind.string(record_of(request), task)
+    if kind.string_type == "Sql" and not string:
+        raise InvalidArgument(f"there is no connection string '{task.get('ConnectionStringName')}' of type Sql")
+    if options.get("PerformRolledBackTransaction") and kind.string_type == "Sql":
+        if options.get("Connection"):
+            request.require(Permission.OPERATOR, "a test with a connection string of its own")
+        export.check_channel(site, outgoing.TARGETS["Sql"], task, string)
+        _admit_channel(request, task)
+    return Response(200, encode(await asyncio.to_thread(outgoing.test, kind, site, task, string, options)))
+
+
+def _outgoing_kind(etl_type: object) -> EtlKind:
+    kinds = [each for each in KINDS if each.module == OUTGOING]
+    for kind in kinds:
+        if kind.string_type.lower() == str(etl_type).lower():
+            return kind
+    known = ", ".join(each.string_type for each in kinds)
+    raise InvalidArgument(f"ETL of the type '{str(etl_type)[:40]}' is not supported. 'EtlType' must be one of {known}.")
+
+
+def _site_of(request: Request) -> Site:
+    return request.server.databases.find(request.database_name).etl.site
+
+
+def _admit_channel(request: Request, task: dict[str, Any]) -> None:
+    if task["AllowEtlOnNonEncryptedChannel"] and request.server.state.records.is_encrypted(request.database_name):
+        request.require(Permission.OPERATOR, "ETL from an encrypted database without TLS")
 
 
 def definition_of(request: Request, kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
     """The task that a request defines; `id` names the one that it replaces. Raises: InvalidArgument."""
-    own = {name: value for name, value in given.items() if name not in STEERING}
+    own = {name: value for name, value in given.items() if name not in (*STEERING, FIRST_ID)}
     return named(task_type(kind.name), own | {"TaskId": request.number("id", 0)})
 
 
 async def define(request: Request, kind: EtlKind, task: dict[str, Any], resets: Collection[str] = ()) -> Response:
     """Store what `definition_of` gave. Pipelines keep their progress, except those named in `resets`."""
+    replaced_id = task["TaskId"]
 
     def prepare(record: Record) -> None:
         for _, other in etl_tasks(record):
-            if other["Name"].lower() == task["Name"].lower() and other["TaskId"] != task["TaskId"]:
+            if other["Name"].lower() == task["Name"].lower() and other["TaskId"] != replaced_id:
                 raise InvalidArgument(f"an ETL task named '{other['Name']}' already exists")
-        earlier = find_task(record, task_type(kind.name), task["TaskId"]) or {}
+        earlier = known_task(record, task_type(kind.name), replaced_id) if replaced_id else {}
+        if earlier:  # RavenDB's clients expect a higher id after an update
+            record[kind.list_name].remove(earlier)
+            task.update({"TaskId": 0, FIRST_ID: status_id(earlier)})
         kept = _generations(kind, earlier) if earlier else {}
         task[GENERATIONS] = {
             name: kept[name] if name in kept and name not in resets else _new_generation(record, kept.get(name, 0))

@@ -13,7 +13,7 @@ from dataclasses import dataclass, replace
 from typing import Any
 
 from pynori import limits
-from pynori.cluster.commands import backups
+from pynori.cluster.commands import backups, task_statuses
 from pynori.cluster.model.records import Record
 from pynori.cluster.state import ClusterState
 from pynori.errors import InvalidArgument, LimitExceeded
@@ -170,7 +170,7 @@ def put_task(record: Record, kind: TaskType, task: Mapping[str, Any], first_id: 
     elif kind.count_limit and len(tasks_of(record, kind)) >= (count_max := getattr(limits, kind.count_limit)):
         raise LimitExceeded(f"{kind.count_limit}: the database has {count_max} {kind.title.lower()} tasks")
     else:
-        taken = {each["TaskId"] for each in all_tasks(record)}
+        taken = {id for each in all_tasks(record) for id in (each["TaskId"], task_statuses.status_id(each))}
         id = next(number for number in itertools.count(first_id) if number not in taken)
     others = [each for each in tasks_of(record, kind) if each["TaskId"] != id]
     record[kind.list_name] = [*others, {**task, "TaskId": id}]

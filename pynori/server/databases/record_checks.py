@@ -30,7 +30,8 @@ from pynori.server.parts.tenants.settings import check_limits
 # Fields of a record that switch on what the server would not do: lists of tasks.
 MISSING_TASKS = {
     **dict.fromkeys(("SinkPullReplications", "HubPullReplications"), "pull replication"),
-    **dict.fromkeys(("RavenEtls", "SqlEtls", "OlapEtls", "ElasticSearchEtls", "QueueEtls", "SnowflakeEtls"), "ETL"),
+    "ElasticSearchEtls": "ETL to Elasticsearch",
+    "SnowflakeEtls": "ETL to Snowflake",
     "QueueSinks": "sinks",
 }
 RECORD_TYPES = {

@@ -10,6 +10,7 @@ from functools import partial
 from itertools import filterfalse
 from typing import Any
 
+from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.cluster.model.records import DEFAULTS, Record, checked_lock_mode
 from pynori.documents.time_rules import TIME_RULES
 from pynori.dumps.catalog import OWN_PREFIX, is_set, option_of
@@ -31,6 +32,8 @@ from pynori.server.databases.record_checks import (
     checked_settings,
 )
 from pynori.server.server import Server
+from pynori.server.tasks.etl.kinds import KINDS, etl_tasks
+from pynori.server.tasks.etl.pipeline import STEERING
 from pynori.server.tasks.external_replication import LIST_NAME as REPLICATIONS
 
 KIND = "DatabaseRecord"
@@ -43,7 +46,8 @@ CONFIGURATIONS: dict[str, Callable[[Any], Any]] = {
 }
 CODE = ("Analyzers", "Sorters")
 STRING_TYPES = {field: name for name, field in CONNECTION_STRINGS.items()}
-FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES)
+ETL_KINDS = {kind.list_name: kind for kind in KINDS}
+FOR_OPERATORS = ("LockMode", REPLICATIONS, *STRING_TYPES, *ETL_KINDS)
 NO_BACKUPS = "a backup task refers to destinations and keys of its server; define it again"
 
 
@@ -73,7 +77,7 @@ def dumped_record(record: Record, has_conflicts: bool, options: DumpOptions, res
                 place = field if code_checks.is_csharp(each["Code"]) else OWN_PREFIX + field
                 dumped.setdefault(place, {})[name] = each
         else:
-            dumped[field] = value
+            dumped[field] = [_without_steering(each) for each in record[field]] if field in ETL_KINDS else value
     if has_conflicts and options.has_record_part(SOLVER):
         dumped.setdefault(SOLVER, DEFAULTS[SOLVER])  # by default, RavenDB resolves them
     return dumped
@@ -103,7 +107,7 @@ class RecordImport:
             await self._set(field, checked_lock_mode(value))
         elif field == "Settings":
             await self._put_settings(_typed(field, value, OBJECTS))
-        elif field == REPLICATIONS:
+        elif field == REPLICATIONS or field in ETL_KINDS:
             await self._put_each(field, [(each.get("Name"), each) for each in _typed(field, value, OBJECTS)])
         elif field in (*CODE, *STRING_TYPES):
             await self._put_each(field, list(_typed(field, value, NAMED_OBJECTS).items()))
@@ -133,6 +137,8 @@ class RecordImport:
             try:
                 if field in CODE:
                     await self._put_code(field, code_checks.definition_of(each))
+                elif field in ETL_KINDS:
+                    await self._change(field, partial(self._put_etl, ETL_KINDS[field].name, each))
                 else:
                     change = self._put_task if field == REPLICATIONS else partial(_put_string, field, name)
                     await self._change(field, partial(change, each))
@@ -155,6 +161,18 @@ class RecordImport:
         task["Disabled"] |= self._options.disable_tasks
         put_task(record, kind, task, record["Etag"] + 1)
         check_versions(self._state, record)
+
+    def _put_etl(self, kind_name: str, given: Mapping[str, Any], record: Record) -> None:
+        """It arrives disabled, as in RavenDB, since the database of the dump may still feed its target."""
+        kind, own = task_type(kind_name), {"TaskId": 0, "MentorNode": None, "PinToMentorNode": False, "Disabled": True}
+        task = named(kind, _without_steering(given) | own)
+        if any(other["Name"].lower() == task["Name"].lower() for _, other in etl_tasks(record)):
+            raise InvalidArgument("the database has an ETL task of this name")
+        put_task(record, kind, task, self._state.raft_index + 1)
+
+
+def _without_steering(task: Mapping[str, Any]) -> dict[str, Any]:
+    return {name: value for name, value in task.items() if name not in (*STEERING, FIRST_ID)}
 
 
 def _put_string(field: str, name: str, given: Mapping[str, Any], record: Record) -> None:

@@ -8,6 +8,7 @@ from dataclasses import dataclass
 from typing import Any, Protocol
 
 from pynori import limits
+from pynori.cluster.commands.task_statuses import FIRST_ID
 from pynori.errors import InvalidArgument
 from pynori.parts.fields import NAMED_NUMBERS, NUMBER, typed
 from pynori.server.tasks.etl.pipeline import DISCARDS, FAILURES_MAX, GENERATIONS, RETRIES, Pipeline, Site
@@ -57,7 +58,8 @@ class EtlKind:
 
     def checked(self, given: dict[str, Any]) -> dict[str, Any]:
         """Raises: InvalidArgument."""
-        given = typed(given, **{GENERATIONS: NAMED_NUMBERS, RETRIES: NUMBER, DISCARDS: NUMBER, FAILURES_MAX: NUMBER})
+        numbers = dict.fromkeys((FIRST_ID, RETRIES, DISCARDS, FAILURES_MAX), NUMBER)
+        given = typed(given, **numbers, **{GENERATIONS: NAMED_NUMBERS})
         if given.get(FAILURES_MAX) is not None and not 1 <= given[FAILURES_MAX] <= limits.ETL_FAILURES_MAX:
             raise InvalidArgument(
                 f"'{FAILURES_MAX}' must be between 1 and ETL_FAILURES_MAX ({limits.ETL_FAILURES_MAX}), "
@@ -75,7 +77,13 @@ class EtlKind:
         }
 
 
-KINDS: tuple[EtlKind, ...] = ()
+OUTGOING = "pynori.server.tasks.etl.outgoing"
+KINDS = (
+    EtlKind("RavenEtl", "RavenEtls", "Raven", "RavenDB ETL", OUTGOING),
+    EtlKind("SqlEtl", "SqlEtls", "Sql", "SQL ETL", OUTGOING),
+    EtlKind("OlapEtl", "OlapEtls", "Olap", "OLAP ETL", OUTGOING),
+    EtlKind("QueueEtl", "QueueEtls", "Queue", "Queue ETL", OUTGOING),
+)
 
 
 CDC_SINK = EtlKind("CdcSink", "CdcSinks", "Sql", "CDC Sink", "pynori.server.tasks.etl.cdc_sinks")

@@ -17,6 +17,7 @@ from typing import Any, Final
 import msgspec
 
 from pynori import limits
+from pynori.cluster.commands.task_statuses import status_id
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.errors import Unavailable
@@ -69,9 +70,13 @@ class Site:
 class Pipeline(Task):
     """Making one must neither fail nor do anything. uses: what else replaces it when it changes."""
 
+    retry_ms_max = limits.ETL_RETRY_MS_MAX
+
     def __init__(self, site: Site, task: Mapping[str, Any], name: str, uses: object = None) -> None:
         self.site, self.task, self.name = site, task, name
-        self.id, self.key = task["TaskId"], f"etl/{task['TaskId']}/{name}"
+        self.id = task["TaskId"]
+        self.first_id: int = status_id(task)  # an update changes the id, as in RavenDB, but not this one
+        self.key = f"etl/{self.first_id}/{name}"
         self.title = f"the ETL task '{task['Name']}'" + (f" (script '{name}')" if name else "")
         self.definition = (task, uses)
         self.is_enabled = not task.get("Disabled")
@@ -92,7 +97,7 @@ class Pipeline(Task):
         async with site.saving:
             names = self.task.get(GENERATIONS)
             status = {name: each for name, each in self._status().items() if not names or name in names}
-            key = TaskKey(site.database.name, site.group_id, self.id)
+            key = TaskKey(site.database.name, site.group_id, self.first_id)
             if not await publish_status(site.state, key, status | {self.name: msgspec.to_builtins(progress)}):
                 raise Unavailable("the cluster cannot store the position of the task")
 
@@ -105,7 +110,7 @@ class Pipeline(Task):
 
     def problems(self) -> list[Problem]:
         """Asked on the node that runs it."""
-        progress, key = self.stored(), f"etl-documents/{self.id}/{self.name}"
+        progress, key = self.stored(), f"etl-documents/{self.first_id}/{self.name}"
         advice = "List them with `pynori etl failures`, fix the cause, and run `pynori etl retry`."
         if self.is_stopped(progress):
             return [Problem(key, f"{self.title} has {self._why_stopped()}", advice)]
@@ -133,7 +138,7 @@ class Pipeline(Task):
         """It is replaced, or the database closes, or its task is removed. Called on every instance."""
 
     def _status(self) -> Mapping[str, Any]:
-        return read_status(self.site.state, self.site.database.name, self.id)
+        return read_status(self.site.state, self.site.database.name, self.first_id)
 
     def _why_stopped(self) -> str:
         return f"stopped, because more than {self.failures_max} documents have failed ('{FAILURES_MAX}')"

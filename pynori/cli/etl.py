@@ -1,0 +1,370 @@
+"""`pynori etl`: create, test, watch, steer and remove the ETL tasks of a database."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from typing import IO, Any
+
+import click
+import msgspec
+
+from pynori import limits
+from pynori.cli import exit_codes
+from pynori.cli.etl_targets import connection_string, kind_fields
+from pynori.cli.place import ending_on_errors
+from pynori.cli.server import node_with, server_at, with_tls
+from pynori.cli.terminal import AS_JSON, end, print_json, say, show
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
+from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
+from pynori.runtime.net.address import parse_database_address
+
+DATABASE = click.argument("database")
+NAME = click.argument("name")
+SCRIPT_NAME = "main"  # of the one script that `create` gives a task
+Task = dict[str, Any]  # one result of /etl/stats
+
+
+class Remote:
+    """A database on a server."""
+
+    def __init__(self, client: HttpClient, name: str) -> None:
+        self.client, self.name = client, name
+
+    def call(self, method: str, path: str, body: object = None, **query: object) -> Any:
+        return self.client.call(method, database_path(self.name, path, query), body)
+
+    def task(self, name: str) -> Task:
+        found: list[Task] = self.call("GET", "/etl/stats", name=name)["Results"]
+        if not found:
+            end(exit_codes.NOT_FOUND, f"there is no ETL task '{name}'")
+        return found[0]
+
+    def definition(self, name: str) -> dict[str, Any]:
+        task = self.task(name)
+        return dict(self.call("GET", "/task", key=task["TaskId"], type=task["TaskType"])["Configuration"])
+
+
+@contextmanager
+def remote_at(database: str) -> Iterator[Remote]:
+    try:
+        address, name = parse_database_address(database)
+    except ValueError:
+        name = ""
+    if not name:
+        end(exit_codes.FAILED, "ETL runs on a server, so DATABASE must be a URL such as http://127.0.0.1:8080/Shop")
+    with ending_on_errors(), server_at(node_with(str(address), name)) as client:
+        yield Remote(client, name)
+
+
+@click.group
+def command() -> None:
+    """Show and change ETL tasks. DATABASE is a URL such as http://127.0.0.1:8080/Shop.
+
+    \b
+    pynori etl create $SHOP reports --to postgresql://app@db/reports --collection Orders --script orders.js
+    pynori etl test $SHOP reports orders/1
+    pynori etl list $SHOP
+    """
+
+
+@command.command()
+@DATABASE
+@NAME
+@click.option(
+    "--to", "url", metavar="URL", envvar="PYNORI_ETL_TARGET",
+    help="The target: http(s)://HOST/DATABASE, postgresql://, mysql://, sqlite:///, amqp(s)://, kafka://, "
+    "parquet:/// or s3://. It is stored as the connection string NAME.  [default: $PYNORI_ETL_TARGET]",
+)  # fmt: skip
+@click.option("--connection", metavar="NAME", help="A stored connection string, instead of --to.")
+@click.option("--collection", "collections", multiple=True, help="A collection to read; repeatable.  [default: all]")
+@click.option("--script", type=click.File("rb"), help="The file with the script; - is standard input.")
+@click.option(
+    "--table", "tables", multiple=True, metavar="TABLE[:COLUMN]",
+    help="A table and its column for the document's id; repeatable, parents first.  [default: the script's, with id]",
+)  # fmt: skip
+@click.option("--insert-only", is_flag=True, help="Never delete rows.")
+@click.option("--schedule", metavar="CRON", help="When Parquet files are written, in UTC.")
+@click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
+@click.option("--allow-unencrypted", is_flag=True, help="Let an encrypted database feed a target without TLS.")
+@click.option("--node", help="The node that runs it while that node is available.")
+@click.option("--disabled", is_flag=True, help="Do not start it.")
+@with_tls
+def create(
+    database: str, name: str, url: str | None, connection: str | None, collections: tuple[str, ...],
+    script: IO[bytes] | None, tables: tuple[str, ...], insert_only: bool, schedule: str | None,
+    max_failures: int | None, allow_unencrypted: bool, node: str | None, disabled: bool,
+) -> None:  # fmt: skip
+    """Create the task NAME. It sends the documents that exist, and then each change."""
+    if not url and not connection:
+        raise click.UsageError("give the target with --to or --connection")
+    source = _text_of(script)
+    with remote_at(database) as remote:
+        stored = remote.call("GET", "/admin/connection-strings")
+        known = [
+            each for strings in stored.values() for each in strings.values() if each.get("Name") == (connection or name)
+        ]
+        if connection and len(known) != 1:
+            end(exit_codes.NOT_FOUND, f"expected one connection string '{connection}', found {len(known)}")
+        if remote.call("GET", "/etl/stats", name=name)["Results"]:
+            end(exit_codes.CONFLICT, f"an ETL task named '{name}' already exists. Change it with: pynori etl update")
+        if known and not connection:
+            end(exit_codes.CONFLICT, f"a connection string '{name}' already exists. Use it with: --connection {name}")
+        string = known[0] if connection else connection_string(str(url)) | {"Name": name}
+        transform = {
+            "Name": SCRIPT_NAME,
+            "Collections": collections,
+            "ApplyToAllDocuments": not collections,
+            "Script": source,
+        }
+        task = {
+            "Name": name, "ConnectionStringName": string["Name"], "Transforms": [transform], "MentorNode": node,
+            "Disabled": disabled, "MaxFailedDocuments": max_failures,
+            "AllowEtlOnNonEncryptedChannel": allow_unencrypted,
+            **kind_fields(string, source, tables, insert_only, schedule),
+        }  # fmt: skip
+        if not connection:
+            remote.call("PUT", "/admin/connection-strings", string)
+        try:
+            remote.call("PUT", "/admin/etl", task)
+        except RequestFailed:
+            if not connection:
+                remote.call("DELETE", "/admin/connection-strings", connectionString=name, type=string["Type"])
+            raise
+    say(f"created {name}. Watch it with: pynori etl list {database}")
+
+
+@command.command()
+@DATABASE
+@NAME
+@click.option("--script", type=click.File("rb"), help="The file with a new script.")
+@click.option("--to", "url", metavar="URL", help="A new address or password for the task's connection string.")
+@click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
+@with_tls
+def update(database: str, name: str, script: IO[bytes] | None, url: str | None, max_failures: int | None) -> None:
+    """Change a task. It keeps its position: `reset` sends everything again, `retry` the failed documents."""
+    with remote_at(database) as remote:
+        task = remote.definition(name)
+        if script is not None:
+            _only_script(task)["Script"] = _text_of(script)
+        if url is not None:
+            string = connection_string(url) | {"Name": task["ConnectionStringName"]}
+            if string["Type"] != task.get("EtlType", "Sql"):
+                end(exit_codes.FAILED, "--to must name the same kind of target as before")
+            remote.call("PUT", "/admin/connection-strings", string)
+        if script is not None or max_failures is not None:
+            task |= {} if max_failures is None else {"MaxFailedDocuments": max_failures}
+            remote.call("PUT", "/admin/etl", task, id=task["TaskId"])
+
+
+@command.command()
+@DATABASE
+@NAME
+@click.argument("id")
+@click.option("--script", type=click.File("rb"), help="Try this script instead of the task's.")
+@click.option("--delete", is_flag=True, help="Show what the deletion of the document would do.")
+@click.option("--execute", is_flag=True, help="Also run the SQL statements, in a transaction that is rolled back.")
+@AS_JSON
+@with_tls
+def test(
+    database: str, name: str, id: str, script: IO[bytes] | None, delete: bool, execute: bool, as_json: bool
+) -> None:
+    """Show what the task makes of the document ID, without writing. Exits with 1 if the document would fail."""
+    with remote_at(database) as remote:
+        task = remote.definition(name)
+        if "Transforms" not in task:
+            end(exit_codes.FAILED, f"the task '{name}' has no script to test")
+        if script is not None:
+            _only_script(task)["Script"] = _text_of(script)
+        options = {"DocumentId": id, "IsDelete": delete, "PerformRolledBackTransaction": execute, "IncludeRows": True}
+        path, results = f"/admin/etl/{task['EtlType'].lower()}/test", []
+        for transform in _reading(remote, task["Transforms"], id):
+            results.append(remote.call("POST", path, options | {"Configuration": task | {"Transforms": [transform]}}))
+    if as_json:
+        print_json(results=results)
+    else:
+        show(*(line for result in results for line in _test_lines(result)))
+    for result in results:
+        for error in filter(None, (*result["TransformationErrors"], result.get("ProcessError"))):
+            end(exit_codes.FAILED, f"document '{id}' would fail: {error['Error']}")
+
+
+def _reading(remote: Remote, transforms: list[dict[str, Any]], id: str) -> list[dict[str, Any]]:
+    """The scripts that read a document. If none does, the server says so of the first."""
+    if len(transforms) == 1:
+        return transforms
+    metadata = remote.call("GET", "/docs", id=id, metadataOnly="true")["Results"][0]["@metadata"]
+    collection = metadata.get("@collection", "@empty").lower()
+    found = [
+        each for each in transforms if each["ApplyToAllDocuments"] or collection in map(str.lower, each["Collections"])
+    ]
+    return found or transforms[:1]
+
+
+def _test_lines(result: dict[str, Any]) -> Iterator[str]:
+    def text(value: object) -> str:
+        return msgspec.json.format(msgspec.json.encode(value), indent=0).decode()
+
+    yield from (f"output: {line}" for line in result["DebugOutput"])
+    for each in result.get("Commands", ()):
+        detail = each.get("Document") or each.get("Counters") or each.get("TimeSeries") or each.get("Name")
+        id = each["Id"] + ("*" if each.get("IdPrefixed") else "")
+        yield " ".join(filter(None, (each["Type"], id, detail and text(detail))))
+    for each in result.get("Summary", ()):
+        texts = [command["CommandText"] for command in each.get("Commands", ())]
+        yield from (f"DELETE from {each['TableName']}" for statement in texts if statement.startswith("DELETE"))
+        yield from (f"INSERT into {each['TableName']} {text(row)}" for row in each.get("Rows", ()))
+        for message in each.get("Messages", ()):
+            yield " ".join(filter(None, ("SEND to", each["QueueName"], message["RoutingKey"], message["Body"])))
+    for each in result.get("ItemsByPartition", ()):
+        names = [column["Name"] for column in each["Columns"]]
+        for row in zip(*(column["Values"] for column in each["Columns"]), strict=True):
+            yield f"APPEND to {each['Key']} {text(dict(zip(names, row, strict=True)))}"
+
+
+@command.command("list")
+@DATABASE
+@AS_JSON
+@with_tls
+def list_all(database: str, as_json: bool) -> None:
+    """Show each task with its state, lag, last success, failed documents and what it holds back."""
+    with remote_at(database) as remote:
+        tasks = [_from_its_node(remote, each) for each in remote.call("GET", "/etl/stats")["Results"]]
+    if as_json:
+        print_json(tasks=tasks)
+        return
+    rows: list[tuple[str, ...]] = [("NAME", "STATE", "NODE", "LAG", "LAST SUCCESS", "FAILED", "HOLDS", "ADDRESS")]
+    errors: list[str] = []
+    for task in tasks:
+        for script in task["Stats"]:
+            name = task["TaskName"] + (f"/{script['TransformationName']}" if len(task["Stats"]) > 1 else "")
+            rows.append((name, *_cells(task, script["Statistics"]), task["Address"]))
+            errors += filter(None, [script["Statistics"]["Error"] and f"{name}: {script['Statistics']['Error']}"])
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    show(*("  ".join(map(str.ljust, row, widths)).rstrip() for row in rows), *errors)
+
+
+def _from_its_node(remote: Remote, task: Task) -> Task:
+    """Only the responsible node knows whether the target responds."""
+    url = task["ResponsibleNode"]["NodeUrl"]
+    if url and any(each["Statistics"]["State"] == "NotOnThisNode" for each in task["Stats"]):
+        with (
+            suppress(RequestFailed, ServerNotReachable),
+            HttpClient(url, limits.CHANNEL_OPEN_MS, remote.client.tls) as client,
+        ):
+            return next(
+                iter(Remote(client, remote.name).call("GET", "/etl/stats", name=task["TaskName"])["Results"]), task
+            )
+    return task
+
+
+def _cells(task: Task, found: dict[str, Any]) -> tuple[str, ...]:
+    states = {"Reconnect": "failing", "NotActive": "paused", "NotOnThisNode": "unknown"}
+    lag = (
+        "-"
+        if found.get("LagDocuments") is None
+        else f"{found['LagDocuments']:,}{'' if found.get('IsLagExact', True) else '+'}"
+    )
+    holds = [
+        f"{found[field]:,} {unit}"
+        for field, unit in (("HeldTombstones", "tombstones"), ("HeldWalBytes", "bytes of WAL"))
+        if found.get(field)
+    ]
+    return (
+        states.get(found["State"], found["State"].lower()), task["ResponsibleNode"]["NodeTag"] or "-",
+        lag + (f" ({found['LagSeconds']:,.0f} s)" if found.get("LagSeconds") else ""),
+        f"{time[:19].replace('T', ' ')}Z" if (time := found["LastSuccessTime"]) else "never",
+        f"{len(found['FailedDocuments']):,}", ", ".join(holds) or "-",
+    )  # fmt: skip
+
+
+@command.command()
+@DATABASE
+@NAME
+@AS_JSON
+@with_tls
+def failures(database: str, name: str, as_json: bool) -> None:
+    """List the documents that a task has left out, each with the reason."""
+    with remote_at(database) as remote:
+        found = [each for script in remote.task(name)["Stats"] for each in script["Statistics"]["FailedDocuments"]]
+    if as_json:
+        print_json(failures=found)
+    else:
+        show(*(f"{each['DocumentId']}  {each['Step'].lower()}  {each['Error']}" for each in found))
+
+
+@command.command()
+@DATABASE
+@NAME
+@click.option("--discard", is_flag=True, help="Take them off the list without sending them.")
+@with_tls
+def retry(database: str, name: str, discard: bool) -> None:
+    """Try the failed documents again. A task that they have stopped goes on."""
+    with remote_at(database) as remote:
+        remote.call(
+            "POST", "/admin/etl/retry", configurationName=remote.task(name)["TaskName"], discard=str(discard).lower()
+        )
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def reset(database: str, name: str) -> None:
+    """Send all documents again."""
+    with remote_at(database) as remote:
+        remote.call("RESET", "/admin/etl", configurationName=remote.task(name)["TaskName"])
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def disable(database: str, name: str) -> None:
+    """Pause a task. It keeps its position, and the tombstones that it needs."""
+    _set_state(database, name, "true")
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def enable(database: str, name: str) -> None:
+    """Start a task that is disabled."""
+    _set_state(database, name, "false")
+
+
+@command.command()
+@DATABASE
+@NAME
+@with_tls
+def remove(database: str, name: str) -> None:
+    """Delete a task, and the connection string of its name if no other task uses that. The target keeps its data."""
+    with remote_at(database) as remote:
+        task, definition = remote.task(name), remote.definition(name)
+        remote.call("DELETE", "/admin/tasks", id=task["TaskId"], type=task["TaskType"])
+        if definition["ConnectionStringName"] == task["TaskName"]:
+            with suppress(RequestFailed):
+                query = {"connectionString": task["TaskName"], "type": definition.get("EtlType", "Sql")}
+                remote.call("DELETE", "/admin/connection-strings", **query)
+
+
+def _set_state(database: str, name: str, disables: str) -> None:
+    with remote_at(database) as remote:
+        task = remote.task(name)
+        remote.call("POST", "/admin/tasks/state", key=task["TaskId"], type=task["TaskType"], disable=disables)
+
+
+def _only_script(task: dict[str, Any]) -> dict[str, Any]:
+    if len(task.get("Transforms") or ()) != 1:
+        end(exit_codes.FAILED, f"--script needs a task with one script, and '{task['Name']}' has another number")
+    found: dict[str, Any] = task["Transforms"][0]
+    return found
+
+
+def _text_of(file: IO[bytes] | None) -> str:
+    content = b"" if file is None else file.read()
+    try:
+        return content.decode(evident_encoding(content) or "utf-8").removeprefix(BYTE_ORDER_MARK)
+    except UnicodeError:
+        end(exit_codes.FAILED, "the script must be saved as UTF-8")

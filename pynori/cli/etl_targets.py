@@ -1,0 +1,104 @@
+"""Turns the URL and the options of `pynori etl create` into a connection string and the fields of its kind of task."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Mapping, Sequence
+from typing import Any
+from urllib.parse import unquote
+
+from pynori.backup.destinations_s3 import settings_at
+from pynori.errors import InvalidArgument
+from pynori.etl.definitions import Transform
+from pynori.runtime.net.address import parse_database_address
+from pynori.sql.addresses import is_sql_url, parse_address
+
+_FACTORIES = {
+    "postgresql": "Npgsql",
+    "mysql": "MySqlConnector.MySqlConnectorFactory",
+    "sqlite": "Microsoft.Data.Sqlite",
+}
+_OLAP = dict.fromkeys(f"{kind}Settings" for kind in ("Local", "S3", "Azure", "Glacier", "GoogleCloud", "Ftp"))
+_QUEUE = dict.fromkeys(
+    f"{kind}ConnectionSettings" for kind in ("Kafka", "RabbitMq", "AzureQueueStorage", "AmazonSqs", "AzureServiceBus")
+)  # RavenDB's Python client needs all of these fields
+
+
+def connection_string(url: str) -> dict[str, Any]:
+    """Without its name. Raises: InvalidArgument."""
+    url = url.strip()
+    scheme, has_scheme, rest = url.partition("://")
+    if is_sql_url(url):
+        return {"Type": "Sql", "ConnectionString": url, "FactoryName": _FACTORIES[parse_address(url).kind]}
+    match scheme.lower() if has_scheme else "":
+        case "http" | "https":
+            try:
+                address, name = parse_database_address(url)
+            except ValueError as error:
+                raise InvalidArgument(str(error)) from None
+            if not name:
+                raise InvalidArgument(f"the URL must end with the name of a database, as in {address}/Reports")
+            return {"Type": "Raven", "Database": name, "TopologyDiscoveryUrls": [str(address)]}
+        case "amqp" | "amqps":
+            return {
+                "Type": "Queue",
+                "BrokerType": "RabbitMq",
+                **_QUEUE,
+                "RabbitMqConnectionSettings": {"ConnectionString": url},
+            }
+        case "kafka":
+            servers, _, query = rest.partition("?")
+            options = {
+                unquote(name): unquote(value) for name, _, value in (e.partition("=") for e in query.split("&") if e)
+            }
+            if "@" in servers:
+                raise InvalidArgument("a kafka:// URL takes its login as the options sasl.username and sasl.password")
+            settings = {
+                "BootstrapServers": servers.rstrip("/"),
+                "ConnectionOptions": options,
+                "UseRavenCertificate": False,
+            }
+            return {"Type": "Queue", "BrokerType": "Kafka", **_QUEUE, "KafkaConnectionSettings": settings}
+        case "parquet":  # as with sqlite: three slashes before a relative path, four before an absolute one
+            folder = {
+                "FolderPath": unquote(rest.removeprefix("/")),
+                "Disabled": False,
+                "GetBackupConfigurationScript": None,
+            }
+            return {"Type": "Olap", **_OLAP, "LocalSettings": folder}
+        case "s3":
+            bucket = {"Disabled": False, "GetBackupConfigurationScript": None, **settings_at(url, os.environ)}
+            return {"Type": "Olap", **_OLAP, "S3Settings": bucket}
+    raise InvalidArgument(
+        f"{f'ETL to {scheme[:20]}:// is not supported' if has_scheme else 'the target must be a URL'}. Use http(s)://, "
+        "postgresql://, mysql://, sqlite:///, amqp(s)://, kafka://, parquet:/// or s3://."
+    )
+
+
+def kind_fields(
+    string: Mapping[str, Any], script: str, tables: Sequence[str], is_insert_only: bool, schedule: str | None
+) -> dict[str, Any]:
+    """Raises: InvalidArgument for an option that does not fit the target."""
+    kind = string["Type"]
+    for option, is_given, kinds in (
+        ("--table", tables, ("Sql", "Olap")), ("--insert-only", is_insert_only, ("Sql",)),
+        ("--schedule", schedule, ("Olap",)),
+    ):  # fmt: skip
+        if is_given and kind not in kinds:
+            raise InvalidArgument(f"{option} does not apply to this kind of target")
+    columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
+    if kind == "Sql":
+        loaded = Transform.of(
+            {"Name": "", "Script": script, "ApplyToAllDocuments": True, "DocumentIdPostfix": ""}
+        ).loaded()
+        given = {name.lower() for name in columns}
+        columns = {name: "" for name in loaded if name.lower() not in given} | columns
+        listed = [
+            {"TableName": name, "DocumentIdColumn": column or "id", "InsertOnlyMode": is_insert_only}
+            for name, column in columns.items()
+        ]
+        return {"EtlType": kind, "SqlTables": listed}
+    if kind == "Olap":
+        named = [{"TableName": name, "DocumentIdColumn": column or None} for name, column in columns.items()]
+        return {"EtlType": kind, "OlapTables": named, "RunFrequency": schedule}
+    return {"EtlType": kind, **({"BrokerType": string.get("BrokerType")} if kind == "Queue" else {})}

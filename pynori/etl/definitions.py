@@ -1,0 +1,99 @@
+"""The definition of an ETL task as RavenDB's clients send it: its checks, and what its scripts mention."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from pynori import limits
+from pynori.errors import InvalidArgument, LimitExceeded
+from pynori.js.engine import Program
+from pynori.parts.fields import OBJECTS, SWITCH, TEXT, TEXTS, typed
+
+Definition = Mapping[str, Any]
+UNENCRYPTED: Final = "AllowEtlOnNonEncryptedChannel"
+
+_STRING = r"""'(?:[^'\\\n]|\\.)*'|"(?:[^"\\\n]|\\.)*\""""
+_COMMENT = re.compile(rf"({_STRING}|`(?:[^`\\]|\\.)*`|\\.)|//[^\n]*|/\*.*?\*/", re.DOTALL)
+_LOAD_TO = re.compile(r"(?<![\w$])loadTo(\w+)")
+_LOAD_TO_NAMED = re.compile(r"""(?<![\w$])loadTo\s*\(\s*(?:'([^'\\\n]*)'|"([^"\\\n]*)"|`([^`\\$]*)`)\s*,""")
+_BEHAVIOR = re.compile(r"\bfunction\s+((?:deleteDocuments(?:Of\w+)?|loadCountersOf\w+|loadTimeSeriesOf\w+)Behavior)\b")
+
+
+@dataclass(frozen=True, slots=True)
+class Transform:
+    """One script of a task, with the collections that it reads."""
+
+    name: str
+    collections: tuple[str, ...]  # (): all
+    source: str
+    code: str  # the source without its comments
+    id_postfix: str = ""
+
+    @classmethod
+    def of(cls, given: Definition) -> Transform:
+        """given: checked."""
+        source = given["Script"] or ""
+        collections = () if given["ApplyToAllDocuments"] else tuple(given["Collections"])
+        code = _COMMENT.sub(lambda found: found[1] or " ", source).strip()
+        return cls(given["Name"], collections, source, code, given["DocumentIdPostfix"] or "")
+
+    def loaded(self) -> list[str]:
+        """The collections, tables or queues that the script names in its `loadTo` calls."""
+        named = ("".join(each) for each in _LOAD_TO_NAMED.findall(self.code))
+        return list(dict.fromkeys((*_LOAD_TO.findall(self.code), *named)))
+
+    def behaviors(self) -> list[str]:
+        return list(dict.fromkeys(_BEHAVIOR.findall(self.code)))
+
+    def mentions(self, *functions: str) -> bool:
+        return re.search(rf"\b(?:{'|'.join(functions)})\s*\(", self.code) is not None
+
+    def program(self, flavour: str, realm: str) -> Program:
+        loaders = dict.fromkeys(f"loadTo{name}" for name in _LOAD_TO.findall(self.code))
+        return Program("etl", (self.source,), (flavour, *loaders, *self.behaviors()), realm)
+
+
+def checked_task(given: dict[str, Any], needs_scripts: bool) -> dict[str, Any]:
+    """The fields that all kinds have. Raises: InvalidArgument, LimitExceeded."""
+    task = typed(given, Transforms=OBJECTS, **{UNENCRYPTED: SWITCH})
+    transforms = [_checked_transform(each, needs_scripts) for each in task.get("Transforms") or ()]
+    if not transforms:
+        raise InvalidArgument("an ETL task must have at least one script in 'Transforms'")
+    if len(transforms) > limits.ETL_SCRIPTS_MAX:
+        raise LimitExceeded(f"an ETL task can have at most {limits.ETL_SCRIPTS_MAX} scripts (ETL_SCRIPTS_MAX)")
+    if len({each["Name"].lower() for each in transforms}) < len(transforms):
+        raise InvalidArgument("the scripts of an ETL task must have different names")
+    return task | {
+        "Transforms": transforms,
+        "MentorNode": task.get("MentorNode"),
+        **{field: bool(task.get(field)) for field in ("PinToMentorNode", UNENCRYPTED)},
+    }
+
+
+def _checked_transform(given: Definition, needs_script: bool) -> dict[str, Any]:
+    given = typed(
+        given, Name=TEXT, Script=TEXT, Collections=TEXTS, ApplyToAllDocuments=SWITCH, Disabled=SWITCH,
+        DocumentIdPostfix=TEXT,
+    )  # fmt: skip
+    name = given.get("Name") or ""
+    if not name.strip():
+        raise InvalidArgument("each script in 'Transforms' must have a 'Name'")
+    whole: dict[str, Any] = {
+        "Name": name,
+        "Disabled": bool(given.get("Disabled")),
+        "Collections": given.get("Collections") or [],
+        "ApplyToAllDocuments": bool(given.get("ApplyToAllDocuments")),
+        "Script": given.get("Script"),
+        "DocumentIdPostfix": given.get("DocumentIdPostfix"),
+    }
+    if bool(whole["Collections"]) == whole["ApplyToAllDocuments"] or not all(whole["Collections"]):
+        raise InvalidArgument(f"the script '{name[:60]}' must have either 'Collections' or 'ApplyToAllDocuments'")
+    transform = Transform.of(whole)
+    if not transform.code and needs_script:
+        raise InvalidArgument(f"the script '{name[:60]}' must not be empty")
+    if transform.code and not transform.loaded() and (needs_script or not transform.behaviors()):
+        raise InvalidArgument(f"the script '{name[:60]}' must call loadTo<Name>(...) or loadTo('Name', ...)")
+    return whole

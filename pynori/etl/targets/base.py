@@ -1,0 +1,154 @@
+"""The interface of the targets of ETL tasks, and how a batch is split until its faulty documents stand alone."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from typing import Any, ClassVar, Final
+
+import msgspec
+
+from pynori import limits
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind
+from pynori.etl.definitions import Definition, Transform
+from pynori.etl.folders import Folders
+from pynori.etl.script import LOAD, Entry, Failed, Script
+from pynori.etl.source import Change
+from pynori.runtime.net.sockets import ClientTls
+from pynori.runtime.scheduling import jobs
+
+METADATA: Final = "@metadata"
+# These describe a document where it is stored, and mean nothing at a target.
+_STORED = frozenset(("@id", "@change-vector", "@last-modified", "@flags"))
+encode = msgspec.json.Encoder(decimal_format="number").encode
+
+
+class Refused(Exception):
+    """The target, or its writer, does not take some document of a batch. Any other error is an outage."""
+
+    def __init__(self, reason: str, step: str = LOAD) -> None:
+        super().__init__(reason)
+        self.step = step
+
+
+@dataclass(frozen=True, slots=True)
+class Setting:
+    """What a target is made of. identity: differs for each script and each of its resets. url: of this node."""
+
+    database: Database
+    task: Definition
+    transform: Transform
+    string: Definition
+    folders: Folders
+    tls: ClientTls | None = None
+    identity: str = ""
+    url: str = ""
+
+
+class Target:
+    """Writes batches. Making one opens nothing. Its methods block, and one thread at a time may call them."""
+
+    needs_script: ClassVar[bool] = True
+    is_raw: ClassVar[bool] = True  # it takes the fields of loaded objects as JSON
+    takes_deletions: ClassVar[bool] = True
+    batch_items: ClassVar[int] = limits.ETL_BATCH_ITEMS
+    batch_size_bytes: ClassVar[int] = limits.ETL_BATCH_SIZE_BYTES
+
+    def __init__(self, setting: Setting) -> None:
+        self.setting = setting
+        self.extensions: Sequence[Kind] = ()  # whose changes it wants
+        self.memory: dict[str, Any] = {}  # is stored with the position; replace it, never change it in place
+        self.sequence = 0  # how many changes the stored batches have loaded
+        self.processed: list[Change] = []  # documents of the last batch that are to be deleted from the source
+
+    # ---- definitions
+
+    @classmethod
+    def checked(cls, task: dict[str, Any]) -> dict[str, Any]:
+        """The definition with the fields of this kind. Raises: InvalidArgument."""
+        return task
+
+    @classmethod
+    def admit(cls, task: Definition, string: Definition) -> None:
+        """Raises: BadRequest when the connection string names a kind of target that is not supported or installed."""
+
+    @classmethod
+    def address(cls, string: Definition) -> str:
+        """For people, without passwords. It never raises."""
+        raise NotImplementedError
+
+    @classmethod
+    def shape(cls, string: Definition) -> dict[str, Any]:
+        """The fields that RavenDB shows for a task of this kind."""
+        return {}
+
+    @classmethod
+    def is_encrypted(cls, string: Definition) -> bool:
+        """Whether the data leaves by TLS."""
+        raise NotImplementedError
+
+    @classmethod
+    def flavour(cls, task: Definition) -> str:
+        """In etl.js."""
+        raise NotImplementedError
+
+    # ---- work
+
+    def script(self) -> Script:
+        setting = self.setting
+        program = setting.transform.program(self.flavour(setting.task), setting.database.id)
+        arguments = {"customPartitionValue": value} if (value := setting.task.get("CustomPartitionValue")) else {}
+        return Script(setting.database, program if setting.transform.loaded() else None, arguments, self.is_raw)
+
+    def open(self) -> None:
+        """Connect, unless it is connected. Raises: PynoriError."""
+
+    def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
+        """Write the entries in their order, up to the last failure that is allowed. Raises: PynoriError."""
+        self.open()
+        failed: list[Failed] = []
+        waiting = list(self.parts(entries))[::-1]
+        while waiting and len(failed) < failures_max:
+            jobs.check()
+            part = waiting.pop()
+            try:
+                self.write(part)
+            except Refused as refusal:
+                if len(part) == 1:
+                    failed.append(Failed(part[0][0], refusal.step, str(refusal)))
+                else:
+                    waiting += (part[len(part) // 2 :], part[: len(part) // 2])
+        return failed
+
+    def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
+        """The runs of entries that are written together."""
+        return [entries]
+
+    def write(self, entries: Sequence[Entry]) -> None:
+        """Raises: Refused, after which writing any of them again must be harmless; PynoriError."""
+        raise NotImplementedError
+
+    def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
+        """What it would write, as RavenDB's test of a script shows it. Raises: Refused."""
+        raise NotImplementedError
+
+    def rest_ms(self, now: datetime, idle_ms: float) -> float:
+        """How long a change waits for others, once the script has caught up. idle_ms: since the last batch."""
+        return 0
+
+    def close(self) -> None:
+        """Disconnect. It may be opened again."""
+
+
+def own_metadata(metadata: Any) -> dict[str, Any]:
+    """The metadata of a loaded object without what the database has added. metadata: a value, or its JSON."""
+    if isinstance(metadata, msgspec.Raw):
+        metadata = _decode_fields(metadata) if bytes(metadata).startswith(b"{") else None
+    return (
+        {name: each for name, each in metadata.items() if name not in _STORED} if isinstance(metadata, Mapping) else {}
+    )
+
+
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode

@@ -1,0 +1,228 @@
+"""The commands that bring one change to another document database, by RavenDB's rules for ETL scripts.
+
+An object that is loaded to the document's own collection keeps its id. Others get ids below a prefix, and all documents
+with that prefix are deleted first. Attachments, counters and time series are read when they are sent, so they are never
+older than the change.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Sequence
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot, StoredDocument, key_of
+
+from pynori.documents.attachments import Attachment, find_attachment
+from pynori.documents.counters import counters_of, find_counter
+from pynori.documents.database import Database
+from pynori.documents.kinds import Kind
+from pynori.documents.series.commands import ROLLUP_SEPARATOR, is_incremental
+from pynori.documents.series.reads import Series, series_of
+from pynori.documents.series.rows import Header, RowName
+from pynori.documents.series.times import TIME_MAX, time_of, time_text
+from pynori.documents.stream.readers import Departure
+from pynori.errors import InvalidArgument
+from pynori.etl.definitions import Transform
+from pynori.etl.script import Load, Script
+from pynori.etl.source import Change, Extension
+from pynori.etl.targets.base import METADATA, own_metadata
+
+Command = dict[str, Any]  # "content" is the Content of an attachment, and is not sent as a field
+_DELETION: Final = 1  # the operation in the name of a row of the kind SERIES
+_decode_fields = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+class Commands:
+    def __init__(self, database: Database, transform: Transform) -> None:
+        self._transform = transform
+        self._loaded = {key_of(name): name for name in transform.loaded()}
+        self._behaviors = {name.lower(): name for name in transform.behaviors()}
+        self.adds = transform.mentions("addAttachment", "addCounter", "addTimeSeries")  # each change sends all again
+        self.script = Script(database, transform.program("raven", database.id), {}, True)  # for the behaviors
+        self.extensions = [Kind.ATTACHMENT] if not self._loaded else []
+        for prefix, adder, kinds in (
+            ("loadcountersof", "addCounter", [Kind.COUNTER]),
+            ("loadtimeseriesof", "addTimeSeries", [Kind.SERIES, Kind.SEGMENT]),
+        ):
+            if not self._loaded or transform.mentions(adder) or any(e.startswith(prefix) for e in self._behaviors):
+                self.extensions += kinds
+
+    def of(
+        self, snapshot: DocumentSnapshot, change: Change, loads: Sequence[Load[msgspec.Raw]], is_test: bool
+    ) -> Iterator[Command]:
+        """is_test: new ids are shown by their prefix. Raises: JavaScriptError, InvalidArgument."""
+        self.script.output = []
+        if isinstance(change, Departure):
+            if self._may_delete(snapshot, change, True):
+                yield from self._deletions(change, keeps_own=False)
+        elif not isinstance(change, Extension):
+            yield from self._document(snapshot, change, loads, is_test)
+        elif self.adds:
+            yield from self._document(snapshot, change.document, loads, is_test) if change.is_alone else ()
+        elif not self._loaded or any(_is_own(change, each.name) for each in loads):
+            yield from (self._series_deletion if change.row.kind == "SERIES" else self._extension)(snapshot, change)
+
+    # ---- documents
+
+    def _document(
+        self, snapshot: DocumentSnapshot, document: StoredDocument, loads: Sequence[Load[msgspec.Raw]], is_test: bool
+    ) -> Iterator[Command]:
+        if not self._loaded:
+            yield _put(document.id, _decode_fields(document.json), None)
+            if "HasAttachments" in document.flags:
+                for row in snapshot.extensions(Kind.ATTACHMENT, document.id):
+                    yield _attachment(document.id, Attachment.of(row.body, ""))
+            yield from self._behaving(snapshot, document)
+            return
+        has_own = any(_is_own(document, each.name) for each in loads)
+        deletions = list(self._deletions(document, keeps_own=has_own and not self.adds))
+        replaces = bool(deletions) and self._may_delete(snapshot, document, False)
+        yield from deletions if replaces else ()
+        # Where earlier objects stay, the time of the version keeps the ids apart. A repeat makes the same ones.
+        version = "" if replaces else re.sub(r"\D", "", document.last_modified) + "-"
+        counts = dict.fromkeys(self._loaded, 0)
+        for load in loads:
+            if key_of(load.name) not in counts:
+                raise InvalidArgument(f"loadTo must be given its collection as a literal, got '{load.name[:60]}'")
+            counts[key_of(load.name)] += 1
+            suffix = "" if is_test else f"{version}{counts[key_of(load.name)]}"
+            id = document.id if _is_own(document, load.name) else self._prefix(document, load.name) + suffix
+            yield _put(id, load.fields, load.name)
+            yield from self._added(snapshot, document.id, id, load.options or ())
+        yield from self._behaving(snapshot, document) if has_own else ()
+
+    def _deletions(self, change: Change, keeps_own: bool) -> Iterator[Command]:
+        for name in self._loaded.values() or [change.collection]:
+            if not _is_own(change, name):
+                yield {**_delete(self._prefix(change, name)), "IdPrefixed": True}
+            elif not keeps_own:
+                yield _delete(change.id)
+
+    def _prefix(self, change: Change, name: str) -> str:
+        name, postfix = self._loaded[key_of(name)], self._transform.id_postfix
+        shown = name.lower() if sum(map(str.isupper, name)) <= 1 else name
+        return f"{change.id}/{shown}/{postfix.rstrip('/') + '/' if postfix else ''}"
+
+    def _may_delete(self, snapshot: DocumentSnapshot, change: Change, is_deleted: bool) -> bool:
+        if name := self._behaviors.get(f"deletedocumentsof{change.collection.lower()}behavior"):
+            return self.script.ask(snapshot, change.id, [(name, change.id, is_deleted)])[0] is True
+        if name := self._behaviors.get("deletedocumentsbehavior"):
+            return self.script.ask(snapshot, change.id, [(name, change.id, change.collection, is_deleted)])[0] is True
+        return True
+
+    # ---- attachments, counters and time series
+
+    def _added(self, snapshot: DocumentSnapshot, source_id: str, id: str, added: Sequence[Any]) -> Iterator[Command]:
+        """added: what `addAttachment`, `addCounter` and `addTimeSeries` have noted."""
+        for kind, name, *more in added:
+            if kind == "attachment" and (attachment := find_attachment(snapshot, source_id, name)):
+                yield _attachment(id, attachment._replace(name=more[0]) if more else attachment)
+            elif kind == "counter" and (counter := find_counter(snapshot, source_id, name)):
+                yield _counters(id, [{"Type": "Put", "CounterName": counter.name, "Delta": counter.value}])
+            elif kind == "series" and _travels(name):
+                yield from _appends(id, Series(snapshot, source_id, name), *_range(*more[:2]))
+
+    def _behaving(self, snapshot: DocumentSnapshot, document: StoredDocument) -> Iterator[Command]:
+        """All counters and time series that go along with a document."""
+        if Kind.COUNTER in self.extensions and "HasCounters" in document.flags:
+            counters = counters_of(snapshot, document.id)
+            wanted = self._wanted(snapshot, document, "counters", [each.name for each in counters])
+            puts = [{"Type": "Put", "CounterName": each.name, "Delta": each.value} for each in counters]
+            if operations := [put for put, answer in zip(puts, wanted, strict=True) if answer]:
+                yield _counters(document.id, operations)
+        if Kind.SERIES in self.extensions and "HasTimeSeries" in document.flags:
+            for series in series_of(snapshot, document.id):
+                yield from _appends(document.id, series, *self._wanted_range(snapshot, document, series.name))
+
+    def _extension(self, snapshot: DocumentSnapshot, change: Extension) -> Iterator[Command]:
+        """A document that changed later brings all that it carries, so then only a deletion has to be sent."""
+        row, id, name = change.row, change.id, change.row.name.decode(errors="replace")
+        if row.kind == "ATTACHMENT" and find_attachment(snapshot, id, name) is None:
+            yield {"Id": id, "Name": name, "ChangeVector": None, "Type": "AttachmentDELETE"}
+        elif row.kind == "ATTACHMENT" and change.is_alone and (attachment := find_attachment(snapshot, id, name)):
+            yield _attachment(id, attachment)
+        elif row.kind == "COUNTER" and (counter := find_counter(snapshot, id, name)) is None:
+            if self._wanted(snapshot, change, "counters", [name])[0]:
+                yield _counters(id, [{"Type": "Delete", "CounterName": name}])
+        elif row.kind == "COUNTER" and counter and change.is_alone:
+            if self._wanted(snapshot, change, "counters", [counter.name])[0]:
+                yield _counters(id, [{"Type": "Put", "CounterName": counter.name, "Delta": counter.value}])
+        elif row.kind == "SEGMENT" and not row.deleted and change.is_alone:
+            header = Header.of(row.body)
+            low, high = self._wanted_range(snapshot, change, header.series)
+            yield from _appends(id, Series(snapshot, id, header.series), max(low, header.first), min(high, header.last))
+
+    def _series_deletion(self, snapshot: DocumentSnapshot, change: Extension) -> Iterator[Command]:
+        """The stream has only the last of several deletions, so the whole series is replaced."""
+        row, name = change.row, RowName.of(change.row.name)
+        if name.start != _DELETION and not row.deleted:
+            return
+        series = Series(snapshot, change.id, name.series if row.deleted else Header.of(row.body).series)
+        low, high = self._wanted_range(snapshot, change, series.name)
+        if (low := max(low, series.expired_until())) <= high:
+            yield _series(change.id, series.name, None, [{"From": time_text(low), "To": time_text(high)}])
+            yield from _appends(change.id, series, low, high)
+
+    def _wanted(self, snapshot: DocumentSnapshot, change: Change, what: str, names: Sequence[str]) -> list[Any]:
+        """What the behavior function of the collection says of each name."""
+        behavior = self._behaviors.get(f"load{what}of{change.collection.lower()}behavior")
+        if behavior is None:
+            return [not self._loaded] * len(names)
+        return self.script.ask(snapshot, change.id, [(behavior, change.id, name) for name in names])
+
+    def _wanted_range(self, snapshot: DocumentSnapshot, change: Change, name: str) -> tuple[int, int]:
+        """It is empty if the series stays behind."""
+        answer = _travels(name) and self._wanted(snapshot, change, "timeseries", [name])[0]
+        if isinstance(answer, dict):
+            bounds = {field.lower(): value for field, value in answer.items()}
+            return _range(bounds.get("from"), bounds.get("to"))
+        return (0, TIME_MAX) if answer else (1, 0)
+
+
+def _is_own(change: Change, collection: str) -> bool:
+    return key_of(change.collection) == key_of(collection)
+
+
+def _travels(series: str) -> bool:
+    """A target makes its own rollups, and takes no appends to an incremental series."""
+    return ROLLUP_SEPARATOR not in series and not is_incremental(series)
+
+
+def _range(low: object, high: object) -> tuple[int, int]:
+    return 0 if low is None else time_of(low), TIME_MAX if high is None else time_of(high)
+
+
+def _put(id: str, fields: dict[str, Any], collection: str | None) -> Command:
+    """collection: None for a document that is sent as it is."""
+    metadata = own_metadata(fields.get(METADATA))
+    if collection is not None:
+        metadata = {name: each for name, each in metadata.items() if name not in ("@attachments", "@counters")}
+        metadata |= {} if collection == "@empty" else {"@collection": collection}
+    return {"Id": id, "ChangeVector": None, "Document": fields | {METADATA: metadata}, "Type": "PUT"}
+
+
+def _delete(id: str) -> Command:
+    return {"Id": id, "ChangeVector": None, "Type": "DELETE", "Document": None}
+
+
+def _attachment(id: str, attachment: Attachment) -> Command:
+    described = {"Name": attachment.name, "ContentType": attachment.content_type, "ChangeVector": None}
+    return {"Id": id, **described, "Type": "AttachmentPUT", "content": attachment.content}
+
+
+def _counters(id: str, operations: list[dict[str, Any]]) -> Command:
+    return {"Id": id, "Counters": {"DocumentId": id, "Operations": operations}, "Type": "Counters", "FromEtl": True}
+
+
+def _series(id: str, name: str, appends: list[Any] | None, deletes: list[Any] | None) -> Command:
+    operation = {"Name": name, "Appends": appends, "Deletes": deletes, "Increments": None}
+    return {"Id": id, "TimeSeries": operation, "Type": "TimeSeries", "FromEtl": True}
+
+
+def _appends(id: str, series: Series, low: int, high: int) -> Iterator[Command]:
+    for chunk in series.chunks(low, high):
+        entries = zip(map(time_text, chunk.times), chunk.values(), chunk.tags, strict=True)
+        appends = [{"Timestamp": at, "Values": values} | ({"Tag": tag} if tag else {}) for at, values, tag in entries]
+        yield _series(id, series.name, appends, None)

@@ -1,0 +1,187 @@
+"""ETL to a document database, Pynori or RavenDB: batches of commands over HTTP. `commands.py` makes them."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing, suppress
+from typing import Any, Final
+
+import msgspec
+from pynori_core.documents import DocumentSnapshot
+
+from pynori import limits
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path, with_query
+from pynori.documents.contents import read_chunk
+from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_our_errors
+from pynori.etl.definitions import Definition
+from pynori.etl.script import TRANSFORMATION, Entry
+from pynori.etl.source import Extension
+from pynori.etl.targets.base import Refused, Setting, Target, encode
+from pynori.etl.targets.commands import Command, Commands
+from pynori.runtime.net.address import is_secure, without_users
+from pynori.runtime.rand import SystemRand
+from pynori.runtime.scheduling import jobs
+
+_NO_RESPONSE: Final = (RequestFailed, ServerNotReachable, msgspec.DecodeError, KeyError, TypeError)
+_MISSING_DOCUMENT: Final = "DocumentDoesNotExistException"
+# Errors for which a document is to blame, whatever their status. RavenDB gives most of them 500.
+_FAULTS: Final = (
+    _MISSING_DOCUMENT, "DocumentCollectionMismatchException", "SchemaValidationException", "ArgumentException",
+    "ArgumentOutOfRangeException", "InvalidDataException", "CounterOverflowException",
+)  # fmt: skip
+
+
+class DocumentTarget(Target):
+    needs_script = False
+
+    def __init__(self, setting: Setting) -> None:
+        super().__init__(setting)
+        self._commands = Commands(setting.database, setting.transform)
+        self.extensions = self._commands.extensions
+        self._name = str(setting.string.get("Database"))
+        self._urls = [without_users(url) for url in setting.string.get("TopologyDiscoveryUrls") or ()]
+        self._client: HttpClient | None = None
+
+    @classmethod
+    def admit(cls, task: Definition, string: Definition) -> None:
+        if not string.get("Database") or not string.get("TopologyDiscoveryUrls"):
+            raise InvalidArgument("the connection string must have 'Database' and 'TopologyDiscoveryUrls'")
+
+    @classmethod
+    def address(cls, string: Definition) -> str:
+        return f"{without_users(next(iter(string.get('TopologyDiscoveryUrls') or ()), ''))}/{string.get('Database')}"
+
+    @classmethod
+    def shape(cls, string: Definition) -> dict[str, Any]:
+        urls = string.get("TopologyDiscoveryUrls") or []
+        first = next(iter(urls), None)
+        return {"DestinationDatabase": string.get("Database"), "DestinationUrl": first, "TopologyDiscoveryUrls": urls}
+
+    @classmethod
+    def is_encrypted(cls, string: Definition) -> bool:
+        return all(map(is_secure, string.get("TopologyDiscoveryUrls") or ()))
+
+    @classmethod
+    def flavour(cls, task: Definition) -> str:
+        return "raven"
+
+    def open(self) -> None:
+        """Take the first node that serves the database. The nodes that a topology names are tried after the given."""
+        if self._client is not None:
+            return
+        reasons = []
+        for url in self._urls:  # which grows meanwhile
+            jobs.check()
+            try:
+                with HttpClient(url, limits.CHANNEL_OPEN_MS, self.setting.tls) as client:
+                    with suppress(RequestFailed):
+                        nodes = client.get_json(with_query("/topology", name=self._name))["Nodes"]
+                        others = (each["Url"] for each in nodes if is_secure(each["Url"]) or not is_secure(url))
+                        self._urls += [each for each in others if each not in self._urls]
+                    instance = client.get_json(database_path(self._name, "/stats"))["DatabaseId"]
+            except _NO_RESPONSE as error:
+                reasons.append(str(error).partition("\n")[0])
+                continue
+            self._refuse_loop(instance)
+            self._client = HttpClient(url, limits.ETL_TIMEOUT_MS, self.setting.tls)
+            return
+        raise Unavailable(f"cannot reach {self.address(self.setting.string)}: {next(iter(reasons), 'it has no URL')}")
+
+    def close(self) -> None:
+        if self._client is not None:
+            self._client.close()
+        self._client = None
+
+    def parts(self, entries: Sequence[Entry]) -> Iterable[Sequence[Entry]]:
+        if self._commands.adds:
+            last = {change.id: change for change, _ in entries if isinstance(change, Extension) and change.is_alone}
+            entries = [
+                each for each in entries if not isinstance(each[0], Extension) or last.get(each[0].id) is each[0]
+            ]
+        count = limits.ETL_REQUEST_DOCUMENTS
+        return (entries[start : start + count] for start in range(0, len(entries), count))
+
+    @with_our_errors
+    def write(self, entries: Sequence[Entry]) -> None:
+        """A request ends between two documents, unless one of them alone is too large for it."""
+        with closing(self.setting.database.snapshot()) as snapshot:
+            texts, attached, size_bytes = list[bytes](), list[Command](), 0
+            for entry in entries:
+                if size_bytes > limits.ETL_BATCH_SIZE_BYTES // 2:
+                    self._send(snapshot, texts, attached, entries)
+                    size_bytes = 0
+                for command in self._commands_of(snapshot, entry, is_test=False):
+                    if size_bytes > 4 * limits.ETL_BATCH_SIZE_BYTES or len(texts) == limits.BATCH_COMMANDS_MAX // 2:
+                        self._send(snapshot, texts, attached, entries)
+                        size_bytes = 0
+                    texts.append(encode({name: each for name, each in command.items() if name != "content"}))
+                    attached += [command] if "content" in command else []
+                    size_bytes += len(texts[-1])
+            self._send(snapshot, texts, attached, entries)
+
+    @with_our_errors
+    def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
+        with closing(self.setting.database.snapshot()) as snapshot:
+            commands = list(itertools.islice(self._commands_of(snapshot, entry, is_test=True), limits.ETL_BATCH_ITEMS))
+        for command in commands:
+            if (content := command.pop("content", None)) is not None:
+                command |= {"FromEtl": True, "RemoteParameters": None, "Hash": content.hash}
+                command["SizeInBytes"] = content.size_bytes
+        return {"Commands": commands, "DebugOutput": self._commands.script.output}
+
+    def _commands_of(self, snapshot: DocumentSnapshot, entry: Entry, is_test: bool) -> Iterator[Command]:
+        try:
+            yield from self._commands.of(snapshot, *entry, is_test=is_test)
+        except (JavaScriptError, InvalidArgument) as error:
+            raise Refused(str(error), TRANSFORMATION) from None
+
+    def _send(
+        self, snapshot: DocumentSnapshot, texts: list[bytes], attached: list[Command], entries: Sequence[Entry]
+    ) -> None:
+        """Empties both lists."""
+        if not texts:
+            return
+        assert self._client is not None
+        jobs.check()
+        path, body = database_path(self._name, "/bulk_docs"), b'{"Commands":[%b]}' % b",".join(texts)
+        try:
+            if attached:
+                boundary = SystemRand().random_bytes(16).hex()
+                parts = _multipart(snapshot, boundary.encode(), body, attached)
+                self._client.request("POST", path, parts, f"multipart/mixed; boundary={boundary}")
+            else:
+                self._client.request("POST", path, body)
+        except (RequestFailed, ServerNotReachable) as error:
+            reason = str(error).partition("\n")[0]
+            if not isinstance(error, RequestFailed) or not _is_fault(error):
+                raise Unavailable(f"cannot write to {self.address(self.setting.string)}: {reason}") from None
+            # A counter may change while its document has not arrived. It goes along when that does.
+            is_early = len(entries) == 1 and isinstance(entries[0][0], Extension)
+            if not (is_early and error.wire_name.endswith(_MISSING_DOCUMENT)):
+                raise Refused(reason) from None
+        texts.clear()
+        attached.clear()
+
+    def _refuse_loop(self, instance: str) -> None:
+        database, transform = self.setting.database, self.setting.transform
+        is_own = instance == database.id or (
+            self._name.lower() == database.name.lower() and instance in database.change_vector
+        )
+        read, written = ({name.lower() for name in names} for names in (transform.collections, transform.loaded()))
+        if is_own and (not read or not written or read & written):
+            raise InvalidArgument("the target is the database itself, and the script would read what it writes")
+
+
+def _is_fault(error: RequestFailed) -> bool:
+    return error.status in (400, 409, 413, 422) or error.wire_name.endswith(_FAULTS)
+
+
+def _multipart(snapshot: DocumentSnapshot, boundary: bytes, body: bytes, attached: list[Command]) -> Iterator[bytes]:
+    yield b"--%b\r\nContent-Type: application/json; charset=utf-8\r\n\r\n%b" % (boundary, body)
+    for command in attached:
+        yield b"\r\n--%b\r\nCommand-Type: AttachmentStream\r\n\r\n" % boundary
+        for number in range(command["content"].chunk_count):
+            jobs.check()
+            yield read_chunk(snapshot, command["content"], number)
+    yield b"\r\n--%b--\r\n" % boundary

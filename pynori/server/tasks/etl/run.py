@@ -1,0 +1,253 @@
+"""Runs one script of an ETL task: it reads and transforms the next batch while the target writes the present one.
+
+A position is stored only after its batch is in the target. A node that loses the task while it writes still stores its
+position, and the new owner goes back there: so whatever the late batch has overwritten is sent again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import math
+from collections.abc import Callable, Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, NamedTuple, TypeVar
+
+from msgspec.structs import replace
+from pynori_core.documents import DocumentSnapshot, key_of
+
+from pynori import limits
+from pynori.documents.stream.follower import Follower
+from pynori.documents.stream.readers import Departure
+from pynori.errors import ConcurrencyError, OperationCanceled, with_our_errors
+from pynori.etl.script import Entry, Failed, Script
+from pynori.etl.source import Extension, Position, Source
+from pynori.etl.targets.base import Target
+from pynori.runtime.clock import wire_time
+from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling.jobs import Job
+from pynori.server.tasks.etl.pipeline import Failure, Pipeline, Progress
+
+T = TypeVar("T")
+MEMORY = "Target"  # the field of a position that holds what the target remembers
+
+
+class Batch(NamedTuple):
+    entries: list[Entry]
+    failed: list[Failed]  # in the script
+    span: tuple[Position, Position] | None  # None: these are failed documents that are tried again
+    is_last: bool  # no change was left behind
+
+
+class Run:
+    """The work from one stored progress on, until it fails or another node stores one."""
+
+    def __init__(self, export: Pipeline, source: Source, target: Target, progress: Progress) -> None:
+        self._export, self._source, self._target = export, source, target
+        self._database, self._clock = export.site.database, export.site.clock
+        self._script: Script = target.script()
+        self.progress = self.stored = progress
+        self._known = [progress]  # what the cluster may have of this run
+        self._foreign: asyncio.Future[Progress] = asyncio.get_running_loop().create_future()
+        self._read_to = Position.of(progress.position, self._database)
+        self._follower = Follower(
+            self._database, f"{export.key}/read", self._read_to.etag, sees_deletions=False, in_thread=True
+        )
+        self._reading_job, self._writing_job = Job(self._database.id), Job(self._database.id)
+        self._reading: asyncio.Task[Batch] | None = None
+        self._writing: asyncio.Task[None] | None = None
+        self._thread: Future[Any] | None = None  # the last call of the target
+        self._mark: tuple[int, str] | None = None  # an etag, and the database's change vector when that was its last
+        self._stored_ms, self._used_ms = self._clock.monotonic_ms(), -math.inf  # the target
+        self._is_connected = False
+        self._is_cut = False  # a batch has ended early, so what is read ahead does not follow it
+        self._has_caught_up = False
+
+    def look_at(self, stored: Progress) -> None:
+        if stored not in self._known and not self._foreign.done():
+            self._foreign.set_result(stored)
+
+    async def work(self) -> Progress:
+        """Returns the progress from which another run has to go on. Raises: PynoriError."""
+        export = self._export
+        if self.progress.position and not self._read_to.etag:  # what is cut off the vector must stay cut off
+            self.progress = replace(
+                self.progress, position=self.progress.position | self._read_to.stored(self._database)
+            )
+            await self._store()
+        await self._obey()
+        export.is_working = export.is_stopped(self.progress) or self._read_to.etag >= self._database.last_etag
+        while not self._foreign.done():
+            if export.is_stopped(self.progress):
+                await self._disconnect()
+                await asyncio.wait([self._foreign])
+                break
+            self._reading = reading = self._reading or asyncio.create_task(self._read())
+            waits: list[asyncio.Future[Any]] = [reading, self._foreign]
+            is_settled = self.progress is self.stored and not self._is_connected
+            timeout = None if is_settled else limits.ETL_TEND_INTERVAL_MS / 1_000
+            await asyncio.wait(waits, timeout=timeout, return_when=asyncio.FIRST_COMPLETED)
+            if reading.done() and not self._foreign.done():
+                batch = reading.result()
+                self._reading = None if batch.is_last else asyncio.create_task(self._read())
+                await self._finish(batch)
+                if self._is_cut:
+                    return self.progress
+            await self._settle()
+        return self._foreign.result()
+
+    async def close(self) -> None:
+        """Gives a batch that is being written some time, so that it is not sent twice."""
+        ended = OperationCanceled("the ETL task has ended")
+        self._reading_job.cancel(ended)
+        try:
+            if self._writing is not None and not self._writing.done():
+                await asyncio.wait([self._writing], timeout=limits.ETL_STOP_MS / 1_000)
+        finally:
+            self._writing_job.cancel(ended)
+            self._follower.close()
+            for task in filter(None, (self._reading, self._writing)):
+                task.cancel()
+                task.add_done_callback(lambda done: done.cancelled() or done.exception())
+            self._close_target()
+
+    async def _obey(self) -> None:
+        """Discard or retry the failed documents, if somebody has asked for that."""
+        export, before = self._export, self.progress
+        failures = [] if before.discards != export.discards else before.failures
+        self.progress = replace(before, failures=failures, discards=export.discards)
+        for start in range(0, len(failures) if before.retries != export.retries else 0, limits.ETL_RETRY_DOCUMENTS):
+            part = failures[start : start + limits.ETL_RETRY_DOCUMENTS]
+            await self._finish(await asyncio.to_thread(self._reading_job.step, partial(self._read_again, part)))
+        self.progress = replace(self.progress, retries=export.retries)
+        if self.progress != before:
+            await self._store()
+        else:
+            self.progress = before
+
+    # ---- reading
+
+    async def _read(self) -> Batch:
+        await asyncio.sleep(limits.ETL_PAUSE_MS / 1_000 if self._has_caught_up else 0)
+        await self._follower.wait()
+        if self._has_caught_up:
+            await asyncio.sleep(
+                self._target.rest_ms(self._clock.now(), self._clock.monotonic_ms() - self._used_ms) / 1_000
+            )
+        # The vector first: a snapshot that follows has all that it counts.
+        vector = self._database.change_vector
+        self._mark = self._mark or (self._database.last_etag, vector)
+        batch = await self._follower.next_batch(
+            lambda snapshot, _: self._reading_job.step(partial(self._transform, snapshot))
+        )
+        await self._follower.acknowledge()
+        self._has_caught_up = batch.is_last
+        return batch
+
+    def _transform(self, snapshot: DocumentSnapshot) -> tuple[Batch, int]:
+        assert self._mark is not None
+        changes, etag = self._source.read(
+            snapshot, self._read_to, self._target.batch_items, self._target.batch_size_bytes
+        )
+        if not self._target.takes_deletions and not self.progress.failures:
+            changes = [each for each in changes if not isinstance(each, Departure)]
+        marked_etag, vector = self._mark
+        self._mark = None if etag >= marked_etag else self._mark
+        start, self._read_to = self._read_to, self._read_to.moved(etag, "" if self._mark else vector, self._database)
+        entries, failed = self._script.run(snapshot, changes)
+        return Batch(entries, failed, (start, self._read_to), etag >= snapshot.counts()[2]), etag
+
+    @with_our_errors
+    def _read_again(self, failures: Sequence[Failure]) -> Batch:
+        with contextlib.closing(self._database.snapshot()) as snapshot:
+            changes = [one for each in failures for one in self._source.again(snapshot, each.document_id, each.origin)]
+            return Batch(*self._script.run(snapshot, changes), None, False)
+
+    # ---- writing
+
+    async def _finish(self, batch: Batch) -> None:
+        """A cancellation leaves the batch to `close`."""
+        self._writing = asyncio.create_task(self._write(batch))
+        await asyncio.wait([self._writing])
+        self._writing.result()
+
+    async def _write(self, batch: Batch) -> None:
+        """A batch ends with the failure that stops the script."""
+        before, target, entries, failed = self.progress, self._target, batch.entries, batch.failed
+        start, end = batch.span or (None, None)
+        room = len(entries) + len(failed) + 1 if end is None else self._export.failures_max + 1 - len(before.failures)
+        if len(failed) >= room:
+            entries = [each for each in entries if each[0].etag <= failed[room - 1].change.etag]
+        target.memory, target.sequence = before.position.get(MEMORY, {}), before.loaded
+        refused = (
+            await self._load(entries, room) if any(target.takes_deletions or loads for _, loads in entries) else []
+        )
+        if len(failed := sorted((*failed, *refused), key=lambda each: each.change.etag)) >= room and start is not None:
+            failed, cut = failed[:room], failed[room - 1].change.etag
+            end = start.moved(cut, "", self._database)
+            entries = [each for each in entries if each[0].etag <= cut]
+            self._is_cut = True
+        sent = len(entries) - sum(each in refused for each in failed)
+        position = before.position | (end.stored(self._database) if end else {})
+        self.progress = replace(
+            before, position=position | ({MEMORY: target.memory} if target.memory else {}), loaded=before.loaded + sent,
+            failures=self._failures(entries, failed) if before.failures or failed else [],
+            succeeded_at=wire_time(self._clock.now()) if sent else before.succeeded_at,
+        )  # fmt: skip
+        if entries or failed:
+            await self._store()
+        if entries or batch.is_last:
+            self._export.is_working = True
+
+    async def _load(self, entries: list[Entry], room: int) -> list[Failed]:
+        target, self._is_connected = self._target, True
+        refused = await self._call(partial(target.load, entries, room))
+        self._used_ms = self._clock.monotonic_ms()
+        processed, target.processed = target.processed, []
+        for start in range(0, len(processed), limits.ETL_RETRY_DOCUMENTS):
+            await asyncio.gather(*map(self._delete, processed[start : start + limits.ETL_RETRY_DOCUMENTS]))
+        return refused
+
+    async def _delete(self, change: Any) -> None:
+        with contextlib.suppress(ConcurrencyError):  # it has changed, and comes again
+            await self._database.delete(change.id, change.change_vector)
+
+    def _failures(self, entries: list[Entry], failed: list[Failed]) -> list[Failure]:
+        """The list after a batch. A change of a counter alone does not repair its document."""
+        repaired = {key_of(change.id) for change, _ in entries if not isinstance(change, Extension)}
+        listed = {key: each for each in self.progress.failures if (key := key_of(each.document_id)) not in repaired}
+        at = wire_time(self._clock.now())
+        for change, step, reason in failed:
+            text = reason[: limits.ETL_ERROR_SIZE_MAX].encode(errors="replace").decode()
+            listed[key_of(change.id)] = Failure(change.id, step, text, at, change.collection)
+        return list(listed.values())
+
+    async def _store(self) -> None:
+        progress = self.progress
+        self._known = [self.stored, progress]
+        await self._export.save(progress)
+        self.stored, self._stored_ms = progress, self._clock.monotonic_ms()
+
+    async def _settle(self) -> None:
+        """Now and then, store a position that has only passed over other collections, and end an idle connection."""
+        now_ms = self._clock.monotonic_ms()
+        if self.progress is not self.stored and now_ms - self._stored_ms >= limits.ETL_TEND_INTERVAL_MS:
+            await self._store()
+        if now_ms - self._used_ms >= limits.ETL_TEND_INTERVAL_MS:
+            await self._disconnect()
+
+    async def _disconnect(self) -> None:
+        if self._is_connected:
+            self._is_connected = False
+            await self._call(self._target.close)
+
+    def _call(self, call: Callable[[], T]) -> asyncio.Future[T]:
+        """Nothing interrupts a driver, so each call gets a thread that can be left behind."""
+        self._thread = future = Future[T]()
+        threads.start("etl", threads.run_once, future, [partial(self._writing_job.step, call)])
+        return asyncio.wrap_future(future)
+
+    def _close_target(self) -> None:
+        if self._thread is not None:
+            self._thread.add_done_callback(lambda _: threads.start("etl", self._target.close))
