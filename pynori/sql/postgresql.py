@@ -11,7 +11,7 @@ import re
 import select
 import weakref
 from collections.abc import Iterator
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, cast
 
 from pynori.errors import SqlFailed, StatementFailed
 from pynori.sql.addresses import SqlAddress
@@ -123,15 +123,14 @@ class Session:
             self._result(None)
             read, size = self._libpq.get_copy_data, 0
             while size >= 0:
-                data, count = bytearray(), 0
-                while count < rows_max and len(data) < size_bytes_max:
+                data = bytearray()
+                for _ in range(rows_max):
                     size, row = read(1)
-                    if size > 0:
-                        data += row
-                        count += 1
-                    elif size == 0:
+                    while size == 0:
                         self._receive(None)
-                    else:
+                        size, row = read(1)
+                    data += row
+                    if size < 0 or len(data) >= size_bytes_max:
                         break
                 if data:
                     yield _columns(data.decode(), width)
@@ -200,7 +199,8 @@ class Session:
 
 def _columns(text: str, width: int) -> list[Cells]:
     cells = text[:-1].replace("\n", "\t").split("\t")
-    return [_unescaped(cells[column::width]) for column in range(width)]
+    columns = [cells[column::width] for column in range(width)]
+    return list(map(_unescaped, columns)) if "\\" in text else cast(list[Cells], columns)
 
 
 def _unescaped(cells: list[str]) -> Cells:

@@ -53,7 +53,9 @@ def column_types(session: Session, oids: Iterable[int]) -> dict[int, ColumnType]
 def json_column(to_json: ToJson, cells: Cells) -> list[str]:
     if None in cells:
         return ["null" if cell is None else to_json(cell) for cell in cells]
-    return cast(list[str], cells) if to_json is str else list(map(to_json, cast(list[str], cells)))
+    values = cast(list[str], cells)
+    is_json = to_json is str or (to_json is _numeric and max(values, default="") < "A" and "-Infinity" not in values)
+    return values if is_json else list(map(to_json, values))
 
 
 def duration_json(microseconds: int) -> str:
@@ -114,13 +116,13 @@ def _date(text: str) -> str:
 def _timestamp(text: str) -> str:
     if text[4] != "-" or text[-1] == "C":  # infinite, after 9999, or BC
         return f'"{_INFINITE.get(text, text)}"'
-    return f'"{text[:10]}T{text[11:19]}.{text[20:]:0<7}"'
+    return f'"{text[:10]}T{text[11:19]}.{text[20:].ljust(7, "0")}"'
 
 
 def _timestamptz(text: str) -> str:
     if text[4] != "-" or text[-1] == "C":
         return f'"{_INFINITE[text]}Z"' if text in _INFINITE else f'"{text}"'
-    return f'"{text[:10]}T{text[11:19]}.{text[20:-3]:0<7}Z"'
+    return f'"{text[:10]}T{text[11:19]}.{text[20:-3].ljust(7, "0")}Z"'
 
 
 def _time(text: str) -> str:

@@ -62,12 +62,14 @@ def soak(stage, rand, seconds):
     targets[0].connect(source.url_at(link.port))
     targets[0].define(*model.TABLES, MentorNode="A")
     end = time.monotonic() + seconds
+    kinds = []
     while time.monotonic() < end:
-        kind, pause = rand.choice(["source", "link", "kill", "kill", "freeze"]), rand.uniform(1, 12)
+        kinds = kinds or rand.sample(["shutdown", "crash", "link", "kill", "kill", "freeze"], 6)
+        kind, pause = kinds.pop(), rand.uniform(1, 12)
         node = rand.choice([1, *NODES])
         stage.step(f"{kind} (node {node}, {pause:.0f} s)")
-        if kind == "source":
-            source.server.stop(crash=rand.random() < 0.5)
+        if kind in ("shutdown", "crash"):
+            source.server.stop(crash=kind == "crash")
             source.server.start()
         elif kind == "link":
             link.is_cut = True

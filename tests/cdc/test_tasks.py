@@ -86,6 +86,22 @@ def test_wrong_definitions(target, tables, words):
         target.define(*tables)
 
 
+def test_user_without_ownership(target):
+    """The error has the statement for an administrator. Rows that a policy hides stop the load instead of missing."""
+    name = target.source.name
+    target.sql(f"{ROWS}; create user {name} replication password 'p'; grant select on t to {name}")
+    target.sql("alter table t enable row level security")
+    target.connect(f"Host=127.0.0.1;Port={target.source.server.port};Database={name};Username={name};Password=p")
+    target.define(root("t", "id n"), Postgres={"PublicationName": "It's mine"})
+    target.says('cannot run `CREATE PUBLICATION "It\'s mine"')
+    target.sql('create publication "It\'s mine" for table t')
+    target.says("row-level security")
+    target.sql(f"alter user {name} bypassrls")
+    target.becomes(lambda: numbers(target), {1: 1.5, 2: 2})
+    target.sql("delete from t where id = 1")
+    target.becomes(lambda: numbers(target), {2: 2})
+
+
 def test_idle_slot_and_lost_slot(target):
     """WAL of other tables is confirmed. A lost slot is reported, and a reset brings back what was missed."""
     target.sql(ROWS)

@@ -25,7 +25,7 @@ from pynori.runtime.net.address import Address, without_users
 from pynori.server.server import Server
 from pynori.server.tasks import external_replication
 from pynori.server.tasks.backups.definition import LOCAL, configuration_of, destination_kinds
-from pynori.server.tasks.etl.kinds import etl_tasks
+from pynori.server.tasks.etl.kinds import CDC_SINK, etl_tasks
 
 BACKUP, REPLICATION = "Backup", "Replication"
 _LOCAL_HOSTS: Final = ("localhost", "127.", "::", "0.0.0.0")
@@ -85,7 +85,9 @@ class Original:
         own_urls = list(self._server.state.node_urls(self._server.url).values())
         running = await asyncio.to_thread(self._task_types, own_urls) if waiting else None
         for each, definition in waiting:
-            if twin := self._database_here_with(definition):
+            if each.type == CDC_SINK.name:
+                each.paused = "it would load all tables again, over the restored documents"
+            elif twin := self._database_here_with(definition):
                 each.paused = f"database '{twin}' of this cluster has the same task"
             elif running is not None and each.type in running:
                 each.paused = f"the original database '{self._name}' is still running at {running[each.type]}"
