@@ -654,6 +654,7 @@ SHARD_MOVES_MAX: Final = 8  # moves, and snapshots, that one leader node runs at
 SHARD_CHECK_MS: Final = 1_000  # between two questions about a shard that is not where it belongs
 SHARD_STEADY_MS: Final = 3_000  # for which a node must be up before it gets its leads back
 SHARD_TRANSFERS_MAX: Final = 64  # leads that are given back in one sweep
+SHARD_BRIDGE_MS: Final = 20_000  # for which a node keeps a lead that it took because of a broken link of two others
 SHARD_TRANSFER_PAUSE_MS: Final = 10_000  # after a transfer has failed, since writes wait during each
 
 # ---- import, and the command line

@@ -41,7 +41,7 @@ class Control:
         self.roles = roles = Roles(node, replicas, routing)
         self.snapshots = Snapshots(node, replicas, roles)
         self.doubts = Doubts(node, replicas, roles)
-        self.elections = Elections(node, replicas, routing, roles, self.doubts)
+        self.elections = Elections(node, replicas, routing, roles, self.doubts, self.snapshots)
         self.moves = Moves(node, replicas, roles, self.snapshots)
         self.watches = Watches(node, self.flags_changed)
         self.park, self.redirect, self.admit, self.fail = routing.park, routing.redirect, routing.admit, routing.fail
@@ -193,6 +193,9 @@ class Control:
                 group = self._engine.group(shard)
                 if self.elections.take_order(group, peer, message.term) and message.is_pinned:
                     self.moves.pin(group, message.term + 1)
+            case messages.Take():
+                if self._engine.group(shard).term == message.term:
+                    self.moves.hand_over(self._engine.group(shard), peer.id)
             case messages.Part():
                 if self.snapshots.take_part(self._engine.group(shard), peer, message):
                     self.moves.look(shard)

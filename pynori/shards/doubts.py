@@ -8,15 +8,18 @@ its own does. A doubt that is certain is stored, so a restart does not end it.
 from __future__ import annotations
 
 import math
+from functools import partial
 
 from pynori_core.shards import Group, Peer
 
 from pynori.cluster.consensus.vote_guard import VoteGuard
+from pynori.errors import PynoriError
 from pynori.shards.log_view import LogView
 from pynori.shards.messages import AskLogs, Logs, Wake
 from pynori.shards.node import Node
 from pynori.shards.replicas import NODE_STORE, Replicas
 from pynori.shards.roles import Roles
+from pynori.shards.types import Members
 
 _DOUBT_KEY = b"doubt"
 
@@ -69,10 +72,19 @@ class Doubts:
 
     def _rejoin(self, group: Group) -> None:
         """The leader sleeps, and takes this node to have what it once had."""
-        if group.route is None or group.route.is_down:
-            self._node.seek(group)
+        node = self._node
+        if not group.is_member and node.id not in node.placement.replicas[group.shard]:
+            node.members(group.shard, partial(self._checked, group.shard, self._question), node.election_s)
+        elif group.route is None or group.route.is_down:
+            node.seek(group)
         else:
-            self._node.tell(group.route, group.shard, Wake(False))
+            node.tell(group.route, group.shard, Wake(False))
+
+    def _checked(self, shard: int, question: int, members: Members | PynoriError) -> None:
+        """What a node has promised as a member does not count once it is none."""
+        is_out = isinstance(members, Members) and self._node.id not in (*members.voters, *members.learners)
+        if is_out and question == self._question and not self._node.groups[shard].is_member:
+            self._named.discard(shard)
 
     def tell_logs(self, peer: Peer, asked: AskLogs) -> None:
         rows = []

@@ -14,6 +14,7 @@ from collections.abc import Callable
 from pynori_core.base import EngineError
 from pynori_core.shards import Group, Peer
 
+from pynori import limits
 from pynori.cluster.consensus.wire import decode_message, encode_message
 from pynori.cluster.raft.core import step
 from pynori.cluster.raft.options import Options
@@ -22,11 +23,12 @@ from pynori.cluster.raft.state import RaftState
 from pynori.cluster.raft.types import Message, MessageKind, Role
 from pynori.shards.doubts import Doubts
 from pynori.shards.log_view import LogView
-from pynori.shards.messages import Ballot, Hint, Wake
+from pynori.shards.messages import Ballot, Hint, Take, Wake
 from pynori.shards.node import Node, Search
 from pynori.shards.replicas import Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.routing import Routing
+from pynori.shards.snapshots import Snapshots
 
 _REQUESTS = (MessageKind.PRE_VOTE, MessageKind.VOTE)
 _RESPONSES = (MessageKind.PRE_VOTE_RESPONSE, MessageKind.VOTE_RESPONSE)
@@ -36,9 +38,13 @@ _STEPS_PER_TURN_MAX = 64  # so that frames leave, and other work goes on, while 
 
 
 class Elections:
-    def __init__(self, node: Node, replicas: Replicas, routing: Routing, roles: Roles, doubts: Doubts) -> None:
+    def __init__(
+        self, node: Node, replicas: Replicas, routing: Routing, roles: Roles, doubts: Doubts, snapshots: Snapshots
+    ) -> None:
         self._node, self._engine, self._replicas = node, node.engine, replicas
         self._routing, self._roles, self._doubts = routing, roles, doubts
+        self._snapshots = snapshots
+        self._asked: dict[int, tuple[int, float]] = {}  # by shard: who cannot find the leader, and since when
         self._options = Options(node.id, lambda bound: 0, pre_vote=True)
         self._campaigns: dict[int, RaftState] = {}
         self._is_scheduled = False
@@ -93,7 +99,7 @@ class Elections:
         everybody = (*known, *sorted(node.placement.nodes)) if search.steps > len(set(known)) else known
         asked = [each for each in dict.fromkeys(everybody) if each != node.id and node.is_up(each)]
         for each in asked[:1] if search.steps == 1 else asked:
-            node.tell(node.peer(each), shard, Wake(shard not in self._campaigns))
+            node.tell(node.peer(each), shard, Wake(True))
 
     def _may_stand(self, group: Group) -> bool:
         node = self._node
@@ -112,14 +118,29 @@ class Elections:
             self._routing.take_hint(peer, shard, Hint(0, hint.term, 0))
         elif hint.leader and wake.needs_leader:
             node.tell(node.peer(hint.leader), shard, Wake(False))
+            self._bridge(peer, shard)
         if wake.needs_leader and node.id in self._replicas.membership(shard).voters:
             group = self._engine.group(shard)
             node.seek(group, node.rank(group) * node.election_s / 4)
+
+    def _bridge(self, peer: Peer, shard: int) -> None:
+        """A node keeps asking for a leader that this one hears: their link is broken. This node reaches both."""
+        node, group, now = self._node, self._node.groups.get(shard), self._node.loop.time()
+        asker, since = self._asked.get(shard, (0, 0.0))
+        if asker != peer.id or now - since > 5 * node.election_s:
+            self._asked[shard] = (peer.id, now)
+        elif group is not None and group.leader is not None and now - since > node.election_s / 2:
+            heard_at = min(peer.heard_at, group.leader.heard_at)
+            if heard_at >= since and self._may_stand(group):
+                self._roles.kept_until[shard] = now + limits.SHARD_BRIDGE_MS / 1_000
+                node.tell(group.leader, shard, Take(group.term))
 
     def _show_lead(self, group: Group, peer: Peer) -> None:
         self._node.tell(peer, group.shard, self._node.hint(group.shard))
         follower = self._roles.follower(group, peer.id)
         if follower is not None and not follower.is_paused:
+            self._engine.append_to(follower, 0)  # which it refuses if it has missed something
+        elif follower is not None and not self._snapshots.has(follower):
             self._roles.probe(follower)
 
     # ------------------------------------------------------------ votes
@@ -181,6 +202,9 @@ class Elections:
         raft.outbox, raft.durable_outbox = [], []
         if (raft.term, raft.vote) != (group.term, group.vote):
             self._take_term(group, raft)
+        if raft.log.committed > group.commit:  # a refusal says what is committed, which may change the voters
+            group.commit = raft.log.committed
+            self._engine.apply(group)
         if raft.role == Role.LEADER:
             self._campaigns.pop(shard, None)
             node.counters["elections"] += 1

@@ -115,7 +115,7 @@ class Host:
 
     def members(self, shard: int, done: Callable[[Members | PynoriError], object], timeout_ms: float = 0) -> None:
         """The membership of a shard, which must exist, as its leader confirms it."""
-        self._control.moves.members(shard, done, seconds_of(timeout_ms))
+        self._node.members(shard, done, seconds_of(timeout_ms))
 
     def transfer(
         self, shard: int, node_id: int, done: Callable[[PynoriError | None], object], timeout_ms: float = 0
@@ -125,7 +125,7 @@ class Host:
         deadline = loop.time() + seconds_of(timeout_ms)
 
         def ask() -> None:
-            self._control.moves.members(shard, take, max(deadline - loop.time(), self._node.tick_s), node_id)
+            self._node.members(shard, take, max(deadline - loop.time(), self._node.tick_s), node_id)
 
         def take(members: Members | PynoriError) -> None:
             if isinstance(members, PynoriError) or members.leader == node_id:

@@ -73,12 +73,16 @@ class MemoryDisk:
             if self.is_full:
                 self._synced(DiskFull("No space left on device"))
                 return
-            for changes in self._unsynced[:count]:
-                _apply(self._durable, changes)
-            del self._unsynced[:count]
+            self.make_durable(count)
             self._synced(None)
 
         self.loop.call_later(self._delay_s(), end)
+
+    def make_durable(self, count: int | None = None) -> None:
+        """Of so many batches, or of all."""
+        for changes in self._unsynced[:count]:
+            _apply(self._durable, changes)
+        del self._unsynced[:count]
 
     def is_stalled(self) -> bool:
         return False

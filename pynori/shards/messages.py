@@ -122,6 +122,12 @@ class Changed(_Message, tag=14):
     shards: list[Number]
 
 
+class Take(_Message, tag=15):
+    """A follower asks for the lead, since it reaches a node that the leader does not."""
+
+    term: Number
+
+
 AnyMessage = (
     Ballot
     | Hint
@@ -137,6 +143,7 @@ AnyMessage = (
     | Logs
     | Poll
     | Changed
+    | Take
 )
 
 encode = msgspec.msgpack.Encoder().encode

@@ -7,11 +7,10 @@ only after the leader has confirmed that it is not a member.
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 
 import msgspec
-from pynori_core.shards import CHANGE, INSPECT, IS_UNFIT, Follower, Group
+from pynori_core.shards import CHANGE, IS_UNFIT, Follower, Group
 
 from pynori import limits
 from pynori.cluster.raft.membership import (
@@ -30,7 +29,6 @@ from pynori.shards.roles import Roles
 from pynori.shards.snapshots import Snapshots
 from pynori.shards.types import Members
 
-_decode_members = msgspec.msgpack.Decoder(Members).decode
 _CHECKS_MAX = 64  # questions about shards that are not where they belong, at once
 
 
@@ -57,12 +55,6 @@ class Moves:
         else:
             self._unsettled.setdefault(shard, 0.0)
 
-    def members(
-        self, shard: int, done: Callable[[Members | PynoriError], object], timeout_s: float, leader: int = 0
-    ) -> None:
-        """Ask the leader for the membership; with `leader`, also to hand the lead to that node."""
-        self._engine.submit(shard, INSPECT, leader.to_bytes(8, "little"), done, _decode_members, timeout_s)
-
     def inspect(self, group: Group, query: bytes) -> bytes:
         node, membership, wanted = self._node, group.membership, int.from_bytes(query, "little")
         if wanted and wanted not in membership.voters:
@@ -86,6 +78,11 @@ class Moves:
         self._replicas.save(group)
         self.look(group.shard)
         if not group.is_leader:
+            return
+        if self._node.id not in group.membership.voters:  # it was elected with its own removal in its log
+            for each in group.followers:
+                self._engine.beat(each, 0)
+            self._roles.resign(group)
             return
         self._roles.set_followers(group)
         if change.changes[0].kind == ChangeKind.ADD_LEARNER:
@@ -125,7 +122,7 @@ class Moves:
         if not leaving:
             return False
         if leaving[0] == node.id:
-            return any(self._hand_over(group, each) for each in wanted)
+            return any(self.hand_over(group, each) for each in wanted)
         fit = 1 + sum(each.is_voter and each.peer.id != leaving[0] and _is_fit(each) for each in group.followers)
         if 2 * fit <= len(membership.voters) - 1:
             return False
@@ -148,10 +145,10 @@ class Moves:
 
     # ------------------------------------------------------------ leaders, and replicas that have left
 
-    def _hand_over(self, group: Group, node_id: int) -> bool:
+    def hand_over(self, group: Group, node_id: int) -> bool:
+        """If the node is fit to lead."""
         follower = self._roles.follower(group, node_id)
-        failed_at = self._roles.failed_transfers.get(group.shard)
-        if failed_at is not None and self._node.loop.time() - failed_at < limits.SHARD_TRANSFER_PAUSE_MS / 1_000:
+        if self._node.loop.time() < self._roles.kept_until.get(group.shard, 0.0) and not self._node.is_leaving:
             return False
         return follower is not None and _is_fit(follower) and self._roles.hand_over(group, node_id)
 
@@ -159,7 +156,7 @@ class Moves:
         """Hand every lead to whoever can take it."""
         for group in self._node.led():
             order = (*self._node.placement.replicas[group.shard], *sorted(group.membership.voters))
-            any(self._hand_over(group, each) for each in order)
+            any(self.hand_over(group, each) for each in order)
 
     def sweep(self, now: float) -> None:
         node = self._node
@@ -173,7 +170,7 @@ class Moves:
                 break
             if at <= now and shard not in self._checking and not (group is not None and group.is_leader):
                 self._checking.add(shard)
-                self.members(shard, partial(self._checked, shard), 4 * node.election_s)
+                node.members(shard, partial(self._checked, shard), 4 * node.election_s)
 
     def _balance(self, now: float) -> None:
         node, count = self._node, 0
@@ -183,7 +180,7 @@ class Moves:
                 continue
             is_steady = now - node.changed_at.get(wanted[0], node.started_at) > limits.SHARD_STEADY_MS / 1_000
             if is_steady and group.shard not in self.moving and count < limits.SHARD_TRANSFERS_MAX:
-                count += self._hand_over(group, wanted[0])
+                count += self.hand_over(group, wanted[0])
 
     def _checked(self, shard: int, members: Members | PynoriError) -> None:
         """The question has woken the shard's leader, who moves it."""

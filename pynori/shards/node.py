@@ -7,7 +7,8 @@ from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
-from pynori_core.shards import Engine, Group, Peer
+import msgspec
+from pynori_core.shards import INSPECT, Engine, Group, Peer
 
 from pynori import limits
 from pynori.cluster.raft.types import Membership
@@ -15,10 +16,11 @@ from pynori.errors import PynoriError
 from pynori.runtime.rand import Rand
 from pynori.shards import messages
 from pynori.shards.messages import AnyMessage, Hint
-from pynori.shards.types import Disk, HostOptions, Machine, Network, Placement, Scheduler
+from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler
 
 ENTRY = struct.Struct("<QQQB")  # the head of an entry: term, shard time, call id, kind
 NO_HINT = Hint(0, 0, 0)
+_decode_members = msgspec.msgpack.Decoder(Members).decode
 
 
 def log_key(index: int) -> bytes:
@@ -86,6 +88,12 @@ class Node:
 
     def tell(self, peer: Peer, shard: int, message: AnyMessage) -> None:
         self.engine.tell(peer, shard, messages.encode(message))
+
+    def members(
+        self, shard: int, done: Callable[[Members | PynoriError], object], timeout_s: float, leader: int = 0
+    ) -> None:
+        """Ask the leader for the membership; with `leader`, also to hand the lead to that node."""
+        self.engine.submit(shard, INSPECT, leader.to_bytes(8, "little"), done, _decode_members, timeout_s)
 
     def is_up(self, node_id: int) -> bool:
         """Whether nothing speaks against it."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from pynori_core.base import EngineError
 from pynori_core.shards import EMPTY, Follower, Group, Peer
 
+from pynori import limits
 from pynori.runtime import log
 from pynori.shards.messages import Lost, Refusal, Stand
 from pynori.shards.node import ENTRY, Node
@@ -17,7 +18,7 @@ class Roles:
         self._node, self._engine, self._replicas, self._routing = node, node.engine, replicas, routing
         self.halted: dict[int, str] = {}  # by shard, why its files cannot be used
         self.transfers: dict[int, float] = {}  # by shard, when a transfer of the lead is given up
-        self.failed_transfers: dict[int, float] = {}  # by shard, when one was
+        self.kept_until: dict[int, float] = {}  # by shard, until when this node does not give the lead away
 
     def enter_term(self, group: Group, term: int, vote: int = 0) -> None:
         """Go to a later term, without a leader."""
@@ -116,7 +117,7 @@ class Roles:
     def tick(self, now: float) -> None:
         for shard in [each for each, until in self.transfers.items() if until <= now]:
             del self.transfers[shard]
-            self.failed_transfers[shard] = now
+            self.kept_until[shard] = now + limits.SHARD_TRANSFER_PAUSE_MS / 1_000
             self._node.groups[shard].transferee = 0
 
     def halt(self, group: Group, error: EngineError) -> None:
