@@ -53,7 +53,7 @@ class Channel:
             (b":authority", address.host_and_port.encode("idna")),
         )
 
-    async def call(self, method: Method[Request, Response], request: Request, timeout_s: float) -> Response:
+    async def call(self, method: Method[Request, Response], request: Request, timeout_s: float | None) -> Response:
         """One request and its response. Raises: RpcError."""
         with await self.open(method, timeout_s) as stream:
             stream.send(request, is_last=True)

@@ -30,8 +30,8 @@ def require_library() -> None:
     )
 
 
-def _bundled() -> list[Path]:
+def _bundled() -> list[str]:
     package = find_spec("ngh2")
     folders = package.submodule_search_locations or [] if package else []
     paths = (Path(folder, f"_core{suffix}") for folder in folders for suffix in EXTENSION_SUFFIXES)
-    return [path for path in paths if path.exists()]
+    return [str(path) for path in paths if path.exists()]

@@ -53,7 +53,7 @@ class KeyMethods:
         fail(call, error)
         self._counters(operation, status_label(error)).observe(call.elapsed_ms())
 
-    def _not_begun(self, operation: str, call: Call, error: PynoriError, again: Callable[[], None]) -> None:
+    def _not_begun(self, operation: str, call: Call, error: PynoriError, again: Callable[[], object]) -> None:
         """A node that is joining its cluster keeps a call for a while, since clients come as soon as it listens."""
         wait_ms = min(limits.RPC_STARTING_WAIT_MS, call.timeout * 500 if call.timeout >= 0 else inf) - call.elapsed_ms()
         if type(error) is not Unavailable or wait_ms <= 0:

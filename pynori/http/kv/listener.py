@@ -56,7 +56,7 @@ class RpcListener(Listener):
             *admin_routes(service, main.audit),
             *health_routes((methods.KV, methods.META, methods.ADMIN), self._is_ready),
         ]
-        self.rpc = RpcServer(with_reflection(routes), main.limits.budget_bytes)
+        self.rpc = RpcServer(with_reflection(routes), main.bodies.size_bytes)
         self.newcomers: dict[_Newcomer, None] = {}  # the oldest first
         self._rpc_door: Door | None = None
 
