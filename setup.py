@@ -78,7 +78,7 @@ def extensions() -> list[Extension]:
     """The rooms, largest first so that no processor waits for it in the end, and what Cython shares between them."""
     rooms = {path.parent: path for path in ROOT.glob("*/__init__.pyx")}
     single = {path.with_suffix(""): path for path in ROOT.glob("*.pyx") if DEBUG or path.stem not in DEBUG_ONLY}
-    if not rooms or not single:
+    if not rooms:
         sys.exit(f"setup.py: no Cython sources below {ROOT.resolve()}: this copy of Pynori is not complete")
     sizes = {place: sum(part.stat().st_size for part in place.parent.glob(f"{place.name}/*.pyx")) for place in rooms}
     found = {**rooms, **single}

@@ -370,12 +370,12 @@ def explore_sequences(profile: str, length: int, part: int, parts: int, totals: 
         explore_kinds(profile, steps, totals)
 
 
-def hunt(images_max: int, totals: Totals) -> None:
-    """Short histories of all profiles until something is found: how long a planted bug lives."""
+def hunt(images_max: int, profiles: list[str], totals: Totals) -> None:
+    """Short histories of the profiles until something is found: how long a planted bug lives."""
     seed = 0
     while totals.images < images_max and not totals.findings:
         seed += 1
-        explore_seed(("documents", "trees", "trees", "loads")[seed % 4], f"hunt{seed}", HUNT_IMAGES, totals)
+        explore_seed(profiles[seed % len(profiles)], f"hunt{seed}", HUNT_IMAGES, totals)
 
 
 def main() -> None:
@@ -383,7 +383,7 @@ def main() -> None:
 
     seeds PROFILE FIRST COUNT IMAGES: histories of so many seeds, so many images of each.
     sequences PROFILE LENGTH PART PARTS: all sequences of steps of up to that length, or every so-manieth of them.
-    hunt IMAGES: until the first finding. replay PROFILE PATH: the image that a finding names.
+    hunt IMAGES [PROFILE]: until the first finding. replay PROFILE PATH: the image that a finding names.
     """
     job, *rest = sys.argv[1:]
     if job == "replay":
@@ -392,7 +392,7 @@ def main() -> None:
     totals = Totals()
     start = time.monotonic()
     if job == "hunt":
-        hunt(int(rest[0]), totals)
+        hunt(int(rest[0]), rest[1:] or ["documents", "trees", "trees", "loads"], totals)
     elif job == "sequences":
         explore_sequences(rest[0], *(int(number) for number in rest[1:4]), totals)
     else:

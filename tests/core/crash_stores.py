@@ -9,7 +9,7 @@ from pynori_core.tools import check_environment
 
 from pynori.security.keys import Key
 from tests.core.crash_history import NEVER, State, World
-from tests.core.lsm_model import CLOCK, Model, clock_of, items_of, random_batch
+from tests.core.lsm_model import CLOCK, Model, clock_of, is_at_rest, items_of, random_batch
 from tests.encrypted import KEY
 
 COUNTED, INGESTED = 8, 9  # stores that hold the number of the last batch, and of the last ingest
@@ -48,7 +48,7 @@ class StoresWorld(World):
         self.env.close()
 
     def rest(self) -> None:
-        while (now := self.stores.statistics())["jobs"] or now["debt_bytes"] or now["memtables"] > 1:
+        while not is_at_rest(self.stores):
             assert self.stores.failure() is None
             time.sleep(0)
 

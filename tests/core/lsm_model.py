@@ -1,6 +1,8 @@
 """Log-structured stores as dictionaries, and random batches that are applied to both."""
 
+import hashlib
 import random
+from collections.abc import Sequence
 
 from pynori_core.lsm import Batch, Snapshot, Stores
 
@@ -21,7 +23,9 @@ def clock_of(content: Content) -> int:
 
 def items_of(content: Content, now: int = 0) -> list[tuple[bytes, bytes, int]]:
     now = max(now, clock_of(content))
-    return [(key, value, expires) for key, (value, expires) in sorted(content.items()) if key and not 0 < expires <= now]
+    return [
+        (key, value, expires) for key, (value, expires) in sorted(content.items()) if key and not 0 < expires <= now
+    ]
 
 
 def random_key(dice: random.Random, keys: int) -> bytes:
@@ -72,7 +76,9 @@ def transfer(stores: Stores, source: int, target: int, chunk_bytes: int = 3000) 
         ingest.finish()
 
 
-def compare_some(dice: random.Random, stores: Stores, model: Model, snapshot: Snapshot | None, keys: int = 3000) -> None:
+def compare_some(
+    dice: random.Random, stores: Stores, model: Model, snapshot: Snapshot | None, keys: int = 3000
+) -> None:
     store = dice.choice(STORES)
     content = model.get(store, {})
     now = dice.choice((0, clock_of(content) + 10))
@@ -91,3 +97,24 @@ def compare_all(stores: Stores, model: Model) -> None:
     assert stores.stores() == sorted(store for store, content in model.items() if CLOCK in content or items_of(content))
     for store, content in model.items():
         assert list(stores.scan(store)) == items_of(content), store
+
+
+def key_of(number: int) -> bytes:
+    return b"%08d" % number
+
+
+def value_of(number: int, size: int = 100) -> bytes:
+    return hashlib.shake_128(key_of(number)).digest(size)
+
+
+def fill(stores: Stores, store: int, numbers: Sequence[int], size: int = 100, expires: int = 0) -> None:
+    for first in range(0, len(numbers), 100):
+        batch = Batch()
+        for number in numbers[first : first + 100]:
+            batch.put(store, key_of(number), value_of(number, size), expires)
+        stores.write(batch, sync=False)
+
+
+def is_at_rest(stores: Stores) -> bool:
+    now = stores.statistics()
+    return not now["jobs"] and not now["debt_bytes"] and now["memtables"] == 1

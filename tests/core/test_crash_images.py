@@ -20,6 +20,8 @@ JOBS = [
     ["seeds", "extensions", "3000", "8", "300"],
     ["seeds", "encrypted", "4000", "8", "400"],
     ["seeds", "loads", "5000", "8", "200"],
+    ["seeds", "stores", "6000", "10", "200"],
+    ["seeds", "encrypted_stores", "7000", "3", "150"],
 ]
 
 

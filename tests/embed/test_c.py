@@ -64,6 +64,19 @@ def test_every_function_answers_as_the_header_says(tmp_path: Path) -> None:
     assert check(tmp_path / "db") == []
 
 
+def test_every_function_of_the_stores_answers_as_the_header_says(tmp_path: Path) -> None:
+    """The walk of pynori_stores.h, and the program of docs/lsm.md."""
+    program = compile_program(ROOT / "tests" / "embed" / "stores_walk.c", tmp_path / "walk")
+    done = bare(str(program), str(tmp_path / "stores"))
+    assert (done.returncode, done.stdout) == (0, "walked\n"), done.stderr
+    assert check(tmp_path / "stores") == []
+    manual = (ROOT / "docs" / "lsm.md").read_text()
+    (source := tmp_path / "main.c").write_text(re.findall(r"```c\n(.*?)```", manual, re.DOTALL)[0])
+    done = run(sys.executable, "-c", re.findall(r"```python\n(.*?)```", manual, re.DOTALL)[0], directory=tmp_path)
+    assert done.stdout == "b'Ada'\n[b'users/1', b'users/2']\n", done.stderr
+    assert run(str(compile_program(source, tmp_path / "main")), directory=tmp_path).stdout == "Ada\n"
+
+
 def test_a_version_in_conflict_is_no_deletion(tmp_path: Path) -> None:
     """Among the changes, of two versions in conflict the one that has a body is a document, the other one deleted."""
     here, there = Instance("A"), Instance("B")
@@ -146,7 +159,7 @@ def test_a_library_inside_python_uses_the_interpreter_that_is_there(tmp_path: Pa
 
 
 def test_the_table_in_the_header_is_the_table_in_the_engine() -> None:
-    """capi.pyx fills every function that pynori.h names, in the order of ABI 1: it may only grow at its end."""
+    """capi fills every function that pynori.h names, in the order of ABI 1: it may only grow at its end."""
     header = (CORE / "include" / "pynori.h").read_text()
     table = re.search(r"typedef struct pynori_api \{(.*?)\} pynori_api;", header, re.DOTALL)
     assert table is not None and "#define PYNORI_ABI 1\n" in header
@@ -156,7 +169,8 @@ def test_the_table_in_the_header_is_the_table_in_the_engine() -> None:
         "batch_remove", "batch_commit", "batch_result", "batch_end", "snapshot_begin", "snapshot_get", "snapshot_end",
         "scan_begin", "scan_next", "scan_end", "document_release",
     ]  # fmt: skip
-    assert re.findall(r"^table\.(\w+) = ", (CORE / "capi.pyx").read_text(), re.MULTILINE) == ["abi", "size", *names]
+    filled = (CORE / "capi" / "documents.pyx").read_text()
+    assert re.findall(r"^table\.(\w+) = ", filled, re.MULTILINE) == ["abi", "size", *names]
     codes = dict(re.findall(r"PYNORI_(\w+) = (\d+)[,\s]", header))
     engine = dict(re.findall(r"^    (?:E_)?(\w+) = (\d+)", (CORE / "base" / "errors.pxd").read_text(), re.MULTILINE))
     assert len(engine) > 20

@@ -1,6 +1,6 @@
 """Power cuts on a real ext4: a child writes, the file system is shut down under it, mounted again, and checked.
 
-    python -m tests.faults.powercut [CUTS] [--options commit=1]
+    python -m tests.faults.powercut [CUTS] [--options commit=1] [--stores]
 
 Like a power cut, the shutdown drops everything that was not synced, the file system's journal included. The child
 tells over a pipe which transactions were acknowledged. All of them must be there, whole, and no later one in part.
@@ -21,6 +21,7 @@ from pynori_core.storage import Env
 
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
 from tests.core import crash_writer
+from tests.faults import stores_writer
 from tests.faults.tools import Volume
 
 FS_IOC_SHUTDOWN = 0x8004587D
@@ -48,11 +49,11 @@ def cut_without_sync(volume: Volume) -> bool:
     return not target.exists() or target.stat().st_size == 0
 
 
-def cut_once(volume: Volume, seed: int, run_ms: float) -> int:
+def cut_once(volume: Volume, seed: int, run_ms: float, writer: str) -> int:
     """Let the child write, cut, mount again; returns the last transaction that was acknowledged before the cut."""
     root = Path(__file__).resolve().parents[2]
     child = subprocess.Popen(
-        [sys.executable, "-m", "tests.core.crash_writer", str(volume.path / "env"), str(seed), str(CHECKPOINT_BYTES)],
+        [sys.executable, "-m", writer, str(volume.path / "env"), str(seed), str(CHECKPOINT_BYTES)],
         stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, cwd=root,
         env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
     )  # fmt: skip
@@ -82,14 +83,18 @@ def check(volume: Volume, seed: int, acknowledged: int) -> int:
     return survived
 
 
-def run(volume: Volume, cuts: int, seed: int) -> int:
+def run(volume: Volume, cuts: int, seed: int, stores: bool = False) -> int:
     """`cuts` lives of one environment, each ended by a cut; returns the transactions that were acknowledged."""
     dice = random.Random(seed)
     Env.create(volume.path / "env").close()
     survived = 0
     for _ in range(cuts):
-        acknowledged = max(cut_once(volume, seed, dice.random() * 120), survived)
-        survived = check(volume, seed, acknowledged)
+        writer = stores_writer if stores else crash_writer
+        acknowledged = max(cut_once(volume, seed, dice.random() * 120, writer.__name__), survived)
+        if stores:
+            survived = stores_writer.check(volume.path / "env", seed, acknowledged)
+        else:
+            survived = check(volume, seed, acknowledged)
     with Env.open(volume.path / "env") as env:
         env.checkpoint()
     return survived
@@ -99,6 +104,7 @@ def main() -> int:
     parser = argparse.ArgumentParser(description="Cut the power of a real ext4 under a writing process.")
     parser.add_argument("cuts", type=int, nargs="?", default=200)
     parser.add_argument("--options", default="", help="mount options, such as commit=1 or data=writeback")
+    parser.add_argument("--stores", action="store_true", help="write log-structured stores instead of pages")
     parser.add_argument("--seed", type=int, default=None)
     arguments = parser.parse_args()
     seed = arguments.seed if arguments.seed is not None else random.randrange(2**31)
@@ -112,7 +118,7 @@ def main() -> int:
             try:
                 if not cut_without_sync(volume):
                     raise AssertionError("a cut loses nothing that was not synced: the instrument is blind")
-                transactions += run(volume, min(left, 50), seed)
+                transactions += run(volume, min(left, 50), seed, arguments.stores)
             finally:
                 volume.unmount()
         done = arguments.cuts - max(left - 50, 0)

@@ -16,7 +16,7 @@ import time
 from dataclasses import dataclass
 from pathlib import Path
 
-from tests.mutants.table import MUTANTS, Edit, Mutant
+from tests.mutants.table import MUTANTS, STORES, Edit, Mutant
 
 ROOT = Path(__file__).resolve().parents[2]
 ENGINE = ROOT / "ext" / "pynori_core"
@@ -28,6 +28,7 @@ QUICK_TESTS = (
     "test_merger", "test_item_frames", "test_versions", "test_replication", "test_extensions", "test_series",
     "test_content_versions", "test_delayed_series",
 )  # fmt: skip
+STORES_TESTS = ("test_lsm_model", "test_lsm_faults", "test_lsm")
 DIRECTIVES = ("boundscheck=False", "wraparound=False", "cdivision=True", "initializedcheck=False",
               "freethreading_compatible=True")  # fmt: skip
 # Fresh memory is dear: what one image gives back serves the next.
@@ -117,7 +118,8 @@ class Copy:
 def judge(copy: Copy, mutant: Mutant, images_max: int) -> Verdict:
     copy.apply(mutant.edits)
     try:
-        status, output = copy.run(["-m", "tests.core.crash_explorer", "hunt", str(images_max)], HUNT_SECONDS_MAX)
+        hunt = ["-m", "tests.core.crash_explorer", "hunt", str(images_max), *(["stores"] if mutant in STORES else [])]
+        status, output = copy.run(hunt, HUNT_SECONDS_MAX)
         if status is None:
             return Verdict(mutant, "image", 0, "does not end")
         if status != 0:
@@ -126,6 +128,7 @@ def judge(copy: Copy, mutant: Mutant, images_max: int) -> Verdict:
         if totals["findings"]:
             return Verdict(mutant, "image", totals["images"], totals["findings"][0])
         tests = [f"tests/core/{name}.py" for name in QUICK_TESTS] + ["tests/replication/test_carried.py"]
+        tests = [f"tests/core/{name}.py" for name in STORES_TESTS] if mutant in STORES else tests
         status, output = copy.run(["-m", "pytest", "-x", "-q", "-p", "no:cacheprovider", *tests], TEST_SECONDS_MAX)
         if status == 0:
             return Verdict(mutant, "", totals["images"], mutant.lives)

@@ -813,6 +813,20 @@ SERIES = (
     ),
 )
 
+STORES = (
+    one("stores: file not synced", "lsm/builder", "    if last or builder.record", "    if builder.record"),
+    one("stores: name not synced", "lsm/manifest", "result = lsm.env.disk.sync_dir(lsm.env.disk)", "result = 0"),
+    one("stores: manifest before the log", "lsm/manifest", "if view == NULL else lsm_sync(lsm, error))", "if view == NULL else OK)"),
+    one("stores: flushed writes replayed", "lsm/writes", "        if position[0] <= lsm.present.position:\n", "        if False:\n"),
+    one("stores: unflushed log released", "lsm/opening", "env_log_release(lsm.env, lsm.flushed)", "env_log_release(lsm.env, lsm.durable)"),
+    one("stores: deletion dropped above older runs", "lsm/compaction", "(entry.kind == ENTRY_DELETE and step.job.bottom)", "entry.kind == ENTRY_DELETE"),
+    one("stores: floor ignored by ranges", "lsm/merge", "    if source.run == NULL:\n        return cover\n", "    return cover\n"),
+    one("stores: ingest below the memory table", "lsm/transfer", "    result = result or lsm_flush(lsm, False, error)\n", ""),
+    one("stores: block not verified", "lsm/blocks", "if trailer.hash != envelope_hash(lsm, place, data, size[0]):", "if False:"),
+    one("stores: log recycled by a checkpoint", "storage/checkpoint", "header.log_journal or header.journal_first", "header.journal_first"),
+    one("stores: log forgotten by a recovery", "storage/recovery", "    header.log_journal, header.log_txn = recovery.log_journal, recovery.log_txn\n", ""),
+)  # fmt: skip
+
 MUTANTS: tuple[Mutant, ...] = (
     *JOURNAL,
     *RECORD,
@@ -826,4 +840,5 @@ MUTANTS: tuple[Mutant, ...] = (
     *SETS,
     *EXTENSIONS,
     *SERIES,
+    *STORES,
 )

@@ -20,7 +20,7 @@
  *   ABI       PYNORI_ABI changes when something here changes its meaning or its place. Within one ABI, functions are
  *             only added at the end of the table, and fields at the end of structs that begin with their `size`.
  *
- * The long form, with examples: docs/embedding.md.
+ * The long form, with examples: docs/embedding.md. Ordered maps of bytes, without documents: pynori_stores.h.
  */
 #ifndef PYNORI_H
 #define PYNORI_H
@@ -147,6 +147,8 @@ typedef struct pynori_counters {
     uint64_t readers;               /* open snapshots */
 } pynori_counters;
 
+#include "pynori_stores.h"
+
 typedef struct pynori_api {
     uint32_t abi;
     uint32_t size;                  /* bytes of the table: more than here when the engine is newer */
@@ -178,6 +180,7 @@ typedef struct pynori_api {
     int (*scan_next)(pynori_scan *scan, pynori_document *document, pynori_error *error);
     void (*scan_end)(pynori_scan *scan);
     void (*document_release)(pynori_document *document);
+    const pynori_stores_api *stores;
 } pynori_api;
 
 /* Set by pynori_start; NULL before. */

@@ -33,6 +33,12 @@ cdef struct LsmSnapshot
 cdef struct LsmCursor
 cdef struct LsmIngest
 
+cdef struct LsmOpaque:                 # so that C knows these names before it meets them in a list of parameters
+    LsmSnapshot* snapshot
+    LsmCursor* cursor
+    LsmIngest* ingest
+    Lsm* lsm
+
 cdef struct LsmOptions:                # 0: the default. docs/lsm.md describes them
     uint64_t memory_bytes
     uint64_t flush_bytes
@@ -52,6 +58,32 @@ cdef struct LsmItem:                   # valid until the next call on its cursor
     const uint8_t* value
     size_t value_size
     uint64_t expires                   # 0: never
+
+cdef struct LsmCounters:               # docs/lsm.md describes these and the next
+    uint64_t memtable_bytes
+    uint64_t memtables
+    uint64_t index_bytes
+    uint64_t cache_bytes
+    uint64_t snapshots                 # with cursors and ingests
+    uint64_t jobs
+    uint64_t written_bytes
+    uint64_t logged_bytes
+    uint64_t flushed_bytes
+    uint64_t compacted_bytes
+    uint64_t syncs
+    uint64_t throttled_us
+    uint64_t cache_hits
+    uint64_t cache_misses
+
+cdef struct LsmStatistics:
+    LsmCounters counters
+    uint64_t runs
+    uint64_t run_files
+    uint64_t run_bytes
+    uint64_t garbage_bytes
+    uint64_t debt_bytes
+    uint64_t journal_bytes
+    uint64_t pressure
 
 # Every write up to `position` is durable. After a failure (`outcome.code`) the later ones stay in memory, and the next
 # sync tries again. Called on the thread that synced, one call at a time; it must not sync.
@@ -124,6 +156,7 @@ cdef void lsm_ingest_close(LsmIngest* ingest) noexcept nogil
 
 # Writes the memory table to a run, and waits. With `compact` it then merges all runs into one.
 cdef int lsm_flush(Lsm* lsm, bint compact, ErrorDetail* error) noexcept nogil
+cdef void lsm_statistics(Lsm* lsm, LsmStatistics* statistics) noexcept nogil
 
 
 cdef class Stores:                     # `Lsm` for Python

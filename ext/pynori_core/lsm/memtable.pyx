@@ -19,6 +19,7 @@ cdef extern from *:
 
 cdef enum:
     NODE_SLOTS = 32
+    PREFETCHED_RECORDS = 6         # ahead of a pass
     BYTES_PER_FILTER_WORD = 512    # of a full memory table: 16 bits for an entry of 128 bytes
 
 cdef struct Record:                # its entry follows
@@ -301,6 +302,21 @@ cdef const Record* memtable_get(Memtable* table, Key key, uint64_t hash, uint64_
     return record_at(record, position)
 
 
+cdef inline void place_prefetch(const Place* place, int direction) noexcept nogil:
+    """Records lie in the order of their writing, so each is a cache miss."""
+    cdef Node* leaf = place.leaf
+    cdef int index = place.index + PREFETCHED_RECORDS * direction
+    if place.index == 0 and leaf.next != NULL:
+        node_prefetch(leaf.next)
+    if index >= <int>leaf.count and leaf.next != NULL:
+        index -= leaf.count
+        leaf = leaf.next
+    if 0 <= index < <int>leaf.count:
+        prefetch(leaf.records[index])
+        prefetch(<const uint8_t*>leaf.records[index] + 64)
+        prefetch(<const uint8_t*>leaf.records[index] + 128)
+
+
 cdef const Record* memtable_move(Memtable* table, Place* place, Key key, bint seeks, int direction,
                                  uint64_t position) noexcept nogil:
     """The next record as of `position`, or NULL. With `seeks`, the first at or above `key`, or backwards the last
@@ -315,9 +331,7 @@ cdef const Record* memtable_move(Memtable* table, Place* place, Key key, bint se
         place.index += direction
         if 0 <= place.index < <int>place.leaf.count:
             record = record_at(place.leaf.records[place.index], position)
-            if 0 <= place.index + 4 * direction < <int>place.leaf.count:
-                prefetch(place.leaf.records[place.index + 4 * direction])
-                prefetch(<const uint8_t*>place.leaf.records[place.index + 4 * direction] + 64)
+            place_prefetch(place, direction)
         else:
             place.leaf = place.leaf.next if direction > 0 else place.leaf.previous
             place.index = -1 if direction > 0 or place.leaf == NULL else <int>place.leaf.count

@@ -83,6 +83,30 @@ cdef inline bint merge_is_past(const Merge* merge, Key key) noexcept nogil:
     return merge.limit.size != 0 and key_compare(key, merge.limit) >= 0
 
 
+cdef Cover source_cover(const Source* source, Key key) noexcept nogil:
+    cdef Cover cover = cover_find(source.ranges, key)
+    if source.run == NULL:
+        return cover
+    if key_compare(key, source.run.floor) < 0:
+        return Cover(NO_KEY, source.run.floor, 0)
+    cover.start = key_max(cover.start, source.run.floor)
+    return cover
+
+
+cdef Key source_target(const Merge* merge, const Source* source) noexcept nogil:
+    """Beyond the ranges of newer sources that cover it, so that no deleted block is read."""
+    cdef Key target = source.target
+    cdef Cover cover
+    cdef size_t i
+    if merge.direction > 0 and source.run.count:
+        target = key_max(key_max(target, source.run.floor), source.run.files[0].first)
+    for i in range(min(merge.ranged, <size_t>(source - merge.sources))):
+        cover = source_cover(&merge.sources[i], target)
+        if cover.position:
+            target = cover.end if merge.direction > 0 else cover.start
+    return target
+
+
 # Moving in a run. Each function leaves the source as it was unless it returns OK.
 
 cdef int source_enter(Merge* merge, Source* source, size_t file_index, uint32_t block_index, int flags,
@@ -125,10 +149,12 @@ cdef int source_next_block(Merge* merge, Source* source, int flags, ErrorDetail*
 
 cdef int source_seek(Merge* merge, Source* source, int flags, ErrorDetail* error) noexcept nogil:
     cdef const Run* run = source.run
-    cdef Key target = key_max(source.target, run.floor) if merge.direction > 0 else source.target
+    cdef Key target = source_target(merge, source)
     cdef size_t file_index = run_search(run, target)
     cdef uint32_t below
     cdef int result
+    if merge_is_past(merge, target):
+        return E_NOT_FOUND
     if merge.direction < 0 and (file_index == run.count or key_compare(run.files[file_index].first, target) >= 0):
         file_index -= 1
     result = source_open(merge, source, file_index, flags, error) \
@@ -208,16 +234,6 @@ cdef inline bint cover_holds(const Merge* merge, const Cover* cover, Key key) no
     return cover.end.size == 0 or key_compare(key, cover.end) < 0
 
 
-cdef void source_find_cover(Source* source, Key key) noexcept nogil:
-    source.cover, source.covered = cover_find(source.ranges, key), True
-    if source.run == NULL:
-        return
-    if key_compare(key, source.run.floor) < 0:
-        source.cover = Cover(NO_KEY, source.run.floor, 0)
-    else:
-        source.cover.start = key_max(source.cover.start, source.run.floor)
-
-
 cdef bint merge_skip_covered(Merge* merge, const Source* top) noexcept nogil:
     """Whether a range has deleted the entry. The sources that are older than the range then jump over it."""
     cdef Source* source
@@ -227,7 +243,7 @@ cdef bint merge_skip_covered(Merge* merge, const Source* top) noexcept nogil:
         if source.ranges == NULL:
             continue
         if not source.covered or not cover_holds(merge, &source.cover, top.entry.key):
-            source_find_cover(source, top.entry.key)
+            source.cover, source.covered = source_cover(source, top.entry.key), True
         if source.cover.position <= (top.position if source == top else 0):
             continue
         for j in range(merge.live):

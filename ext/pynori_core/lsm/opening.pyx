@@ -4,14 +4,16 @@ from libc.stdint cimport UINT64_MAX, uint64_t
 from libc.stdlib cimport bsearch, calloc, free, qsort
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_INVALID, E_NOT_FOUND, OK, ErrorDetail, Output, atomic_load64, atomic_store32,
+    E_BUSY, E_INVALID, E_IO, E_NOT_FOUND, OK, ErrorDetail, Output, atomic_load64, atomic_store32,
     atomic_store_pointer, codec_check, compare_swap_pointer, condition_broadcast, condition_destroy, condition_init,
     error_set, mutex_destroy, mutex_init, mutex_lock, mutex_unlock, output_append, output_init, output_release,
     thread_join, thread_start,
 )
 from pynori_core.storage cimport (
-    FEATURE_STORES, Env, budget_share, disk_error, env_log_enable, env_log_release, env_log_replay,
+    FEATURE_STORES, Env, Txn, budget_share, disk_error, env_begin_read, env_end_read, env_log_enable, env_log_release,
+    env_log_replay,
 )
+from pynori_core.trees cimport Tree, tree_open
 
 cdef enum:
     MEMORY_BYTES_DEFAULT = 268435456
@@ -95,6 +97,17 @@ cdef int leftovers_remove(Lsm* lsm, ErrorDetail* error) noexcept nogil:
 
 # Opening and closing.
 
+cdef int refuse_database(Lsm* lsm, ErrorDetail* error) noexcept nogil:
+    """Backups and compactions of a database of documents would leave stores out."""
+    cdef Tree tree
+    cdef Txn txn
+    cdef bint found = env_begin_read(lsm.env, &txn) == OK and tree_open(&txn, b"database", 8, &tree) == OK
+    env_end_read(&txn)
+    if found:
+        error_set(error, E_INVALID, "the folder holds a database of documents. Give the stores a folder of their own.")
+    return E_INVALID if found else OK
+
+
 cdef int lsm_recover(Lsm* lsm, ErrorDetail* error) noexcept nogil:
     cdef View* view = lsm.present.view
     cdef int result
@@ -104,7 +117,8 @@ cdef int lsm_recover(Lsm* lsm, ErrorDetail* error) noexcept nogil:
         error_set(error, E_NOT_FOUND, "the environment has no log-structured stores")
         result = E_NOT_FOUND
     else:
-        result = manifest_commit(lsm, view, view, 0, error) or env_log_enable(lsm.env, error)
+        result = refuse_database(lsm, error) or manifest_commit(lsm, view, view, 0, error) \
+            or env_log_enable(lsm.env, error)
     if result == OK and not memtable_rotate(lsm):
         result = no_memory(error)
     result = result or env_log_replay(lsm.env, piece_replay, lsm, error)
@@ -187,11 +201,12 @@ cdef int lsm_close(Lsm* lsm, ErrorDetail* error) noexcept nogil:
     cdef uint64_t snapshots = atomic_load64(&lsm.counters.snapshots)
     cdef int result
     if lsm.env.forked:
-        error_set(error, E_CLOSED, "the stores were opened before a fork, by the parent of this process")
-        return E_CLOSED
+        return refuse_forked(error)
     if snapshots:
         error_set(error, E_BUSY, "%llu snapshots, scans or ingests are still open", <unsigned long long>snapshots)
         return E_BUSY
     result = lsm_sync(lsm, error)
     lsm_release(lsm)
+    if result == E_BUSY:
+        error.code = result = E_IO     # E_BUSY would say that they are still open
     return result

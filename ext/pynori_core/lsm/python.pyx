@@ -72,7 +72,7 @@ cdef class Batch:
 
 
 @cython.no_gc_clear
-cdef class Handle:
+cdef class StoresHandle:
     """Something that keeps its stores open until it is closed. Calls on it take turns."""
     cdef Stores owner
     cdef void* held                # NULL once closed
@@ -91,7 +91,7 @@ cdef class Handle:
 
     cdef void* enter(self) except NULL:
         self.lock()
-        if self.held == NULL or self.owner.env.env.forked:
+        if self.held == NULL:
             self.leave()
             raise_closed(b"the snapshot, scan or ingest is closed")
         return self.held
@@ -110,7 +110,7 @@ cdef class Handle:
 
 @cython.final
 @cython.no_gc_clear
-cdef class Snapshot(Handle):
+cdef class Snapshot(StoresHandle):
     """All stores as they were at one moment."""
 
     def __dealloc__(self):
@@ -122,7 +122,7 @@ cdef class Snapshot(Handle):
 
 @cython.final
 @cython.no_gc_clear
-cdef class Scan(Handle):
+cdef class Scan(StoresHandle):
     """Yields (key, value, expires), and closes itself at the end. After Busy the next step may be tried again."""
     cdef int flags
     cdef bint ended
@@ -163,7 +163,7 @@ cdef class Scan(Handle):
 
 @cython.final
 @cython.no_gc_clear
-cdef class Export(Handle):
+cdef class Export(StoresHandle):
     """Yields the chunks of one store, and closes itself at the end."""
     cdef size_t chunk_bytes
     cdef bint ended
@@ -200,7 +200,7 @@ cdef class Export(Handle):
 
 @cython.final
 @cython.no_gc_clear
-cdef class Ingest(Handle):
+cdef class Ingest(StoresHandle):
     """Takes the chunks of an export in order. The store is replaced by `finish`, and not at all without it."""
 
     def __dealloc__(self):
@@ -302,7 +302,7 @@ cdef class Stores:
                 sleep_us(USERS_POLL_US)
             error_clear(&error)
             code = lsm_close(lsm, &error)
-        if code == E_BUSY and atomic_load_pointer(&self.env.env.stores) == lsm:
+        if code == E_BUSY:
             atomic_store_pointer(<void**>&self.lsm, lsm)
         raise_unless_ok(code, &error)
 
@@ -458,8 +458,8 @@ cdef class Stores:
 
     def statistics(self):
         """Gauges, and counters since opening; docs/lsm.md lists them."""
-        cdef Statistics statistics
-        statistics_read(self.enter(), &statistics)
+        cdef LsmStatistics statistics
+        lsm_statistics(self.enter(), &statistics)
         self.leave()
         gauges = <object>statistics
         gauges.update(gauges.pop("counters"))

@@ -180,6 +180,8 @@ cdef void lsm_cursor_close(LsmCursor* cursor) noexcept nogil:
 cdef int cursor_next(LsmCursor* cursor, int flags, const Entry** entry, ErrorDetail* error) noexcept nogil:
     cdef uint64_t skipped = 0
     cdef int result
+    if cursor.snapshot.lsm.env.forked:
+        return refuse_forked(error)
     while skipped < SKIPS_WITHOUT_WAITING or not flags & LSM_NO_WAIT:
         if cursor.held == NULL:
             result = merge_next(&cursor.merge, flags, &cursor.held, error)

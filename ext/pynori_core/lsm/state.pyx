@@ -8,8 +8,8 @@ so an event loop takes none of these.
 from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport (
-    Condition, ErrorDetail, Mutex, Output, Thread, atomic_add64, atomic_load64, condition_broadcast, mutex_lock,
-    mutex_unlock,
+    E_CLOSED, OK, Condition, ErrorDetail, Mutex, Output, Thread, atomic_add64, atomic_load64, condition_broadcast,
+    error_set, mutex_lock, mutex_unlock,
 )
 from pynori_core.storage cimport DiskFile, Env, budget_charge
 
@@ -114,22 +114,6 @@ cdef struct LsmSnapshot:
     uint64_t position
     Boundary* ranges               # of the active memory table
 
-cdef struct Counters:              # atomic
-    uint64_t memtable_bytes
-    uint64_t memtables
-    uint64_t index_bytes
-    uint64_t cache_bytes
-    uint64_t snapshots             # with cursors and ingests
-    uint64_t jobs
-    uint64_t written_bytes
-    uint64_t logged_bytes
-    uint64_t flushed_bytes
-    uint64_t compacted_bytes
-    uint64_t syncs
-    uint64_t throttled_us
-    uint64_t cache_hits
-    uint64_t cache_misses
-
 cdef struct Durations:
     uint64_t counts[DURATION_BUCKETS]
     uint64_t sum_us
@@ -137,7 +121,7 @@ cdef struct Durations:
 cdef struct Lsm:
     Env* env
     LsmOptions options
-    Counters counters
+    LsmCounters counters           # atomic
     uint64_t next_number           # of files and runs; atomic
     uint32_t pressure              # atomic
     uint32_t closing               # atomic
@@ -198,6 +182,11 @@ cdef inline void charge(uint64_t* counter, int64_t change_bytes) noexcept nogil:
 cdef inline uint64_t held_bytes(Lsm* lsm) noexcept nogil:
     return atomic_load64(&lsm.counters.memtable_bytes) + atomic_load64(&lsm.counters.index_bytes) \
         + atomic_load64(&lsm.counters.cache_bytes)
+
+
+cdef int refuse_forked(ErrorDetail* error) noexcept nogil:
+    error_set(error, E_CLOSED, "the stores were opened before a fork, by the parent of this process")
+    return E_CLOSED
 
 
 cdef void note_outcome(Lsm* lsm, int work, const ErrorDetail* outcome) noexcept nogil:

@@ -5,23 +5,13 @@ from libc.stdint cimport uint64_t
 from pynori_core.base cimport atomic_load64, mutex_lock, mutex_unlock
 from pynori_core.storage cimport env_journal_bytes
 
-cdef struct Statistics:
-    Counters counters
-    uint64_t runs
-    uint64_t run_files
-    uint64_t run_bytes
-    uint64_t garbage_bytes
-    uint64_t debt_bytes
-    uint64_t journal_bytes
-    uint64_t pressure
 
-
-cdef void statistics_read(Lsm* lsm, Statistics* statistics) noexcept nogil:
+cdef void lsm_statistics(Lsm* lsm, LsmStatistics* statistics) noexcept nogil:
     cdef const View* view
     cdef size_t i
     statistics.journal_bytes, statistics.pressure = env_journal_bytes(lsm.env), lsm_pressure(lsm)
     mutex_lock(&lsm.mutex)
-    for i in range(sizeof(Counters) // 8):
+    for i in range(sizeof(LsmCounters) // 8):
         (<uint64_t*>&statistics.counters)[i] = atomic_load64(<uint64_t*>&lsm.counters + i)
     view = lsm.present.view
     statistics.runs, statistics.run_bytes, statistics.debt_bytes = view_depth(view), view_bytes(view), debt_bytes(lsm)

@@ -15,7 +15,8 @@ from pynori_core.base cimport (
 cdef enum:
     CHUNK_VERSION = 1
     CHUNK_BYTES_MAX = 67108864     # with one more entry it still fits a batch
-    BATCHED_SHARE = 8              # a store up to this part of `flush_bytes` is ingested as a batch
+    BATCHED_SHARE = 8              # a store up to this part of `flush_bytes` is ingested as a batch,
+    BATCHED_BYTES_MAX = 2097152    # for which other writers wait
 
 cdef packed struct ChunkHeader:    # entries follow, in key order
     uint64_t hash                  # of the rest of the chunk
@@ -153,19 +154,21 @@ cdef int ingest_write_files(LsmIngest* ingest, ErrorDetail* error) noexcept nogi
     return result
 
 
-cdef int refuse_spent(ErrorDetail* error) noexcept nogil:
+cdef int refuse_spent(const LsmIngest* ingest, ErrorDetail* error) noexcept nogil:
+    if not ingest.spent:
+        return refuse_unwritable(ingest.lsm, error)
     error_set(error, E_INVALID, "the ingest has failed or is finished")
     return E_INVALID
 
 
 cdef int lsm_ingest_add(LsmIngest* ingest, const void* chunk, size_t size, ErrorDetail* error) noexcept nogil:
     cdef const ChunkHeader* header = <const ChunkHeader*>chunk
-    cdef int result = refuse_spent(error) if ingest.spent else ingest_check_header(ingest, header, size, error)
+    cdef int result = refuse_spent(ingest, error) or ingest_check_header(ingest, header, size, error)
     if result != OK:
         return result              # the right chunk may still come
     result = ingest_take(ingest, <const uint8_t*>(header + 1), size - sizeof(ChunkHeader), error)
-    if result == OK and (ingest_has_files(ingest)
-                         or ingest.batch.entries.size > ingest.lsm.options.flush_bytes // BATCHED_SHARE):
+    if result == OK and (ingest_has_files(ingest) or ingest.batch.entries.size > min(
+            ingest.lsm.options.flush_bytes // BATCHED_SHARE, <uint64_t>BATCHED_BYTES_MAX)):
         result = ingest_write_files(ingest, error)
     ingest.chunks += 1
     ingest.complete, ingest.spent = header.is_last != 0, result != OK
@@ -223,8 +226,9 @@ cdef int ingest_install(LsmIngest* ingest, ErrorDetail* error) noexcept nogil:
 
 
 cdef int lsm_ingest_finish(LsmIngest* ingest, ErrorDetail* error) noexcept nogil:
-    if ingest.spent:
-        return refuse_spent(error)
+    cdef int result = refuse_spent(ingest, error)
+    if result != OK:
+        return result
     if not ingest.complete:
         error_set(error, E_INVALID, "the store is not complete: chunk %u is missing", ingest.chunks)
         return E_INVALID

@@ -147,6 +147,14 @@ cdef void job_set_aside(Job* job, const ErrorDetail* damage) noexcept nogil:
     pressure_update(job.lsm)
 
 
+cdef void damage_forget(Lsm* lsm) noexcept nogil:
+    """A merge passes over damage that a range has deleted since. With Lsm.mutex."""
+    cdef size_t i
+    lsm.damage.code = OK
+    for i in range(lsm.present.view.count):
+        lsm.present.view.runs[i].damaged = False
+
+
 cdef void job_pause(Lsm* lsm, uint64_t retries_wanted) noexcept nogil:
     """With Lsm.mutex."""
     cdef uint64_t start_ms = now_ms()
@@ -329,6 +337,7 @@ cdef int lsm_flush(Lsm* lsm, bint compact, ErrorDetail* error) noexcept nogil:
     while result == OK and lsm.flushed < wanted:
         result = wait_for_workers(lsm, failure_count, error)
     if result == OK and compact:
+        damage_forget(lsm)
         lsm.compactions_wanted = wanted = lsm.compactions_wanted + 1
         condition_broadcast(&lsm.changed)
         while result == OK and lsm.compactions_done < wanted:

@@ -7,7 +7,7 @@ who arrive while one is being written share the next.
 from libc.stdint cimport uint8_t, uint32_t, uint64_t
 
 from pynori_core.base cimport (
-    E_BUSY, E_CLOSED, E_CORRUPT, E_INVALID, E_POISONED, E_UNKNOWN_OUTCOME, OK, ErrorDetail, Output, atomic_add64,
+    E_BUSY, E_CORRUPT, E_INVALID, E_POISONED, E_UNKNOWN_OUTCOME, OK, ErrorDetail, Output, atomic_add64,
     atomic_load32, atomic_load64, atomic_store32, atomic_store64, condition_broadcast, condition_wait, error_clear,
     error_set, load64, mutex_lock, mutex_unlock, now_ms, output_append, output_clear, output_release, output_reserve,
     sleep_us,
@@ -249,8 +249,7 @@ cdef int refuse_unwritable(Lsm* lsm, ErrorDetail* error) noexcept nogil:
         error_set(error, E_INVALID, "the environment is open for reading only")
         return E_INVALID
     if lsm.env.forked:
-        error_set(error, E_CLOSED, "the stores were opened before a fork, by the parent of this process")
-        return E_CLOSED
+        return refuse_forked(error)
     if atomic_load32(<uint32_t*>&lsm.env.poison.code) != OK:
         env_failure(lsm.env, error)
         return error.code

@@ -102,6 +102,10 @@ cdef int env_log_replay(Env* env, LogReader reader, void* context, ErrorDetail* 
             result = log_deliver(&replay, header, reader, context, &position, error)
         replay.offset += record_size(header.stored_size)
         replay.txn_id, replay.chain, replay.begun = header.txn_id, header.header_hash, True
+        if header.flags & JOURNAL_FLAG_NEXT:
+            number, replay.offset = replay.reader.number + 1, 0
+            reader_close(&replay.reader)
+            result = reader_open(&replay.reader, env.disk, number, error)
     reader_close(&replay.reader)
     if result == OK:
         log_settle(&env.journal, position)

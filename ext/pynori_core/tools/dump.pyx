@@ -21,10 +21,10 @@ from pynori_core.documents cimport (
 )
 from pynori_core.encoding cimport MetadataOverlay, blittable_validate, json_write_document
 from pynori_core.storage cimport (
-    JOURNAL_FLAG_LZ4, JOURNAL_FLAG_NEXT, LEAF_RUN, MAGIC_FILE, PAGE_HEADER_A, PAGE_HEADER_B, PAGE_SHIFT, PAGE_SIZE,
-    PAGE_TRAITS, PAGE_TYPES, PAGE_TYPE_BITMAP, PAGE_TYPE_CATALOG, PAGE_TYPE_LEAF, PAGE_TYPE_RUN, SECTOR_SIZE,
-    BranchEntry, DiskHandle, Environment, FileHeader, LeafEntry, PageHeader, RecordHeader, RunReference, Transaction,
-    TreeHeader, bitmap_count_used, catalog_tree, journal_number, page_traits, record_header_valid,
+    JOURNAL_FLAG_LOG, JOURNAL_FLAG_LZ4, JOURNAL_FLAG_NEXT, LEAF_RUN, MAGIC_FILE, PAGE_HEADER_A, PAGE_HEADER_B,
+    PAGE_SHIFT, PAGE_SIZE, PAGE_TRAITS, PAGE_TYPES, PAGE_TYPE_BITMAP, PAGE_TYPE_CATALOG, PAGE_TYPE_LEAF, PAGE_TYPE_RUN,
+    SECTOR_SIZE, BranchEntry, DiskHandle, Environment, FileHeader, LeafEntry, PageHeader, RecordHeader, RunReference,
+    Transaction, TreeHeader, bitmap_count_used, catalog_tree, journal_number, page_traits, record_header_valid,
     record_payload_valid, record_size, record_sizes_valid, FORMAT_VERSION_SEALED,
 )
 from pynori_core.trees cimport (
@@ -68,6 +68,8 @@ def header_lines(bytes content not None):
     yield f"  checkpoint         transaction {copy.checkpoint_txn}, user transaction {copy.user_txn}"
     yield (f"  journal            from {copy.journal_first:016x}, offset {copy.journal_offset}, "
            f"chain {copy.journal_chain:016x}")
+    if copy.log_journal:
+        yield f"  log of the stores  from journal {copy.log_journal:016x}, transaction {copy.log_txn}"
     yield f"  data file          {copy.file_pages} pages of {copy.page_size} bytes"
     yield f"  created            {copy.created_ms} ms Unix time"
 
@@ -113,6 +115,8 @@ def journal_records(DiskHandle disk not None, str name not None, uint64_t number
             notes.append(f"left over from journal {record.journal:016x}")
         if offset != 0 and record.previous_hash != chain:
             notes.append("does not continue the chain")
+        if record.flags & JOURNAL_FLAG_LOG:
+            notes.append("log of the stores")
         if record.flags & JOURNAL_FLAG_NEXT:
             notes.append("full, the next journal follows")
         elif not payload_whole(disk, name, offset, content):

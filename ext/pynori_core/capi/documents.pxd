@@ -1,4 +1,4 @@
-"""The C face of the engine: pynori.h as Cython sees it. `capi.pyx` fills the table; nobody else needs this."""
+"""The part of pynori.h for databases of documents."""
 
 from libc.stddef cimport size_t
 from libc.stdint cimport int32_t, uint32_t, uint64_t
@@ -102,3 +102,4 @@ cdef extern from "pynori.h" nogil:
         int (*scan_next)(pynori_scan*, pynori_document*, pynori_error*) noexcept nogil
         void (*scan_end)(pynori_scan*) noexcept nogil
         void (*document_release)(pynori_document*) noexcept nogil
+        const void* stores

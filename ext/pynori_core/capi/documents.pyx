@@ -1,10 +1,9 @@
-"""The functions behind pynori.h, and the capsule that hands them out. Nothing here but the capsule touches Python.
+"""The functions of pynori.h for databases of documents.
 
 A handle is a plain struct over the environment and its merger. `users` counts what stands on a database: calls under
 way, batches, snapshots; closing is refused while there are any.
 """
 
-from cpython.pycapsule cimport PyCapsule_New
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.stdio cimport snprintf
@@ -817,6 +816,3 @@ table.scan_begin = scan_begin
 table.scan_next = scan_next
 table.scan_end = scan_end
 table.document_release = document_release
-
-# Lives as long as the process: the module is never unloaded.
-C_API = PyCapsule_New(&table, b"pynori_core._C_API", NULL)
