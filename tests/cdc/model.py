@@ -12,12 +12,13 @@ NOTES = child("notes", "id n", "line_id", Type="Map")
 TABLES = [root("orders", "id n big", EmbeddedTables=[child("lines", "id n", "order_id", EmbeddedTables=[NOTES])])]
 
 
-def statement(rand, keys):
+def statement(rand, keys, truncations=0.005):
+    """truncations: their share. Each one wipes out the evidence of earlier mistakes."""
     a, b, c = (rand.randrange(keys) for _ in range(3))
     n, name = rand.randrange(10**6), rand.choice(["orders", "lines", "notes"])
     values = {"orders": f"{n}, repeat('{n} ', {rand.choice([1, 600])})", "lines": f"{b}, {n}"}.get(name)
     values = values or f"coalesce((select order_id from lines where id = {b}), {c}), {b}, {n}"
-    if rand.random() < 0.005:
+    if rand.random() < truncations:
         return f"truncate {name}"
     return rand.choice([
         *[f"insert into {name} values ({a}, {values}) on conflict (id) do update set n = excluded.n"] * 5,

@@ -17,7 +17,7 @@ from tests.soak_seeds import asked, first_seed, move_on
 from tests.sql.servers import PostgreSql
 from tests.walk.stage import Stage
 
-DB, NODES, KEYS = "Soak", (1, 2, 3), 300
+DB, NODES, KEYS = "Soak", (1, 2, 3), 1_000
 
 
 class Link(threading.Thread):
@@ -43,6 +43,15 @@ class Link(threading.Thread):
                     (server if ready is client else client).sendall(data)
 
 
+def compare(stage, targets):
+    expected = model.expected(targets[0].sql)
+    for node, target in zip(NODES, targets, strict=True):
+        if not stage.wait(f"node {node} has all rows", lambda target=target: model.stored(target) == expected, 120):
+            found = model.stored(target)
+            stage.step(f"{[id for id in found | expected if found.get(id) != expected.get(id)]} {target.statistics()}")
+        stage.wait("no conflicts", lambda target=target: not target.ask("GET", "~/stats")["CountOfConflicts"])
+
+
 def soak(stage, rand, seconds):
     source = PostgreSql().new_database()
     link, targets = Link(source.server.port), [Target(stage.url(node), DB, source) for node in NODES]
@@ -50,7 +59,7 @@ def soak(stage, rand, seconds):
     def work(seconds):
         end = time.monotonic() + seconds
         while time.monotonic() < end:
-            source.execute("; ".join(model.statement(rand, KEYS) for _ in range(rand.choice([1, 1, 3, 10]))))
+            source.execute("; ".join(model.statement(rand, KEYS, 1e-5) for _ in range(rand.choice([1, 1, 3, 10]))))
             time.sleep(0.02)
 
     stage.start(*NODES)
@@ -81,12 +90,9 @@ def soak(stage, rand, seconds):
             work(pause)
             resume(node)
         work(rand.uniform(0.5, 4))
-    expected = model.expected(source.execute)
-    for node, target in zip(NODES, targets, strict=True):
-        if not stage.wait(f"node {node} has all rows", lambda target=target: model.stored(target) == expected, 120):
-            found = model.stored(target)
-            stage.step(f"{[id for id in found | expected if found.get(id) != expected.get(id)]} {target.statistics()}")
-        stage.wait("no conflicts", lambda target=target: not target.ask("GET", "~/stats")["CountOfConflicts"])
+        if not kinds:  # before later changes repair a wrong document
+            compare(stage, targets)
+    compare(stage, targets)
     stage.see("failed rows", {}, targets[0].failures())
     targets[0].ask("DELETE", f"~/admin/tasks?id={targets[0].task_id}&type=CdcSink")
     stage.wait("the slot is dropped", lambda: not targets[0].slots())
