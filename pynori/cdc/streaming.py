@@ -63,7 +63,7 @@ class Stream:
         self._unconfirmed: deque[tuple[int, int]] = deque()  # etag, position
         self._confirmed_lsn = self._repeat_lsn = 0
         self._heard_ms = self._sent_ms = self._written_ms = self._checked_ms = self._now_ms()
-        self._tick_ms, self._conflict_count = 0.0, 0
+        self._tick_ms, self._conflict_count = self._now_ms() + _BUSY_TICK_MS, 0
 
     def run(self) -> None:
         """Until an error. Raises: SourceChanged, and what the writer and the sessions raise."""
@@ -207,6 +207,7 @@ class Stream:
         if self._heard_ms >= self._tick_ms - _IDLE_TICK_MS:
             activity.heard_at = writer.clock.now()
         if is_idle and not self._changes:
+            writer.surroundings.is_working = True
             activity.lag_seconds = 0.0
         if now_ms - self._written_ms >= limits.CDC_IDLE_CONFIRM_PERIOD_MS:
             self._keep_up()

@@ -51,6 +51,7 @@ class Surroundings(Protocol):
     """The server's side of a task. The coroutines run on its event loop, and raise PynoriError."""
 
     failures_max: int
+    is_working: bool | None  # the run has got somewhere
 
     async def confirm_responsible(self) -> None:
         """Return if no other node has taken over the task."""

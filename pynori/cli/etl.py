@@ -10,7 +10,7 @@ import click
 import msgspec
 
 from pynori import limits
-from pynori.cli import exit_codes
+from pynori.cli import etl_cdc, exit_codes
 from pynori.cli.etl_targets import connection_string, kind_fields
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import node_with, server_at, with_tls
@@ -368,3 +368,6 @@ def _text_of(file: IO[bytes] | None) -> str:
         return content.decode(evident_encoding(content) or "utf-8").removeprefix(BYTE_ORDER_MARK)
     except UnicodeError:
         end(exit_codes.FAILED, "the script must be saved as UTF-8")
+
+
+command.add_command(etl_cdc.command)

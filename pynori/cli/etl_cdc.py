@@ -8,9 +8,9 @@ from typing import Any
 import click
 import msgspec
 
-from pynori import limits
 from pynori.cli import exit_codes
-from pynori.cli.server import server_at
+from pynori.cli.place import ending_on_errors
+from pynori.cli.server import node_with, server_at, with_tls
 from pynori.cli.terminal import end, say
 from pynori.client.http import database_path
 from pynori.runtime.net.address import parse_database_address, with_scheme
@@ -27,6 +27,7 @@ Json = dict[str, Any]
 )
 @click.option("--embed", "embedded", multiple=True, metavar="NAME", help="A table that becomes an array in its parent.")
 @click.option("--dry-run", is_flag=True, help="Print the definition as JSON, and create nothing.")
+@with_tls
 def command(
     database: str, name: str, source: str, roots: Sequence[str], embedded: Sequence[str], dry_run: bool
 ) -> None:
@@ -45,7 +46,7 @@ def command(
         raise click.UsageError("DATABASE must be a URL that ends with the name of a database")
     string = {"Name": name, "Type": "Sql", "FactoryName": "Npgsql", "ConnectionString": source}
     schemas = sorted({"public", *(each.partition(".")[0] for each in (*roots, *embedded) if "." in each)})
-    with server_at(str(address), limits.CLIENT_TIMEOUT_MS) as client:
+    with ending_on_errors(), server_at(node_with(str(address), database)) as client:
         path = database_path(database, "/admin/cdc-sink")
         found = client.call("POST", f"{path}/schema", {"Connection": string, "Schemas": schemas})
         if found["Errors"]:

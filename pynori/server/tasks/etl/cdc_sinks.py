@@ -83,7 +83,7 @@ class CdcSink(Pipeline):
         self._measured_ms = -float("inf")
 
     async def run(self) -> None:
-        progress = self.stored()
+        progress, self.is_working = self.stored(), False
         kept = progress.failures if progress.discards == self.discards else []
         failures = {each.document_id: _failed_row(each) for each in kept}
         entry = registered_slots(self.site.state).get(self._slot_key)
@@ -102,6 +102,7 @@ class CdcSink(Pipeline):
                 await capture.run()
         finally:
             self._is_running = False
+        self.is_working = True
         await Task.run(self)
 
     # ---- for the capture
@@ -133,7 +134,7 @@ class CdcSink(Pipeline):
             for id, each in failures.items()
         ]  # fmt: skip
         loaded, succeeded_at = before.loaded + row_count, now if row_count else before.succeeded_at
-        position = {"LastLsn": lsn}
+        position, self.is_working = {"LastLsn": lsn}, self.is_working or row_count > 0
         await self.save(Progress(self.generation, self.retries, self.discards, position, listed, loaded, succeeded_at))
 
     async def replicated_etag(self) -> int | None:
