@@ -24,7 +24,7 @@ RECORD = struct.Struct("<QQQ")  # what is stored before a value: term, index, an
 GET = ord("g")  # the first byte of a query for the key that follows; all other queries are MessagePack arrays
 
 
-class _Query(msgspec.Struct, array_like=True, frozen=True):
+class _Query(msgspec.Struct, array_like=True):
     pass
 
 

@@ -61,7 +61,8 @@ class Control:
         node.disk.listen(self._synced)
         if self.doubts.is_stored:
             self.doubts.begin(None)
-        self.moves.place()
+        for shard in range(len(self._engine.groups)):
+            self.moves.look(shard)
         self._read_wall()
         self.flags_changed()
         for peer in node.others():

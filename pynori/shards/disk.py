@@ -38,7 +38,7 @@ class LsmDisk:
         self.round_number = int.from_bytes(lsm.get(NODE_STORE, _ROUND_KEY) or b"", "little")
         self.on_durable: Callable[[int], object] = lambda number: None
         self._descriptor = os.eventfd(0, os.EFD_NONBLOCK | os.EFD_CLOEXEC)
-        self._syncs = Syncs(lsm, self._descriptor)
+        self.syncs = Syncs(lsm, self._descriptor)
         self._synced: Callable[[EngineError | None], None] = lambda error: None
         self._loop: asyncio.AbstractEventLoop | None = None
         self._warming: set[asyncio.Future[bytes | None]] = set()
@@ -74,17 +74,17 @@ class LsmDisk:
             self._loop.call_soon(self._synced, error)
             return
         self.batch.clear()
-        self._syncs.start(position)
+        self.syncs.start(position)
 
     def _woken(self) -> None:
         assert self._loop is not None
         os.eventfd_read(self._descriptor)
-        if (failure := self._syncs.take_failure()) is not None:
+        if (failure := self.syncs.take_failure()) is not None:
             self._synced(failure)
             return
         self.round_number += 1
         self.on_durable(self.round_number)
-        if pressure := self._syncs.pressure():
+        if pressure := self.syncs.pressure():
             self._loop.call_later(
                 limits.SHARD_THROTTLE_MS / 1_000 * (pressure / _PRESSURE_STALL) ** 2, self._synced, None
             )
@@ -92,7 +92,7 @@ class LsmDisk:
             self._synced(None)
 
     def is_stalled(self) -> bool:
-        return self._syncs.pressure() >= _PRESSURE_STALL
+        return self.syncs.pressure() >= _PRESSURE_STALL
 
     def warm(self, store: int, key: bytes, then: Callable[[], object]) -> None:
         def fetched(future: asyncio.Future[bytes | None]) -> None:
@@ -126,7 +126,7 @@ class LsmDisk:
         await asyncio.get_running_loop().run_in_executor(None, self._close)
 
     def _close(self) -> None:
-        self._syncs.close()
+        self.syncs.close()
         os.close(self._descriptor)
         for each in (self.lsm, self.env):
             with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # what was promised is durable

@@ -147,7 +147,11 @@ class Elections:
 
     def take_ballot(self, group: Group, peer: Peer, ballot: Ballot) -> None:
         message = decode_message(ballot.message)
-        if message.kind not in _REQUESTS + _RESPONSES or message.source != peer.id or not 0 < message.term < 2**63:
+        if (
+            message.kind not in _REQUESTS + _RESPONSES
+            or message.source != peer.id
+            or not (message.term and all(0 <= each < 2**63 for each in (message.term, message.index, message.log_term)))
+        ):
             raise ValueError(f"a ballot must be about a vote, got a message of kind {message.kind}")
         guard = self._doubts.guards.get(group.shard)
         if not group.is_member or group.is_halted or (guard is not None and not guard.lets_in(message)):

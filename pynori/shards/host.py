@@ -73,8 +73,11 @@ class Host:
     def place(self, placement: Placement) -> None:
         node, earlier = self._node, self._node.placement
         node.placement = placement
-        self._control.replicas.place()
-        self._control.moves.place()
+        before = zip(earlier.founders, earlier.replicas, strict=True)
+        for shard, place in enumerate(zip(placement.founders, placement.replicas, strict=True)):
+            if place != next(before):
+                self._control.replicas.place(shard)
+                self._control.moves.look(shard)
         for node_id in sorted(earlier.nodes - placement.nodes - {node.id}):
             self.link_lost(node_id)
         for node_id in sorted(placement.nodes - earlier.nodes - {node.id}):

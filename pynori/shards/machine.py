@@ -15,7 +15,7 @@ from itertools import islice
 
 import msgspec
 from pynori_core.base import Busy
-from pynori_core.shards import COMMAND, EMPTY, Engine, Group
+from pynori_core.shards import COMMAND, EMPTY, Engine, Group, KeyState
 
 from pynori import limits
 from pynori.errors import HistoryGone, InvalidArgument, Unavailable
@@ -39,6 +39,7 @@ from pynori.shards.node import ENTRY, outcome_key
 from pynori.shards.types import Cold, Cursor, Disk, Event, Scheduler
 
 _STATE_KEY = b"m"
+_STATE = struct.Struct("<BQIQQQQQ")
 _DATA = (b"k", b"l")  # by side
 _EXPIRY = (b"x", b"y")
 _IDEMPOTENCY = b"i"
@@ -50,14 +51,25 @@ _decode_keys = msgspec.msgpack.Decoder(list[bytes]).decode
 _NOT_THERE = bytes([MISSING])
 
 
-class _State(msgspec.Struct, array_like=True, gc=False):
-    side: int = 0  # which prefixes hold the keys; a restore fills the others
-    due: int = 0  # no key expires before this shard time; 0: none expires
-    generation: int = 0  # of idempotency keys; those of the one before it count too
-    generation_stamp: int = 0
-    generation_index: int = 0
-    loading: int = 0  # the index at which the running restore began
-    restored: tuple[int, int] = (0, 0)  # the version of all keys that the last restore has brought
+class _State(KeyState):
+    """What is stored under _STATE_KEY, in this order."""
+
+    __slots__ = ("due", "loading", "restored")
+
+    def __init__(self, stored: bytes | None) -> None:
+        numbers = _STATE.unpack(stored or bytes(_STATE.size))
+        self.side = numbers[0]  # which prefixes hold the keys; a restore fills the others
+        self.due: int = numbers[1]  # no key expires before this shard time; 0: none expires
+        # Of idempotency keys. Those of the generation before it count too.
+        self.generation, self.generation_stamp_max, self.generation_index_max = numbers[2:5]
+        self.loading: int = numbers[5]  # the index at which the running restore began
+        self.restored: tuple[int, int] = (numbers[6], numbers[7])  # the version of the keys of the last restore
+
+    def pack(self) -> bytes:
+        return _STATE.pack(
+            self.side, self.due, self.generation, self.generation_stamp_max, self.generation_index_max, self.loading,
+            *self.restored,
+        )  # fmt: skip
 
 
 @dataclass(slots=True)
@@ -91,14 +103,13 @@ class KeyMachine:
         return self._disk.get(group.store, key)
 
     def _state(self, group: Group) -> _State:
-        stored = self._get(group, _STATE_KEY)
-        state = group.state = _State() if stored is None else msgspec.msgpack.decode(stored, type=_State)
+        state = group.state = _State(self._get(group, _STATE_KEY))
         if state.due:
             self.due[group.shard] = state.due
         return state
 
     def _save(self, group: Group, state: _State) -> None:
-        self._put(group.store, _STATE_KEY, _encode(state))
+        self._put(group.store, _STATE_KEY, state.pack())
         if state.due:
             self.due[group.shard] = state.due
         else:
@@ -112,12 +123,7 @@ class KeyMachine:
             return self._expire(group, state, ENTRY.unpack_from(entry)[1])
         if entry[ENTRY.size] > DELETE:
             return self._restore(group, state, index, entry)
-        term, _, _, _, operation, has_condition, key_size, idempotency_size, ttl_ms = _unpack_change(entry)
-        if operation != PUT or has_condition or idempotency_size or ttl_ms:
-            return self._change(group, state, index, entry)
-        end = _KEY_AT + key_size
-        self._put(group.store, _DATA[state.side] + entry[_KEY_AT:end], _pack_record(term, index, 0) + entry[end:])
-        return None
+        return self._change(group, state, index, entry)
 
     def _change(self, group: Group, state: _State, index: int, entry: bytes) -> bytes | None:
         term, stamp, _, _, operation, has_condition, key_size, idempotency_size, ttl_ms = _unpack_change(entry)
@@ -166,11 +172,12 @@ class KeyMachine:
         return first
 
     def _remember(self, group: Group, state: _State, name: bytes, outcome: bytes, stamp: int, index: int) -> None:
-        is_old = stamp - state.generation_stamp > limits.KV_IDEMPOTENCY_MS
-        if not state.generation or is_old or index - state.generation_index > limits.KV_IDEMPOTENCY_WRITES:
+        if stamp > state.generation_stamp_max or index > state.generation_index_max:
             if state.generation > 1:
                 self._batch.delete_range(group.store, _IDEMPOTENCY, _generation_key(state.generation))
-            state.generation, state.generation_stamp, state.generation_index = state.generation + 1, stamp, index
+            state.generation += 1
+            state.generation_stamp_max = stamp + limits.KV_IDEMPOTENCY_MS
+            state.generation_index_max = index + limits.KV_IDEMPOTENCY_WRITES
             self._save(group, state)
         self._put(group.store, _generation_key(state.generation) + name, outcome)
 
@@ -231,8 +238,6 @@ class KeyMachine:
         if record is None:
             return _NOT_THERE
         term, index, expires = _unpack_record(record)
-        if index and not expires:
-            return b"\0" + record
         if 0 < expires <= max(now, group.stamp):
             return _NOT_THERE if is_stale or expires <= group.stamp else None
         term, index = (term, index) if index else state.restored

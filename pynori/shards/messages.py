@@ -9,7 +9,7 @@ import msgspec
 Number = Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)]
 
 
-class _Message(msgspec.Struct, array_like=True, frozen=True):
+class _Message(msgspec.Struct, array_like=True):
     pass
 
 

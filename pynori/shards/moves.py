@@ -42,11 +42,8 @@ class Moves:
         self._changes: dict[int, tuple[int, int]] = {}  # by shard, term and index of the last change proposed here
         self.pinned: dict[int, tuple[int, tuple[int, ...]]] = {}  # by shard: the term, and the replicas then
 
-    def place(self) -> None:
-        for shard in range(len(self._engine.groups)):
-            self.look(shard)
-
     def look(self, shard: int) -> None:
+        """Its membership or its placement has changed."""
         membership, wanted = self._replicas.membership(shard), self._node.placement.replicas[shard]
         is_settled = not membership.learners and membership.voters == set(wanted) and self._node.id in wanted
         if is_settled or not wanted or not membership.voters:

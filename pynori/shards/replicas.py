@@ -76,7 +76,8 @@ class Replicas:
     def membership(self, shard: int) -> Membership:
         """Of a group, whether it is open or not."""
         if (group := self._node.groups.get(shard)) is not None:
-            return group.membership
+            membership: Membership = group.membership
+            return membership
         if (record := self.records.get(shard)) is not None:
             return Membership(frozenset(record.voters), learners=frozenset(record.learners))
         founders = self._node.placement.founders[shard]
@@ -94,7 +95,7 @@ class Replicas:
 
     def open(self, shard: int) -> Group:
         node, record = self._node, self.records.get(shard)
-        group = Group(shard, _PROGRESS_PREFIX + shard.to_bytes(2, "big"))
+        group = Group(shard)
         group.log_store = 1 + 3 * shard
         group.store = group.log_store + 1
         group.clock_offset = -int(node.started_at * 1_000)
@@ -129,9 +130,9 @@ class Replicas:
         group.membership, group.is_member = membership, bool(membership.voters)
         group.is_local = node.id in membership.voters and node.id in node.placement.replicas[group.shard]
 
-    def place(self) -> None:
-        """The placement has changed."""
-        for shard, group in self._node.groups.items():
+    def place(self, shard: int) -> None:
+        """The placement of a shard has changed."""
+        if (group := self._node.groups.get(shard)) is not None:
             founders = self._node.placement.founders[shard]
             is_founded = shard not in self.records and self._node.id in founders
             self.set_membership(group, Membership(frozenset(founders)) if is_founded else group.membership)

@@ -76,7 +76,7 @@ class Roles:
         kept = {follower.peer.id: follower for follower in group.followers}
         # All groups of a node ask the same peer first, so that reads need few frames.
         members = sorted(membership.members() - {node.id}, key=lambda each: (each < node.id, each))
-        group.followers = [kept.pop(each, None) or Follower(group, node.peer(each)) for each in members]
+        group.followers = [kept.pop(each) if each in kept else Follower(group, node.peer(each)) for each in members]
         group.quorum = len(membership.voters) // 2 + 1
         for follower in group.followers:
             follower.is_voter = follower.peer.id in membership.voters

@@ -306,3 +306,20 @@ def test_the_time_in_which_all_nodes_are_down_counts_if_the_clock_is_trusted(is_
     cluster.wall_offsets_ms[1] = 0 if is_trusted else None
     short, long = cluster.call(cluster.start(1).keys.get_many, [b"short", b"long"])
     assert short.found != is_trusted and round(long.ttl_ms, -3) == (50_000 if is_trusted else 60_000)
+
+
+def test_frames_for_each_node_do_not_grow_with_the_cluster() -> None:
+    """The same calls from each node cost it the same number of frames among 10 nodes and among 50; idle, none."""
+    costs = []
+    for nodes in (10, 50):
+        cluster = Simulation(1, nodes=nodes, shards=50)
+        put_all(cluster, 1, b"")
+        cluster.run(2)
+        before = sum(cluster.frames.values())
+        cluster.run(3)
+        assert sum(cluster.frames.values()) == before
+        for number in range(2 * nodes):
+            cluster.call(cluster.hosts[1 + number % nodes].keys.put, b"k%d" % number, b"v")
+            cluster.run(0.12)
+        costs.append((sum(cluster.frames.values()) - before) / nodes)
+    assert costs[1] < 1.25 * costs[0]

@@ -16,8 +16,9 @@ from pynori.shards.types import Placement, Put
 class Alone:
     """A node without peers, as a context manager."""
 
-    def __init__(self, directory: Path, key=None, node_id: int = 1, **options) -> None:
-        self.disk, self.node_id = LsmDisk.open(directory, key, **options), node_id
+    def __init__(self, directory: Path, key=None, node_id: int = 1, options=None) -> None:
+        self.disk, self.node_id = LsmDisk.open(directory, key), node_id
+        self.options = options
 
     def send(self, node_id: int, frame: bytes) -> None:
         raise AssertionError("nobody is there")
@@ -27,7 +28,14 @@ class Alone:
         placement = Placement(replicas, replicas, frozenset({self.node_id}))
         try:
             self.host = Host(
-                self.node_id, placement, self.disk, self, asyncio.get_running_loop(), SystemRand(), lambda: 0
+                self.node_id,
+                placement,
+                self.disk,
+                self,
+                asyncio.get_running_loop(),
+                SystemRand(),
+                lambda: 0,
+                self.options,
             )
         except CannotStart:
             await self.disk.close()

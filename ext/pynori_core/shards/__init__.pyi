@@ -39,7 +39,7 @@ class Group:
     log_store: int
     store: int
     state: Any
-    membership: Any
+    membership: Any  # of the Raft core
     term: int
     vote: int
     is_member: bool
@@ -73,7 +73,7 @@ class Group:
     recent: int
     writes: dict[int, Call]
     reads: list[Call]
-    def __init__(self, shard: int, progress_key: bytes) -> None: ...
+    def __init__(self, shard: int) -> None: ...
 
 @final
 class Follower:
@@ -150,6 +150,12 @@ class Engine:
     def ask_all(self, group: Group) -> None: ...
     def answer(self, group: Group, call: Call) -> int: ...
     def finish(self, call: Call, outcome: bytes | Exception) -> int: ...
+
+class KeyState:
+    side: int
+    generation: int
+    generation_stamp_max: int
+    generation_index_max: int
 
 @final
 class Result:

@@ -5,6 +5,8 @@ thread of one event loop. pynori/shards/FORMAT.md has the bytes of frames and fi
 """
 
 include "groups.pyx"
-include "engine.pyx"
-include "results.pyx"
 include "syncs.pyx"
+include "files.pyx"
+include "frames.pyx"
+include "keys.pyx"
+include "engine.pyx"

@@ -6,43 +6,47 @@ that differs, a lost frame, a repeated call) goes to `control`, which is `pynori
 
 No group has a timer. Frames are numbered and echoed, so a loss shows as a gap, and both sides then repeat what is open.
 
-Invariants: an acknowledgement leaves only after the sync of its entries. A batch that holds the changes of an entry
-also holds its group's applied index. Callers hear their results from `flush` alone.
+Invariants: an acknowledgement leaves only after the sync of its entries. Callers hear results from `flush` alone.
 """
 
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
 from libc.string cimport memcpy
 
-from pynori_core.base cimport load16, load32, load64, max64, min64, output_reserve, store16, store32, store64
+from pynori_core.base cimport load16, load32, load64, max64, min64, store64
+from pynori_core.lsm cimport Batch
 
 from pynori_core.base import EngineError
 
 
 @cython.final
 @cython.auto_pickle(False)
-cdef class Engine:
-    cdef object control, disk, batch_put, send_frame, call_soon, time, apply_entry, run_query, flush_soon
-    cdef readonly uint64_t session
+cdef class Engine(Frames):
+    cdef object apply_entry, run_query
     cdef readonly list groups               # by shard; None: not open
     cdef readonly dict calls                # made here and not finished, by id
     cdef readonly uint64_t calls_bytes
     cdef uint64_t calls_max, calls_bytes_max
-    cdef uint64_t next_id, round
-    cdef list listed, fresh, asking, dirty, promised, syncing, finished, changed, after_next, after_running
-    cdef bint is_scheduled, is_syncing, has_batch, is_closed
+    cdef uint64_t next_id
+    cdef uint64_t round                     # reads that arrive now wait for its confirmation
+    cdef list fresh, asking, changed        # groups with entries to send, with new reads, and with watched changes
+    cdef list promised, syncing             # groups that the next sync, and the running one, let acknowledge
+    cdef list after_next, after_running     # callbacks for these syncs
+    cdef list finished                      # calls of this node whose outcome is known
+    cdef bint is_syncing, is_closed
+    cdef uint64_t syncing_bytes
     cdef public bint is_restricted          # writes must ask `control`
     cdef public bint is_stalled             # the disk takes no entries
-    cdef public uint32_t flags              # what each frame says of this node
-    cdef public int64_t wall_offset         # the time of day less the event loop's, in milliseconds; 0: not known
-    cdef readonly uint64_t unsynced_bytes
-    cdef uint64_t syncing_bytes
     cdef public bint is_ticking
-    cdef readonly uint64_t frames_sent, bytes_sent, rounds, forwarded
+    cdef readonly uint64_t rounds, forwarded
 
     def __init__(
         self, control, machine, disk, network, loop, uint32_t shard_count, uint64_t session, uint64_t calls_max,
         uint64_t calls_bytes_max,
     ):
-        self.control, self.disk, self.batch_put, self.send_frame = control, disk, disk.batch.put, network.send
+        self.control, self.disk, self.send_frame = control, disk, network.send
+        if isinstance(disk.batch, Batch):
+            self.batch, self.syncs = disk.batch, disk.syncs
         self.call_soon, self.time, self.flush_soon = loop.call_soon, loop.time, self.flush
         self.apply_entry, self.run_query = machine.apply, machine.query
         self.session = self.next_id = session
@@ -50,7 +54,7 @@ cdef class Engine:
         self.round = 1
         self.groups = [None] * shard_count
         self.calls = {}
-        self.listed, self.fresh, self.asking, self.dirty, self.promised, self.syncing = [], [], [], [], [], []
+        self.listed, self.fresh, self.asking, self.promised, self.syncing = [], [], [], [], []
         self.finished, self.changed, self.after_next, self.after_running = [], [], [], []
 
     cpdef Group group(self, uint32_t shard):
@@ -58,15 +62,6 @@ cdef class Engine:
             raise ValueError(f"a shard must be below {len(self.groups)}, got {shard}")
         found = self.groups[shard]
         return self.control.open(shard) if found is None else found
-
-    cpdef uint64_t shard_time(self, Group group) except? 0:
-        return <int64_t>(<double>self.time() * 1000) + group.clock_offset
-
-    cdef int schedule(self) except -1:
-        if not self.is_scheduled:
-            self.is_scheduled = True
-            self.call_soon(self.flush_soon)
-        return 0
 
     def flush(self):
         """The end of a turn."""
@@ -113,7 +108,8 @@ cdef class Engine:
             groups, self.changed = self.changed, []
             self.control.applied(groups)
         finished, self.finished = self.finished, []
-        for call, outcome in finished:
+        for call in finished:
+            outcome = call.outcome
             try:
                 call.done(call.decode(outcome) if type(outcome) is bytes else outcome)
             except Exception as error:  # the other callers must still get their results
@@ -121,37 +117,6 @@ cdef class Engine:
         return 0
 
     # ---------------------------------------------------------------- the disk
-
-    cpdef int settle(self) except -1:
-        """Make the batch visible to reads."""
-        cdef Group group
-        cdef uint8_t* at
-        cdef int64_t now
-        if self.dirty:
-            now = <int64_t>(<double>self.time() * 1000)
-            for group in self.dirty:
-                group.is_dirty = False
-                record = PyBytes_FromStringAndSize(NULL, 40)
-                at = bytes_of(record)
-                store64(at, group.applied)
-                store64(at + 8, group.stamp)
-                store64(at + 16, now + group.clock_offset)
-                store64(at + 24, now + self.wall_offset if self.wall_offset else 0)
-                store64(at + 32, group.log_bytes)
-                self.batch_put(0, group.progress_key, record)
-            self.dirty = []
-        if self.has_batch:
-            self.disk.write()
-            self.has_batch = False
-        return 0
-
-    cpdef int touch(self, Group group) except -1:
-        """The batch has changed. group: its progress is to be stored with it; may be None."""
-        self.has_batch = True
-        if group is not None and not group.is_dirty:
-            group.is_dirty = True
-            self.dirty.append(group)
-        return self.schedule()
 
     def after_sync(self, callback):
         """Call back when all that the batch has got so far is durable."""
@@ -207,39 +172,6 @@ cdef class Engine:
 
     # ---------------------------------------------------------------- the log
 
-    cpdef bytes entry(self, Group group, uint64_t index):
-        """An entry of the log: before < index <= last."""
-        cdef uint64_t behind = group.last - index
-        if behind < <uint64_t>len(group.tail):
-            return group.tail[len(group.tail) - 1 - behind]
-        self.settle()
-        found = self.disk.get(group.log_store, log_key(index))
-        if found is None or len(found) < ENTRY_HEAD_SIZE:
-            raise self.control.missing(group, index)
-        return found
-
-    cpdef int64_t term_at(self, Group group, uint64_t index) except -2:
-        """The term of an entry; -1 if the log does not know it."""
-        if index > group.last or index < group.before:
-            return -1
-        if index >= group.term_start:
-            return group.last_term
-        if index == group.before:
-            return group.before_term
-        return load64(bytes_of(self.entry(group, index)))
-
-    cdef int extend(self, Group group, bytes entry) except -1:
-        cdef uint64_t term = load64(bytes_of(entry))
-        self.batch_put(group.log_store, log_key(group.last + 1), entry)
-        self.has_batch = True
-        group.tail.append(entry)
-        group.last += 1
-        group.log_bytes += len(entry)
-        self.unsynced_bytes += len(entry)
-        if term != group.last_term:
-            group.last_term, group.term_start = term, group.last
-        return 0
-
     cpdef uint64_t propose(self, Group group, uint8_t kind, bytes payload, uint64_t call_id=0) except 0:
         """Append an entry to a leader's log; returns its index."""
         cdef bytes entry = PyBytes_FromStringAndSize(NULL, ENTRY_HEAD_SIZE + len(payload))
@@ -292,19 +224,17 @@ cdef class Engine:
         cdef bytes entry = self.entry(group, index)
         cdef const uint8_t* head = bytes_of(entry)
         cdef uint8_t version[17]
-        number = <object>index
-        if head[24] == CHANGE_ENTRY:
-            outcome = None
-        else:
-            outcome = self.apply_entry(group, number, entry)
+        outcome = None
+        if head[24] != CHANGE_ENTRY and not key_put(self, group, index, entry):
+            outcome = self.apply_entry(group, index, entry)
         if outcome is not None:
-            self.batch_put(group.log_store, log_key(index) + b"o", outcome)
+            self.disk.batch.put(group.log_store, log_key(index) + b"o", outcome)
         group.applied, group.stamp = index, load64(head + 8)
         self.touch(group)
         if head[24] == CHANGE_ENTRY:
             self.control.change(group, entry)
         elif group.writes:
-            call = group.writes.pop(number, None)
+            call = group.writes.pop(index, None)
             if call is not None:
                 if outcome is None:
                     version[0] = 0
@@ -312,138 +242,6 @@ cdef class Engine:
                     store64(version + 9, index)
                     outcome = PyBytes_FromStringAndSize(<char*>version, 17)
                 self.finish(<Call>call, outcome)
-        return 0
-
-    # ---------------------------------------------------------------- frames out
-
-    cpdef int notify(self, Peer peer, bint wants_echo) except -1:
-        """Send the peer a frame in this turn, even if it has no records."""
-        peer.is_pinged |= wants_echo
-        if not peer.is_listed:
-            peer.is_listed = True
-            self.listed.append(peer)
-            self.schedule()
-        return 0
-
-    cdef uint8_t* emit(
-        self, Peer peer, uint8_t kind, uint32_t shard, uint8_t count, uint64_t first, uint64_t second, uint64_t third,
-        uint64_t fourth, uint64_t fifth, size_t size,
-    ) except NULL:
-        """Add a record of `count` numbers to the next frame; returns where its `size` bytes go."""
-        cdef uint64_t[NUMBERS_MAX] numbers = [first, second, third, fourth, fifth]
-        cdef uint8_t* at
-        if peer.out.size >= FRAME_SEND_SIZE:
-            self.transmit(peer)
-        if not output_reserve(&peer.out, FRAME_HEAD_SIZE + RECORD_HEAD_SIZE + 8 * NUMBERS_MAX + size):
-            peer.out.failure = 0
-            raise MemoryError()
-        if not peer.out.size:
-            peer.out.size = FRAME_HEAD_SIZE
-        at = peer.out.data + peer.out.size
-        at[0], at[1] = kind, count
-        store16(at + 2, shard)
-        store32(at + 4, size)
-        memcpy(at + RECORD_HEAD_SIZE, numbers, 8 * NUMBERS_MAX)
-        peer.out.size += RECORD_HEAD_SIZE + 8 * count + size
-        self.notify(peer, True)
-        return at + RECORD_HEAD_SIZE + 8 * count
-
-    def tell(self, Peer peer not None, uint32_t shard, bytes message not None):
-        """Send a message to the `control` of a peer."""
-        memcpy(self.emit(peer, CONTROL, shard, 0, 0, 0, 0, 0, 0, len(message)), bytes_of(message), len(message))
-
-    cdef int send(self, Peer peer) except -1:
-        cdef Follower follower
-        if peer.owed:
-            followers, peer.owed = peer.owed, []
-            for follower in followers:
-                follower.is_owed = False
-                if not follower.is_retired and follower.told < min64(follower.group.commit, follower.next - 1):
-                    self.beat(follower, 0)
-        return self.transmit(peer)
-
-    cdef int transmit(self, Peer peer) except -1:
-        cdef size_t size = peer.out.size or FRAME_HEAD_SIZE
-        cdef bytes frame = PyBytes_FromStringAndSize(<char*>peer.out.data if peer.out.size else NULL, size)
-        cdef uint8_t* head = bytes_of(frame)
-        head[0], head[1] = FRAME_VERSION, self.flags | (WANTS_ECHO if peer.is_pinged else 0)
-        store16(head + 2, peer.gaps)
-        store64(head + 4, self.session)
-        store64(head + 12, peer.sent)
-        store64(head + 20, peer.seen)
-        peer.sent += size
-        if peer.is_pinged:
-            peer.awaited = peer.sent
-            if not peer.waiting_since:
-                peer.waiting_since = <double>self.time() + 1e-9
-        peer.out.size, peer.seen_told, peer.is_pinged, peer.owes_echo = 0, peer.seen, False, False
-        if peer.out.capacity > FRAME_SEND_SIZE:
-            output_release(&peer.out)
-        self.frames_sent += 1
-        self.bytes_sent += size
-        self.send_frame(peer.id, frame)
-        return 0
-
-    cdef int owe(self, Follower follower) except -1:
-        """The commit index travels with the next frame to that peer."""
-        if not follower.is_owed and not follower.peer.is_down:
-            follower.is_owed = True
-            follower.peer.owed.append(follower)
-            if follower.peer.flags & EAGER:
-                self.notify(follower.peer, False)
-        return 0
-
-    cpdef int beat(self, Follower follower, uint64_t round) except -1:
-        """Send the commit index. With a round, the follower confirms the term."""
-        cdef Group group = follower.group
-        follower.told = min64(group.commit, follower.next - 1)
-        self.emit(follower.peer, BEAT, group.shard, 3, group.term, group.commit, round, 0, 0, 0)
-        return 0
-
-    cpdef int feed(self, Follower follower) except -1:
-        """Send a follower the entries that it has not been sent."""
-        cdef Group group = follower.group
-        cdef Peer peer = follower.peer
-        try:
-            while follower.next <= group.last and not (follower.is_paused or follower.is_retired or peer.is_down):
-                if peer.sent - peer.echoed + peer.out.size > FLIGHT_SIZE_MAX:
-                    if not follower.is_blocked:
-                        follower.is_blocked = True
-                        peer.blocked.append(follower)
-                    break
-                self.append_to(follower, group.last)
-        except EngineError as error:
-            self.control.halt(group, error)
-        return 0
-
-    cpdef int append_to(self, Follower follower, uint64_t last) except -1:
-        """One append of entries up to `last`. Without any, it asks whether the logs agree before `next`."""
-        cdef Group group = follower.group
-        cdef uint64_t before = follower.next - 1, index = before
-        cdef int64_t before_term = self.term_at(group, before)
-        cdef size_t size = 0
-        cdef uint8_t* at
-        cdef bytes entry
-        cdef list entries = []
-        if before_term < 0:
-            follower.is_paused = True
-            self.control.needs_snapshot(follower)
-            return 0
-        while index < last and size < APPEND_SIZE:
-            index += 1
-            entry = self.entry(group, index)
-            entries.append(entry)
-            size += 4 + len(entry)
-        at = self.emit(
-            follower.peer, APPEND, group.shard, 5, group.term, before, before_term, group.commit,
-            self.shard_time(group), size,
-        )
-        for entry in entries:
-            store32(at, len(entry))
-            memcpy(at + 4, bytes_of(entry), len(entry))
-            at += 4 + len(entry)
-        follower.next = index + 1
-        follower.told = min64(group.commit, index)
         return 0
 
     # ---------------------------------------------------------------- frames in
@@ -742,7 +540,9 @@ cdef class Engine:
             if call.kind == INSPECT_CALL:
                 outcome = self.control.inspect(group, call.payload)
             else:
-                outcome = self.run_query(group, call.payload, call.now, call.kind == STALE_CALL)
+                outcome = key_get(self, group, call.payload)
+                if outcome is None:
+                    outcome = self.run_query(group, call.payload, call.now, call.kind == STALE_CALL)
         except Exception as error:  # whatever it is, it belongs to this call
             self.control.query_failed(group, call, error)
             return 0
@@ -760,7 +560,8 @@ cdef class Engine:
         if call.origin is None:
             del self.calls[call.id]
             self.calls_bytes -= len(call.payload)
-            self.finished.append((call, outcome))
+            call.outcome = outcome
+            self.finished.append(call)
             return self.schedule()
         data = outcome
         memcpy(

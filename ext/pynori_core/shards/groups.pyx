@@ -103,8 +103,7 @@ cdef class Group:
     """One shard at this node. Invariant: before <= applied <= commit <= last."""
 
     cdef readonly uint32_t shard
-    cdef public object log_store, store     # numbers of its stores
-    cdef bytes progress_key
+    cdef public uint32_t log_store, store   # numbers of its stores
     cdef public object state                # belongs to the state machine
     cdef public object membership
     cdef public uint64_t term, vote
@@ -138,9 +137,8 @@ cdef class Group:
     cdef public dict writes                 # calls by the index of their entry
     cdef public list reads
 
-    def __cinit__(self, uint32_t shard, bytes progress_key):
+    def __cinit__(self, uint32_t shard):
         self.shard = shard
-        self.progress_key = progress_key
         self.tail, self.followers, self.reads = [], [], []
         self.writes = {}
 
@@ -175,7 +173,7 @@ cdef class Call:
     cdef readonly uint64_t id
     cdef readonly uint32_t shard, kind
     cdef readonly bytes payload
-    cdef object done, decode
+    cdef object done, decode, outcome
     cdef readonly Peer origin
     cdef public Peer target                 # that has it now
     cdef readonly double deadline

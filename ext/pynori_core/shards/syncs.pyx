@@ -1,5 +1,6 @@
 """Syncs of the stores that end with a wake-up of the event loop, and take the GIL nowhere."""
 
+from libc.stdint cimport uint32_t, uint64_t
 from libc.string cimport memset
 
 from pynori_core.base cimport ErrorDetail, atomic_load32, atomic_load64, atomic_store32, atomic_store64, error_exception

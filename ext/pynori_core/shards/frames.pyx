@@ -1,0 +1,148 @@
+"""What a node sends: the records for each peer, collected into one frame for each turn of the event loop."""
+
+from cpython.bytes cimport PyBytes_FromStringAndSize
+from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.string cimport memcpy
+
+from pynori_core.base cimport min64, output_release, output_reserve, store16, store32, store64
+
+from pynori_core.base import EngineError
+
+
+@cython.auto_pickle(False)
+cdef class Frames(Files):
+    cdef object send_frame
+    cdef list listed                        # peers that get a frame in this turn
+    cdef readonly uint64_t session
+    cdef public uint32_t flags              # what each frame says of this node
+    cdef readonly uint64_t frames_sent, bytes_sent
+
+    cpdef int notify(self, Peer peer, bint wants_echo) except -1:
+        """Send the peer a frame in this turn, even if it has no records."""
+        peer.is_pinged |= wants_echo
+        if not peer.is_listed:
+            peer.is_listed = True
+            self.listed.append(peer)
+            self.schedule()
+        return 0
+
+    cdef uint8_t* emit(
+        self, Peer peer, uint8_t kind, uint32_t shard, uint8_t count, uint64_t first, uint64_t second, uint64_t third,
+        uint64_t fourth, uint64_t fifth, size_t size,
+    ) except NULL:
+        """Add a record of `count` numbers to the next frame; returns where its `size` bytes go."""
+        cdef uint64_t[NUMBERS_MAX] numbers = [first, second, third, fourth, fifth]
+        cdef uint8_t* at
+        if peer.out.size >= FRAME_SEND_SIZE:
+            self.transmit(peer)
+        if not output_reserve(&peer.out, FRAME_HEAD_SIZE + RECORD_HEAD_SIZE + 8 * NUMBERS_MAX + size):
+            peer.out.failure = 0
+            raise MemoryError()
+        if not peer.out.size:
+            peer.out.size = FRAME_HEAD_SIZE
+        at = peer.out.data + peer.out.size
+        at[0], at[1] = kind, count
+        store16(at + 2, shard)
+        store32(at + 4, size)
+        memcpy(at + RECORD_HEAD_SIZE, numbers, 8 * NUMBERS_MAX)
+        peer.out.size += RECORD_HEAD_SIZE + 8 * count + size
+        self.notify(peer, True)
+        return at + RECORD_HEAD_SIZE + 8 * count
+
+    def tell(self, Peer peer not None, uint32_t shard, bytes message not None):
+        """Send a message to the `control` of a peer."""
+        memcpy(self.emit(peer, CONTROL, shard, 0, 0, 0, 0, 0, 0, len(message)), bytes_of(message), len(message))
+
+    cdef int send(self, Peer peer) except -1:
+        cdef Follower follower
+        if peer.owed:
+            followers, peer.owed = peer.owed, []
+            for follower in followers:
+                follower.is_owed = False
+                if not follower.is_retired and follower.told < min64(follower.group.commit, follower.next - 1):
+                    self.beat(follower, 0)
+        return self.transmit(peer)
+
+    cdef int transmit(self, Peer peer) except -1:
+        cdef size_t size = peer.out.size or FRAME_HEAD_SIZE
+        cdef bytes frame = PyBytes_FromStringAndSize(<char*>peer.out.data if peer.out.size else NULL, size)
+        cdef uint8_t* head = bytes_of(frame)
+        head[0], head[1] = FRAME_VERSION, self.flags | (WANTS_ECHO if peer.is_pinged else 0)
+        store16(head + 2, peer.gaps)
+        store64(head + 4, self.session)
+        store64(head + 12, peer.sent)
+        store64(head + 20, peer.seen)
+        peer.sent += size
+        if peer.is_pinged:
+            peer.awaited = peer.sent
+            if not peer.waiting_since:
+                peer.waiting_since = <double>self.time() + 1e-9
+        peer.out.size, peer.seen_told, peer.is_pinged, peer.owes_echo = 0, peer.seen, False, False
+        if peer.out.capacity > FRAME_SEND_SIZE:
+            output_release(&peer.out)
+        self.frames_sent += 1
+        self.bytes_sent += size
+        self.send_frame(peer.id, frame)
+        return 0
+
+    cdef int owe(self, Follower follower) except -1:
+        """The commit index travels with the next frame to that peer."""
+        if not follower.is_owed and not follower.peer.is_down:
+            follower.is_owed = True
+            follower.peer.owed.append(follower)
+            if follower.peer.flags & EAGER:
+                self.notify(follower.peer, False)
+        return 0
+
+    cpdef int beat(self, Follower follower, uint64_t round) except -1:
+        """Send the commit index. With a round, the follower confirms the term."""
+        cdef Group group = follower.group
+        follower.told = min64(group.commit, follower.next - 1)
+        self.emit(follower.peer, BEAT, group.shard, 3, group.term, group.commit, round, 0, 0, 0)
+        return 0
+
+    cpdef int feed(self, Follower follower) except -1:
+        """Send a follower the entries that it has not been sent."""
+        cdef Group group = follower.group
+        cdef Peer peer = follower.peer
+        try:
+            while follower.next <= group.last and not (follower.is_paused or follower.is_retired or peer.is_down):
+                if peer.sent - peer.echoed + peer.out.size > FLIGHT_SIZE_MAX:
+                    if not follower.is_blocked:
+                        follower.is_blocked = True
+                        peer.blocked.append(follower)
+                    break
+                self.append_to(follower, group.last)
+        except EngineError as error:
+            self.control.halt(group, error)
+        return 0
+
+    cpdef int append_to(self, Follower follower, uint64_t last) except -1:
+        """One append of entries up to `last`. Without any, it asks whether the logs agree before `next`."""
+        cdef Group group = follower.group
+        cdef uint64_t before = follower.next - 1, index = before
+        cdef int64_t before_term = self.term_at(group, before)
+        cdef size_t size = 0
+        cdef uint8_t* at
+        cdef bytes entry
+        cdef list entries = []
+        if before_term < 0:
+            follower.is_paused = True
+            self.control.needs_snapshot(follower)
+            return 0
+        while index < last and size < APPEND_SIZE:
+            index += 1
+            entry = self.entry(group, index)
+            entries.append(entry)
+            size += 4 + len(entry)
+        at = self.emit(
+            follower.peer, APPEND, group.shard, 5, group.term, before, before_term, group.commit,
+            self.shard_time(group), size,
+        )
+        for entry in entries:
+            store32(at, len(entry))
+            memcpy(at + 4, bytes_of(entry), len(entry))
+            at += 4 + len(entry)
+        follower.next = index + 1
+        follower.told = min64(group.commit, index)
+        return 0
