@@ -156,13 +156,15 @@ BULK_INSERT_END_WAIT_MS: Final = 25  # after the closing bracket, until the body
 # ---- gRPC, and the client of the key-value service
 RPC_MESSAGE_SIZE_BYTES_MAX: Final = 4 * MIB  # of a request; gRPC's clients take as much by default
 RPC_CALLS_MAX: Final = 1_024  # open calls of one connection; a client keeps further ones waiting
+RPC_CALLS_PER_TURN: Final = 96  # that one turn of the event loop begins, so that a flood leaves time for HTTP
 RPC_SMALL_SIZE_BYTES: Final = 32 * KIB  # a larger message needs room
 RPC_CONNECTION_ROOM_BYTES: Final = 32 * MIB  # for the large messages of one connection; further ones wait
 RPC_RESPONSE_SIZE_BYTES: Final = 3 * MIB  # a response with several values ends before it passes this
 RPC_BATCH_KEYS_MAX: Final = 1_000  # of a batch, or of a page of a scan
 RPC_BATCH_READ_STEP: Final = 125  # keys of a batch that are read at once; each value may have 1 MB
-RPC_REQUEST_TIMEOUT_MS: Final = 120_000  # from the start of a call to the end of its one request message
+RPC_REQUEST_TIMEOUT_MS: Final = 120_000  # from the start of a call to the end of its request, and of a large response
 RPC_STARTING_WAIT_MS: Final = 5_000  # for which a call waits while its node joins a cluster
+RPC_CUT_OFF_MS: Final = 2_000  # without a majority; then a node ends its watches, which would stay silent
 RPC_TICK_MS: Final = 1_000  # between two looks at the connections
 RPC_PING_AFTER_MS: Final = 30_000  # of silence; after as long again the connection is closed
 RPC_GOAWAY_WAIT_MS: Final = 200  # at a stop, for calls that were sent before their client knew

@@ -51,6 +51,7 @@ class Router:
         self._nodes = {address: Node(address, tls) for address in seeds}
         self._leaders: list[Node | None] = []  # by shard
         self._follower: asyncio.Task[None] | None = None
+        self._views: ClientStream[ClusterView, ClusterView] | None = None
         self._name = SystemRand().random_bytes(10).hex()
         self._writes = itertools.count()
 
@@ -63,7 +64,7 @@ class Router:
         if self._follower is not None or self.is_closed:  # a concurrent call was faster
             stream.close()
             return
-        self._follower = asyncio.create_task(self._follow(stream))
+        self._views, self._follower = stream, asyncio.create_task(self._follow())
         dialing = [node.channel.prepare() for node in self._nodes.values()]
         await asyncio.wait(dialing, timeout=limits.RPC_CLIENT_PREPARE_MS / 1_000)
 
@@ -122,8 +123,15 @@ class Router:
         if error.code == WRONG_PEER and len(self._nodes) > 1:  # one node's certificate need not stop the others
             error = RpcError(error.status, error.message, NOT_SENT)
         if error.status in (Status.UNAVAILABLE, Status.DEADLINE_EXCEEDED):
-            node.avoided_until = asyncio.get_running_loop().time() + limits.RPC_CLIENT_AVOID_MS / 1_000
+            self.avoid(node.channel.address)
         await attempts.failed(node.name, error)
+
+    def avoid(self, address: Address) -> None:
+        """Prefer other nodes for a while, also for the view: a node that is cut off still takes itself for a leader."""
+        if (node := self._nodes.get(address)) is not None:
+            node.avoided_until = asyncio.get_running_loop().time() + limits.RPC_CLIENT_AVOID_MS / 1_000
+        if self._views is not None and self._views.address == address and len(self._nodes) > 1:
+            self._views.close()
 
     def _choose(self, key: bytes | None) -> Node:
         if self.is_closed:
@@ -143,16 +151,16 @@ class Router:
 
     # ---------------------------------------------------------------- the view
 
-    async def _follow(self, stream: ClientStream[ClusterView, ClusterView] | None) -> None:
+    async def _follow(self) -> None:
         while True:
             with suppress(RpcError, PynoriError):  # calls go on with the last view, and report what is wrong
-                if stream is None:
-                    stream, first = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
+                if self._views is None:
+                    self._views, first = await self.open(methods.WATCH_CLUSTER, ClusterView(), None, self.timeout_s)
                     self._adopt(first)
-                with stream:
+                with self._views as stream:
                     while (view := await stream.receive()) is not None:
                         self._adopt(view)
-            stream = None
+            self._views = None
             await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
 
     def _adopt(self, view: ClusterView) -> None:

@@ -135,12 +135,15 @@ class AsyncWatch:
             except (Unavailable, RequestTimeout):
                 await asyncio.sleep(limits.RPC_CLIENT_RETRY_MS_MAX / 1_000)
             return
+        stream = self._stream
         try:
-            response = await self._stream.receive()
+            response = await stream.receive()
         except RpcError as error:
             self._drop_stream()
             if not is_passing(error):
                 raise as_error(error) from None
+            if not self._is_closed:
+                self._router.avoid(stream.address)
         else:
             if response is None:
                 self._drop_stream()

@@ -146,6 +146,11 @@ class ClientStream(Generic[Request, Response]):
             self._timer = call.session.loop.call_later(timeout_s + limits.RPC_CLIENT_LATE_MS / 1_000, self._expire)
         call.state = self
 
+    @property
+    def address(self) -> Address:
+        connection: _Connection = self._call.session
+        return connection.address
+
     def __enter__(self) -> ClientStream[Request, Response]:
         return self
 
@@ -157,8 +162,7 @@ class ClientStream(Generic[Request, Response]):
             self._timer.cancel()
         self._call.reset(ResetCode.CANCEL)
         self._call.state = None
-        if self._waiters:
-            self._expire()
+        self._expire()
 
     def send(self, request: Request, is_last: bool = False) -> None:
         self._call.send(self._method.frame_request(request))

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import TYPE_CHECKING, Any, Protocol
@@ -20,12 +21,13 @@ from pynori_core.rpc import Call, Compressed, Memory, Session
 from pynori import limits
 from pynori.errors import InternalError, Overloaded, PynoriError
 from pynori.rpc.schema import Message, Method
-from pynori.rpc.status import RpcError, Status, as_rpc_error, trailers_of
+from pynori.rpc.status import ResetCode, RpcError, Status, as_rpc_error, trailers_of
 from pynori.runtime import log
 
 ENCODINGS = (b"identity", b"gzip", b"deflate")
 NOT_GRPC = ((b":status", b"415"), (b"grpc-status", b"13"), (b"grpc-message", b"this address serves only gRPC"))
 _GZIP_OR_ZLIB = 32 + zlib.MAX_WBITS
+_QUEUED = object()  # the state of a call that waits for a later turn of the loop
 _RUNNING = object()  # the state of a call whose handler needs no further events
 
 
@@ -55,6 +57,16 @@ class Shared:
         self.budget_bytes = budget_bytes
         self.memory = Memory()
         self.loop = asyncio.get_running_loop()
+        self.begun = 0  # calls in this turn of the loop
+        self.queue = deque[Call]()
+
+    def next_turn(self) -> None:
+        self.begun = 0
+        while self.queue and self.begun < limits.RPC_CALLS_PER_TURN:
+            call = self.queue.popleft()
+            if not call.is_closed:
+                call.state = None
+                call.session.advance(call)
 
     def require_memory(self) -> None:
         if self.memory.size_bytes > self.budget_bytes:
@@ -86,7 +98,7 @@ else:
 
 
 class Connection(_Base):
-    """`Call.state` is None at first, then the route while the request arrives, then `_RUNNING` or a `Follower`."""
+    """`Call.state` is None or `_QUEUED`, then the route while the request arrives, then `_RUNNING` or a `Follower`."""
 
     def __init__(self, shared: Shared) -> None:
         self.shared = shared
@@ -135,7 +147,7 @@ class Connection(_Base):
         try:
             if call.is_closed:
                 self._closed(call)
-            elif call.is_finished or state is _RUNNING:
+            elif call.is_finished or state is _RUNNING or state is _QUEUED:
                 pass
             elif state is None:
                 self._begin(call)
@@ -149,6 +161,14 @@ class Connection(_Base):
             defect(call, error)
 
     def _begin(self, call: Call) -> None:
+        shared = self.shared
+        if not shared.begun:
+            shared.loop.call_soon(shared.next_turn)
+        elif shared.begun >= limits.RPC_CALLS_PER_TURN:
+            call.state = _QUEUED
+            shared.queue.append(call)
+            return
+        shared.begun += 1
         if not (call.is_grpc and call.is_post):
             call.finish(NOT_GRPC)
             return
@@ -201,11 +221,14 @@ class Connection(_Base):
         """Take the first message that has arrived. None: it waits for room. Raises: RpcError, Overloaded."""
         data = call.messages[0]
         if type(data) is Compressed:
-            if call in self._waiting:
-                return None
-            data = _inflated(call, data)
-            if len(data) > limits.RPC_SMALL_SIZE_BYTES and not self.reserve(call, len(data)):
-                return None
+            compressed, data = data, _inflated(call, data, limits.RPC_SMALL_SIZE_BYTES)
+            if len(data) > limits.RPC_SMALL_SIZE_BYTES:
+                if not self.reserve(call, limits.RPC_MESSAGE_SIZE_BYTES_MAX):
+                    return None
+                data = _inflated(call, compressed, limits.RPC_MESSAGE_SIZE_BYTES_MAX)
+                if len(data) > limits.RPC_MESSAGE_SIZE_BYTES_MAX:
+                    raise _too_large("more after decompression")
+                self.keep(call, len(data))
         call.pop()
         try:
             request: Message = method.decode_request(data)
@@ -215,17 +238,22 @@ class Connection(_Base):
 
     def _closed(self, call: Call) -> None:
         self.arriving.discard(call)
+        call.messages.clear()
         state, call.state = call.state, _RUNNING
         was_waiting = self._waiting.pop(call, None) is not None
-        if state is None or type(state) is Route:
+        if state is None or state is _QUEUED or type(state) is Route:
             call.finish(())
         elif state is not _RUNNING:
             state.advance()
         elif was_waiting:
             call.finish(())
-        self.release(call)
+        self.keep(call, 0)
 
-    def end_slow_requests(self) -> None:
+    def end_slow_calls(self) -> None:
+        """Those whose request does not come, or whose large response is not read."""
+        for call in self.calls.values() if self._reserved_bytes else ():
+            if call.reserved and call.is_finished and call.elapsed_ms() > limits.RPC_REQUEST_TIMEOUT_MS:
+                call.reset(ResetCode.CANCEL)
         for call in list(self.arriving):
             elapsed_ms = call.elapsed_ms()
             if 0 <= call.timeout * 1_000 < elapsed_ms or elapsed_ms > limits.RPC_REQUEST_TIMEOUT_MS:
@@ -251,9 +279,10 @@ class Connection(_Base):
         self._reserved_bytes += size_bytes
         return True
 
-    def release(self, call: Call) -> None:
-        self._reserved_bytes -= call.reserved
-        call.reserved = 0
+    def keep(self, call: Call, size_bytes: int) -> None:
+        """Change the room that a call has. What it gives up goes to those that wait."""
+        self._reserved_bytes += size_bytes - call.reserved
+        call.reserved = size_bytes
         while self._waiting and self._reserved_bytes < limits.RPC_CONNECTION_ROOM_BYTES:
             first = next(iter(self._waiting))
             size_bytes, then = self._waiting.pop(first)
@@ -262,17 +291,16 @@ class Connection(_Base):
             self.shared.loop.call_soon(then)
 
 
-def _inflated(call: Call, data: bytes) -> bytes:
+def _inflated(call: Call, data: bytes, size_bytes_max: int) -> bytes:
+    """The message, or its first `size_bytes_max` + 1 bytes."""
     if (call.fields or {}).get(b"grpc-encoding", b"identity") == b"identity":
         raise RpcError(Status.INTERNAL, "a message is compressed, but the call has no grpc-encoding")
     inflater = zlib.decompressobj(_GZIP_OR_ZLIB)
     try:
-        message = inflater.decompress(data, limits.RPC_MESSAGE_SIZE_BYTES_MAX + 1)
+        message = inflater.decompress(data, size_bytes_max + 1)
     except zlib.error as error:
         raise RpcError(Status.INTERNAL, f"a compressed message is damaged: {error}") from None
-    if len(message) > limits.RPC_MESSAGE_SIZE_BYTES_MAX:
-        raise _too_large("more after decompression")
-    if not inflater.eof or inflater.unused_data:
+    if len(message) <= size_bytes_max and (not inflater.eof or inflater.unused_data):
         raise RpcError(Status.INTERNAL, "a compressed message must be exactly one complete stream")
     return message
 

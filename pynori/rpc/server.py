@@ -77,5 +77,5 @@ class RpcServer(Shared):
                 connection.ping()
             elif connection.silent_ticks == 2 * ping_ticks:
                 connection.failed("it has not responded to a ping")
-            connection.end_slow_requests()
+            connection.end_slow_calls()
         self._ticker = self.loop.call_later(limits.RPC_TICK_MS / 1_000, self._tick) if self.connections else None

@@ -55,7 +55,7 @@ class Stream:
             if not call.messages:
                 connection.await_request(call)
             elif (request := connection.next_request(call, self.method)) is not None:
-                connection.release(call)
+                connection.keep(call, 0)
                 await asyncio.sleep(0)  # one read can bring thousands
                 return request
             await self.next_event()

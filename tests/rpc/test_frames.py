@@ -146,6 +146,29 @@ async def test_calls_that_are_reset_at_once_start_no_work() -> None:
 
 
 @on_a_loop
+async def test_a_turn_of_the_loop_begins_a_bounded_number_of_calls() -> None:
+    """The others follow in their order, except those that are cancelled meanwhile."""
+    pipe, ids = Pipe(Echo().connection()), range(1, 1000, 2)
+    await pipe.feed(PREFACE)
+    pipe.connection.data_received(b"".join(head(id, SAME.path) + body(id, ONE) for id in ids))
+    assert len(pipe.frames(DATA)) == limits.RPC_CALLS_PER_TURN
+    await pipe.feed(frame(echo.RESET, 0, ids[-1], CANCEL))
+    await until(lambda: not pipe.connection.calls)
+    assert sorted(each.stream for each in pipe.frames(DATA)) == list(ids[:-1]) and not pipe.connection.abandoned
+
+
+@on_a_loop
+async def test_a_large_response_that_is_never_read_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(limits, "RPC_TICK_MS", 5)
+    monkeypatch.setattr(limits, "RPC_REQUEST_TIMEOUT_MS", 50)
+    pipe, request = Pipe(Echo().connection()), gzip.compress(SAME.frame_request(KeyValue(value=bytes(1 << 20)))[5:])
+    pipe.connection.data_received(PREFACE + head(1, SAME.path, grpc_encoding="gzip") + body(1, prefixed(request, 1)))
+    assert pipe.connection.memory.size_bytes > 900_000
+    await until(lambda: not pipe.connection.memory.size_bytes)
+    assert pipe.frames(echo.RESET, 1)[0].payload == CANCEL
+
+
+@on_a_loop
 async def test_incomplete_messages_stay_within_the_budget(errors: list[str]) -> None:
     """Small calls are still served."""
     service = Echo(budget_bytes=300_000)

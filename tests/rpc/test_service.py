@@ -172,6 +172,7 @@ def test_the_http_forms(stub, m, node: Node, prefix: bytes) -> None:
         ("DELETE", path, {"If_Match": '"99-1"'}, 412),
         ("PUT", path, {"If_Match": "latest"}, 400),
         ("PUT", path + "?ttl_ms=soon", {}, 400),
+        ("PUT", path + "?ttl=60", {}, 400),
         ("GET", path + "?consistency=quick", {}, 400),
         ("PUT", "/kv/" + "k" * 1025, {}, 400),
     ):

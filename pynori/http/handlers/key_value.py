@@ -69,7 +69,7 @@ def get(request: Request) -> Deferred:
 def put(request: Request) -> Deferred:
     """Store the body as the value of a key. It needs write for `@kv`."""
     store, ttl_ms = _store(request, Permission.WRITE), request.number("ttl_ms", 0)
-    begin = partial(store.put, _key(request), bytes(request.body), ttl_ms=ttl_ms, **_conditions(request))
+    begin = partial(store.put, _key(request), bytes(request.body), ttl_ms=ttl_ms, **_conditions(request, "ttl_ms"))
     return _deferred(
         request, "put", begin, lambda result: json_response({"version": version_form(result)}, 200, _etag(result))
     )
@@ -129,7 +129,9 @@ def _take_parameter(request: Request, name: str) -> bytes:
     return unquote_to_bytes(found[0].partition("=")[2].replace("+", " ")) if found else b""
 
 
-def _conditions(request: Request) -> dict[str, Any]:
+def _conditions(request: Request, *parameters: str) -> dict[str, Any]:
+    if unknown := request.query.keys() - parameters:  # a misspelt TTL or condition must not be ignored
+        raise InvalidArgument(f"a write of a key has no parameter '{min(unknown)[:40]}'. A put takes ttl_ms.")
     wanted, unwanted = request.etag(b"if-match"), request.etag(b"if-none-match")
     version = None
     if unwanted is not None:

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Iterator
 
 from pynori import limits
-from pynori.errors import PynoriError
+from pynori.errors import PynoriError, Unavailable
 from pynori.http.core.access import Permission
 from pynori.http.kv.keys import ENTRY_SIZE_BYTES
 from pynori.rpc import methods
@@ -25,6 +25,8 @@ class Watches:
         self._service = service
         self._view_changed = asyncio.Event()
         self._encoded: tuple[ClusterView | None, bytes] = (None, b"")
+        self._key_watches: set[Stream] = set()
+        self._checker: asyncio.Task[None] | None = None
         service.listen_view(self._wake_views)
 
     def routes(self) -> list[Route]:
@@ -35,14 +37,23 @@ class Watches:
 
     async def _watch_keys(self, stream: Stream, request: WatchRequest) -> None:
         deliveries: list[list[Event] | PynoriError] = []
+        size_bytes = 0
 
         def deliver(delivery: list[Event] | PynoriError) -> None:
+            nonlocal size_bytes
             deliveries.append(delivery)
+            if isinstance(delivery, list):
+                size_bytes += sum(map(_size_bytes, delivery))
+            if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:  # so not by the empty delivery before `watch` is set
+                watch.pause()
             stream.changed.set()
 
         await self._service.wait_until_serving(limits.RPC_STARTING_WAIT_MS)
         after_index = None if request.after is None else request.after.index
         watch = self._service.store.watch(request.key, deliver, request.prefix, after_index, request.resume_token)
+        self._key_watches.add(stream)
+        if self._checker is None or self._checker.done():
+            self._checker = asyncio.create_task(self._check_quorum())
         try:
             while True:
                 while not deliveries:
@@ -52,12 +63,24 @@ class Watches:
                     raise errors[0]
                 events = [event for each in deliveries if isinstance(each, list) for event in each]
                 deliveries.clear()
+                size_bytes = 0
                 watch.pause()
                 for response in _responses(events, watch.token()):
                     await stream.send(response)
                 watch.resume()
         finally:
             watch.cancel()
+            self._key_watches.discard(stream)
+
+    async def _check_quorum(self) -> None:
+        """A node that is cut off hears of no changes, which a client cannot tell from there being none."""
+        was_ready = True
+        while self._key_watches:
+            await asyncio.sleep(limits.RPC_CUT_OFF_MS / 1_000)
+            is_ready = self._service.is_ready()
+            for stream in () if is_ready or was_ready else self._key_watches:
+                stream.end(Unavailable("this node cannot reach a majority. Resume the watch on another one."))
+            was_ready = is_ready
 
     def _wake_views(self) -> None:
         self._view_changed.set()
@@ -78,12 +101,15 @@ class Watches:
             await asyncio.sleep(limits.RPC_VIEW_STEP_MS / 1_000)
 
 
+def _size_bytes(event: Event) -> int:
+    return len(event.key) + len(event.value or b"") + ENTRY_SIZE_BYTES
+
+
 def _responses(events: list[Event], token: bytes) -> Iterator[WatchResponse]:
     """Only the last one has the token."""
     group, size_bytes = list[WatchEvent](), 0
     for event in events:
-        value = event.value or b""
-        event_size_bytes = len(event.key) + len(value) + ENTRY_SIZE_BYTES
+        value, event_size_bytes = event.value or b"", _size_bytes(event)
         if size_bytes + event_size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:
             yield WatchResponse(group)
             group, size_bytes = [], 0
