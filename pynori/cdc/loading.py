@@ -21,6 +21,7 @@ from pynori.sql.postgresql import Cells, Session
 from pynori.sql.postgresql_types import json_column
 
 Piece = list[Cells]  # rows, by column
+_PLAIN_BATCH_COUNT = 3  # plain rows are so cheap that the hand-over of a commit would outweigh those of one batch
 
 
 class Loader:
@@ -120,13 +121,13 @@ class Loader:
             keys = (key_of_document(root, id, body) for id, body in page if id.lower() not in failed)
             writer.write([Change(root, {}, (key,), is_delete=True, dropped=dropped) for key in keys if key])
 
-    def _read(self, table: MappedTable, condition: str) -> Iterator[Piece]:
+    def _read(self, table: MappedTable, condition: str, batch_count: int = 1) -> Iterator[Piece]:
         """In the order of their places, so that a document is written once for each embedded table."""
         parents = [f"{sql_names([column])} IS NOT NULL" for place in table.places[:-1] for column in place]
         statement = table.select(table.read_columns, " AND ".join([condition, *parents]))
         statement += f" ORDER BY {sql_names(table.place_columns)}"
-        width = len(table.read_columns)
-        return self._session.copy(statement, width, limits.CDC_BATCH_ROWS_MAX, limits.CDC_BATCH_SIZE_BYTES)
+        width, rows_max = len(table.read_columns), batch_count * limits.CDC_BATCH_ROWS_MAX
+        return self._session.copy(statement, width, rows_max, limits.CDC_BATCH_SIZE_BYTES)
 
     def _load_table(self, table: MappedTable, progress: TableState) -> None:
         """The next piece is read and converted while the last one is committed."""
@@ -137,7 +138,7 @@ class Loader:
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
         is_plain = table.parent is None and not table.definition.patch and not table.attachments
         running: tuple[Future[int], Piece, list[str] | None] | None = None
-        for piece in self._read(table, condition):
+        for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):
             batch = _plain_batch(table, piece) if is_plain else None
             self._settle(table, progress, running)
             running = None
@@ -188,14 +189,22 @@ def _plain_batch(root: MappedTable, piece: Piece) -> Batch | None:
             linked = _ids(root, link.linked_collection_name, link.join_columns, cells)
             members[link.property_name] = json_column(encode_basestring, linked)
         rest = {child.name: child.empty() for child in root.children} | {"@metadata": {"@collection": root.collection}}
-        template = "{" + "".join(encode_basestring(name).replace("%", "%%") + ":%s," for name in members)
-        template += encode(rest).decode()[1:].replace("%", "%%")
         batch = Batch()
         put = batch.put
-        for id, values in zip(ids, zip(*members.values(), strict=True), strict=True):
-            put(id or "", (template % values).encode(), "")
+        for id, body in zip(ids, _objects(members, encode(rest).decode()[1:], len(ids)), strict=True):
+            put(id or "", body, "")
         return batch
     return None
+
+
+def _objects(members: dict[str, list[str]], ending: str, count: int) -> list[bytes]:
+    """JSON objects from columns of JSON. One string has them all, with NUL between, which PostgreSQL's lack."""
+    row = [part for name in members for part in (f",{encode_basestring(name)}:", "")] + [f",{ending}\0"]
+    row[0] = "{" + row[0][1:]
+    parts = row * count
+    for index, column in enumerate(members.values()):
+        parts[2 * index + 1 :: len(row)] = column
+    return "".join(parts).encode().split(b"\0")[:-1]
 
 
 def _ids(table: MappedTable, collection: str, columns: Sequence[str], cells: dict[str, Cells]) -> Cells:

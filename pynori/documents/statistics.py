@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from contextlib import suppress
 from pathlib import Path
 
 from pynori.lazy import frozen
@@ -82,5 +83,9 @@ class DatabaseStatistics:
 
 def directory_size_bytes(directory: Path) -> int:
     """What the files of a database take on the disk."""
+    size_bytes = 0
     with os.scandir(directory) as entries:
-        return sum(entry.stat().st_blocks * 512 for entry in entries)
+        for entry in entries:
+            with suppress(FileNotFoundError):  # the engine has renamed or removed it meanwhile
+                size_bytes += entry.stat().st_blocks * 512
+    return size_bytes

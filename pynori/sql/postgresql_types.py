@@ -120,6 +120,8 @@ def _timestamp(text: str) -> str:
 
 
 def _timestamptz(text: str) -> str:
+    if len(text) == 22:  # a whole second, in a year of four digits
+        return f'"{text[:10]}T{text[11:19]}.0000000Z"'
     if text[4] != "-" or text[-1] == "C":
         return f'"{_INFINITE[text]}Z"' if text in _INFINITE else f'"{text}"'
     return f'"{text[:10]}T{text[11:19]}.{text[20:-3].ljust(7, "0")}Z"'
