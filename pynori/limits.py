@@ -230,6 +230,9 @@ ETL_VALUE_SIZE_BYTES_MAX: Final = 64 * MIB  # an attachment that goes into a SQL
 ETL_REQUEST_DOCUMENTS: Final = 256  # in one request to a document database
 ETL_EXTENSION_ITEMS: Final = 1_024  # changed counters, attachments or segments in a batch
 ETL_RETRY_DOCUMENTS: Final = 32  # failed documents that are read at a time
+ETL_FIRST_BATCH_ITEMS: Final = 1_024  # later batches grow while what the script makes of them fits
+ETL_SCRIPT_CALLS: Final = 32  # calls of the engine, each with many documents, that are under way together
+ETL_RECENT_LOADS: Final = 64  # loaded documents that come with the first calls of the next batch
 ETL_STANDBY_ITEMS: Final = 64  # changes that one step of moving the hold on tombstones looks at
 ETL_OUTPUT_KEPT_MS: Final = 600_000  # an instance that stands by keeps the tombstones of index output so long
 

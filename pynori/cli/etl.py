@@ -42,7 +42,9 @@ class Remote:
 
     def definition(self, name: str) -> dict[str, Any]:
         task = self.task(name)
-        return dict(self.call("GET", "/task", key=task["TaskId"], type=task["TaskType"])["Configuration"])
+        found = self.call("GET", "/task", key=task["TaskId"], type=task["TaskType"])["Configuration"]
+        is_outgoing = task["TaskType"].endswith("Etl")
+        return {**found, **({"EtlType": task["TaskType"].removesuffix("Etl")} if is_outgoing else {})}
 
 
 @contextmanager

@@ -1,7 +1,7 @@
 """Runs the script of an ETL task over a batch of changes. `pynori/js/etl.js` has the functions that scripts call.
 
 A document takes the fastest way that can serve it: native steps, many documents in one call of a child process, or a
-call of its own, which may load documents and tells the reason of a failure.
+call of its own, which also tells the output and the reason of a failure.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from pynori_core.documents import DocumentSnapshot
 from pynori.documents.database import Database
 from pynori.documents.stream.readers import Departure
 from pynori.errors import JavaScriptError
+from pynori.etl.many import ManyCalls
 from pynori.etl.source import Change
 from pynori.js.bridge import QUESTION, ScriptOutcome, call_all, document_input
 from pynori.js.engine import Program
-from pynori.js.many import PlainCalls
 
 REFERENCE: Final = "\x01"  # as in etl.js
 TRANSFORMATION, LOAD = "Transformation", "Load"  # the steps at which a document can fail
@@ -50,19 +50,21 @@ class Script:
 
     def __init__(self, database: Database, program: Program | None, arguments: dict[str, Any], is_raw: bool) -> None:
         self.output: list[str] = []  # of the last `run`
+        self.size_bytes = 0  # of the JSON that it has made
         self._database = database
         self._program = program
         self._arguments = msgspec.json.encode(arguments)
-        self._plain = None if program is None else PlainCalls(database.scripts, program, self._arguments)
+        self._many = None if program is None else ManyCalls(database.scripts, program, self._arguments)
         self._decode = (_decode_raw if is_raw else _decode_values).decode
 
     def run(self, snapshot: DocumentSnapshot, changes: Sequence[Change]) -> tuple[list[Entry], list[Failed]]:
         """The changes that it has accepted with their loads, and the others. Raises: JavaScriptError."""
-        self.output = []
+        self.output, self.size_bytes = [], 0
         documents = [each for each in changes if not isinstance(each, Departure)]
-        if self._plain is None or not documents:
+        if self._many is None or not documents:
             return [(each, ()) for each in changes], []
-        results = self._plain.run([each.json for each in documents])
+        results = self._many.run([each.json for each in documents], partial(_load, snapshot))
+        self.size_bytes = sum(map(len, results))
         loads, failed = list[Any](), list[Failed]()
         with suppress(msgspec.DecodeError, RecursionError):  # some are missing
             loads = self._decode(b"[%b]" % b",".join(results))
@@ -92,6 +94,7 @@ class Script:
         for place, outcome in zip(left, outcomes, strict=True):
             if isinstance(outcome, ScriptOutcome):
                 loads[place] = self._decoded(bytes(outcome.value))
+                self.size_bytes += len(outcome.value)
                 self.output = [*self.output, *outcome.output] if len(documents) == 1 else []
             if loads[place] is None:
                 reason = str(outcome) if isinstance(outcome, JavaScriptError) else "loadTo must be given an object"

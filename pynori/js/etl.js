@@ -2,14 +2,16 @@
 //
 // sources: [script]. names: the flavour of the target, then the `loadTo<Name>` and `...Behavior` functions that the
 // script mentions. A call gives a list of [name, object] or [name, object, options]. With the argument `behaviors`, a
-// list of [function, arguments...], it calls those functions instead of the script and gives their results.
+// list of [function, arguments...], it calls those functions instead of the script and gives their results. With
+// `documents` and `texts` it runs for many documents at once (pynori/etl/many.py).
 (function (prelude) {
 'use strict';
 const { keyOf, addKind } = prelude;
 const REFERENCE = '\u0001';   // the one key of an object that stands for an attachment, a counter or a time series
 const ATTRIBUTES = ['Id', 'Type', 'Source', 'PartitionKey', 'DataSchema', 'Subject', 'Time'];
-const stringify = JSON.stringify, isArray = Array.isArray;
-let self = null, loads = [];   // of the running call; a load is [name, JSON of the object, options]
+const LOADERS_MAX = 256;   // that are kept for the names in `loadTo(name, ...)`
+const stringify = JSON.stringify, parse = JSON.parse, isArray = Array.isArray;
+let self = null, loads = [];   // of the running call; for each load the beginning of its JSON, then its options
 
 const isObject = value => typeof value === 'object' && value !== null && !isArray(value) && !(value instanceof Date);
 
@@ -25,17 +27,21 @@ function named(list, name) {
 
 const reference = (...values) => ({ [REFERENCE]: values });
 
-function adder(kind, usage, carried) {
-  return function (...given) {
+// What `loadTo` returns for a document database.
+function Loaded(carried) {
+  const adder = (kind, usage) => (...given) => {
     const last = given.at(-1);
     if (last === null) return this;
     if (last?.[REFERENCE]?.[0] !== kind) throw new TypeError(`${usage} got another value`);
     carried.push(given.length > 1 ? [...last[REFERENCE], String(given[0])] : last[REFERENCE]);
     return this;
   };
+  this.addAttachment = adder('attachment', 'addAttachment([name,] loadAttachment(name))');
+  this.addCounter = adder('counter', 'addCounter(loadCounter(name))');
+  this.addTimeSeries = adder('series', 'addTimeSeries(loadTimeSeries(name))');
 }
 
-// ---- the arguments of loadTo, by flavour. Each gives the object, the options, and what the script gets back.
+// ---- the arguments of loadTo, by flavour
 
 class Partition {
   constructor(levels) { this.levels = levels; }
@@ -59,54 +65,96 @@ function attributesOf(given) {
   }));
 }
 
+// `note(object, options)` keeps a load. These run for each document, so they avoid rest arguments and destructuring.
 const FLAVOURS = {
-  raven(object) {
-    const carried = [];
-    return [object, carried, {
-      addAttachment: adder('attachment', 'addAttachment([name,] loadAttachment(name))', carried),
-      addCounter: adder('counter', 'addCounter(loadCounter(name))', carried),
-      addTimeSeries: adder('series', 'addTimeSeries(loadTimeSeries(name))', carried),
-    }];
-  },
-  sql: object => [object],
-  olap(partition, object) {
+  raven: note => object => new Loaded(note(object, [])),
+  sql: note => object => void note(object),
+  olap: note => (partition, object) => {
     if (!(partition instanceof Partition)) throw new TypeError('the first argument must be partitionBy(...) or noPartition()');
-    return [object, partition.levels];
+    note(object, partition.levels);
   },
-  kafka: (object, attributes) => [object, attributes === undefined ? undefined : [null, attributesOf(attributes)]],
-  rabbitmq(object, ...rest) {
-    const key = typeof rest[0] === 'string' ? rest.shift() : null;
-    return [object, key === null && rest[0] === undefined ? undefined : [key, attributesOf(rest[0])]];
+  kafka: note => (object, attributes) => void note(object, attributes === undefined ? undefined : [null, attributesOf(attributes)]),
+  rabbitmq: note => (object, key, attributes) => {
+    if (typeof key === 'string') note(object, [key, attributesOf(attributes)]);
+    else note(object, (key ?? attributes) === undefined ? undefined : [null, attributesOf(key ?? attributes)]);
   },
 };
 
+// ---- many documents in one call
+
+let texts = null, wanted = null;   // of such a call: the JSON of the documents that came with it, and the ids that did not
+let misses = 0;
+
+function loadMany(id) {
+  if (isArray(id)) return id.map(loadMany);
+  if (typeof id !== 'string' || id === '') return load(id);
+  const text = texts[id];
+  if (typeof text === 'string') return parse(text);   // anew, since the script may change it
+  wanted.add(id);
+  misses++;
+  return null;
+}
+
+// The loads of each document; null where it has thrown, or wants a document that is not there.
+function runMany(documents, run) {
+  const results = [];
+  for (let place = 0; place < documents.length; place++) {
+    misses = 0;
+    try {
+      const made = run(documents[place]);
+      results.push(misses === 0 ? made : 'null');
+    } catch {
+      results.push('null');
+    }
+  }
+  return '"value":[' + results.join(',') + '],"wanted":' + stringify([...wanted]);
+}
+
 addKind('etl', ([script], [flavour, ...functions], { within, prepared, written }) => {
-  const split = FLAVOURS[flavour];
-  const loader = name => (first, second, third) => {
-    const [object, options, result] = split(first, second, third);
-    if (!isObject(object)) throw new TypeError(`loadTo${name} must be given an object`);
-    loads.push([name, written(object), options]);
-    return result;
+  const loader = name => {
+    const head = '[' + stringify(name) + ',';
+    return FLAVOURS[flavour]((object, options) => {
+      if (!isObject(object)) throw new TypeError(`loadTo${name} must be given an object`);
+      loads.push(head + written(object), options);
+      return options;
+    });
   };
   const refuse = () => { throw new TypeError('an ETL script cannot change the database'); };
-  const given = { put: refuse, del: refuse, loadTo: (name, ...rest) => loader(String(name))(...rest) };
+  const loaders = new Map();
+  const given = {
+    put: refuse,
+    del: refuse,
+    load: id => texts === null ? load(id) : loadMany(id),
+    loadTo(name, first, second, third) {
+      if (!loaders.has(name) && loaders.size < LOADERS_MAX) loaders.set(name, loader(String(name)));
+      return (loaders.get(name) ?? loader(String(name)))(first, second, third);
+    },
+  };
   for (const name of functions) if (name.startsWith('loadTo')) given[name] = loader(name.slice('loadTo'.length));
   // Declared functions are hoisted, so the behaviors can be returned before the script's first statement.
   const behaviors = functions.filter(name => !name.startsWith('loadTo')).map(name => `${name}: typeof ${name} === 'function' && ${name}`);
-  const make = within([], [`{ ${Object.keys(given)} }`, '__asks'], `{ if (__asks) return { ${behaviors} };`, script, '}');
-  return input => {
-    const run = make(input.args), asked = input.args.behaviors;
-    self = prepared(input);
+  const make = within([], Object.keys(given), `return function (__asks) { if (__asks) return { ${behaviors} };`, script, '}');
+  const values = Object.values(given), plain = make({})(...values);
+  const run = (body, document) => {
+    self = document;
     loads = [];
-    if (asked !== undefined) {
-      const found = run(given, true);
-      return '"value":' + written(asked.map(([name, ...values]) => found[name] ? found[name](...values) : true));
+    body.call(document, false);
+    let text = '[';
+    for (let at = 0; at < loads.length; at += 2)
+      text += (at ? ',' : '') + loads[at] + (loads[at + 1] === undefined ? ']' : ',' + stringify(loads[at + 1]) + ']');
+    return text + ']';
+  };
+  return input => {
+    const body = input.args.customPartitionValue === undefined ? plain : make(input.args)(...values);
+    texts = input.texts ?? null;
+    if (texts !== null) {
+      wanted = new Set();
+      return runMany(input.documents, document => run(body, document));
     }
-    run.call(self, given, false);
-    let text = '';
-    for (const [name, object, options] of loads)
-      text += (text ? ',[' : '[') + stringify(name) + ',' + object + (options === undefined ? ']' : ',' + stringify(options) + ']');
-    return '"value":[' + text + ']';
+    const asked = input.args.behaviors;
+    if (asked === undefined) return '"value":' + run(body, prepared(input));
+    const found = body(true);
+    return '"value":' + written(asked.map(([name, ...rest]) => found[name] ? found[name](...rest) : true));
   };
 });
 

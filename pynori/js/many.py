@@ -8,9 +8,11 @@ on. The caller makes the remaining calls one by one (bridge.py).
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from itertools import accumulate
 
 from pynori_core.encoding import has_fragile_number
 
@@ -60,7 +62,7 @@ class PlainCalls:
             return False
         if sum(map(len, documents)) > SCRIPT_AHEAD_SIZE_BYTES_MAX:
             return False
-        calls = [self._call(part) for part in _parts(documents)]
+        calls = [self._call(part) for part in parts_of(documents)]
         self._begun.append((documents, self._scripts.begin(self._program, calls).result))
         return True
 
@@ -72,7 +74,7 @@ class PlainCalls:
         if self._begun:
             begun, wait = self._begun.popleft()
             assert begun == documents, "documents are run in the order in which they were begun"
-            results = _results(list(_parts(documents)), wait)
+            results = _results(list(parts_of(documents)), wait)
             self._is_proven = all(results)
             return results
         if len(self._arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or b"\n" in self._arguments:
@@ -92,7 +94,7 @@ class PlainCalls:
             return [b""] * len(documents)
         results = []
         room_bytes = SCRIPT_PART_SIZE_BYTES  # by which the results may be larger than the documents
-        for part in _parts(documents):
+        for part in parts_of(documents):
             jobs.check()
             made = self._steps.run(lines := b"\n".join(part), self._arguments)
             results += made.split(b"\n")
@@ -102,7 +104,7 @@ class PlainCalls:
         return results + [b""] * (len(documents) - len(results))
 
     def _run_children(self, documents: Sequence[bytes]) -> list[bytes]:
-        parts = list(_parts(documents))
+        parts = list(parts_of(documents))
         # One part tries the script out, so that one that never ends costs the time of one call.
         first = 0 if self._is_proven else 1
         results = self._run_parts(parts[:first])
@@ -138,10 +140,10 @@ def _results(parts: Sequence[Sequence[bytes]], wait: Answers) -> list[bytes]:
     return results
 
 
-def _parts(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
+def parts_of(documents: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
     """Runs of documents within SCRIPT_MANY_SIZE_BYTES; a larger document is alone."""
-    if len(documents) > 1 and sum(map(len, documents)) > SCRIPT_MANY_SIZE_BYTES:
-        yield from _parts(documents[: len(documents) // 2])
-        yield from _parts(documents[len(documents) // 2 :])
-    elif documents:
-        yield documents
+    ends, start = list(accumulate(map(len, documents), initial=0)), 0
+    while start < len(documents):
+        end = max(start + 1, bisect_right(ends, ends[start] + SCRIPT_MANY_SIZE_BYTES) - 1)
+        yield documents[start:end]
+        start = end

@@ -64,7 +64,19 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     "name",
-    ["backup", "cluster", "dumps", "encryption", "import", "moving-data", "operating", "security", "tenants", "tls"],
+    [
+        "backup",
+        "cluster",
+        "dumps",
+        "encryption",
+        "etl",
+        "import",
+        "moving-data",
+        "operating",
+        "security",
+        "tenants",
+        "tls",
+    ],
 )
 def test_the_examples_of_a_page_work(tmp_path: Path, name: str) -> None:
     """Its commands, which start their own servers, all end with 0."""

@@ -40,7 +40,7 @@ class Db:
 
     def put_all(self, documents, collection="Orders"):
         metadata = {"@metadata": {"@collection": collection}}
-        self.batch(*({"Type": "PUT", "Id": id, "Document": metadata | each} for id, each in documents.items()))
+        self.batch(*({"Type": "PUT", "Id": id, "Document": each | metadata} for id, each in documents.items()))
 
     def put_text(self, id, text):
         self.client.request("PUT", database_path(self.name, "/docs", {"id": id}), text.encode())

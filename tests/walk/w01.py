@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Any
 
+from tests.walk.reports import Report
 from tests.walk.stage import Refused, Stage
 from tests.walk.subscribers import Subscriber
 
@@ -89,6 +90,8 @@ def walk_two(stage: Stage) -> None:
     begin(stage)
     subscriber = Subscriber(stage, SPADE, "users", "from Users", mentor="B")
     stage.wait("a subscription on B delivers", lambda: set(subscriber.seen) == {"users/1", "users/2"})
+    report = Report(stage, SPADE, "FirstName", "--collection", "Users", "--node", "B")
+    stage.wait("so does an ETL task", lambda: set(report.rows()) == {"users/1", "users/2"})
     stage.step("2. A is killed")
     stage.kill(1)
     stage.wait("no leader is known on B", lambda: not stage.cluster(2)["Leader"])
@@ -105,12 +108,14 @@ def walk_two(stage: Stage) -> None:
         stage.refused(what, act, "majority") if what != "a new node" else stage.refused(what, act)
     stage.command(2, "backup", f"{stage.url(2)}/{SPADE}", stage.backups)
     stage.see("the subscription has delivered users/3", False, "users/3" in subscriber.seen)
+    stage.see("the ETL task has written it", False, "users/3" in report.rows())
     stage.step("5. A comes back")
     stage.start(1)
     stage.wait("there is a leader", lambda: stage.cluster(1)["Leader"] and stage.cluster(2)["Leader"])
     stage.step("6. everything is where it should be")
     stage.wait("users/3 is on A", lambda: stage.field(1, SPADE, "users/3", "FirstName") == "Jim")
     stage.wait("the subscription delivers it now", lambda: "users/3" in subscriber.seen)
+    stage.wait("the ETL task writes it now", lambda: report.rows().get("users/3") == "Jim")
     stage.see("no database was made or deleted", [SPADE], stage.ask(1, "GET", "/databases?namesOnly=true")["Databases"])
     record = stage.ask(1, "GET", f"/admin/databases?name={SPADE}")
     stage.see("no index", {}, record["Indexes"])

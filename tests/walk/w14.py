@@ -1,4 +1,4 @@
-"""W14, work that moves, without ETL. W18, the checklist's line about backups."""
+"""W14, work that moves. W18, the checklist's line about backups."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from typing import Any
 
 from pynori.backup import names
 from pynori.backup.destinations import Folder
+from tests.walk.reports import Report
 from tests.walk.stage import Stage
 from tests.walk.subscribers import Subscriber
 
@@ -18,7 +19,7 @@ MINUTE_S = 10  # what the story calls a minute
 
 
 def walk(stage: Stage) -> None:
-    stage.step("1. a group of three with a backup, a replica, a delayed replica and three subscriptions")
+    stage.step("1. a group of three with a backup, a replica, a delayed replica, ETL and two subscriptions")
     stage.start(1, 2, 3)
     stage.create(1, "First")
     stage.join(1, 2, 3)
@@ -31,7 +32,8 @@ def walk(stage: Stage) -> None:
         stage.ask(1, "PUT", f"/databases/{SPADE}/admin/connection-strings", string)
         watcher = {"Watcher": {"ConnectionStringName": name, "DelayReplicationFor": delay}}
         stage.ask(1, "POST", f"/databases/{SPADE}/admin/tasks/external-replication", watcher)
-    subscribers = [Subscriber(stage, SPADE, name, "from @all_docs") for name in ("one", "two", "three")]
+    subscribers = [Subscriber(stage, SPADE, name, "from @all_docs") for name in ("one", "two")]
+    report = Report(stage, SPADE, "minute")
     stage.step("2. the work is spread")
     stage.see("tasks of each member", Counter("AABBCC"), workers(stage, 1))
     stage.wait("a first backup", lambda: files(stage))
@@ -46,12 +48,14 @@ def walk(stage: Stage) -> None:
     stage.see("minutes from each to the next", [1, 1, 1], [later - earlier for earlier, later in pairwise(minutes)])
     stage.wait("the others have all tasks", lambda: set(workers(stage, 2)) == {"B", "C"})
     stage.step("4. the workers go on, also the one whose node is dead")
-    stage.wait("each has the last change", lambda: [each.seen["users/1"]["minute"] for each in subscribers] == [3] * 3)
+    stage.wait("each has the last change", lambda: [each.seen["users/1"]["minute"] for each in subscribers] == [3] * 2)
+    stage.wait("so has the table, though A had the ETL task", lambda: report.rows() == {"users/1": 3})
     stage.step("5. the node comes back")
     stage.start(1)
     stage.wait("the tasks are even again", lambda: workers(stage, 2) == Counter("AABBCC"), 60)
     stage.wait("it begins with a full backup", lambda: [each.node_tag for each in chains(stage)] == ["A", "B", "A"])
     walk_mistake(stage)
+    stage.see("no restored copy has written into the table", {}, report.rows())
 
 
 def walk_mistake(stage: Stage) -> None:

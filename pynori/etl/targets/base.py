@@ -53,7 +53,7 @@ class Target:
     needs_script: ClassVar[bool] = True
     is_raw: ClassVar[bool] = True  # it takes the fields of loaded objects as JSON
     takes_deletions: ClassVar[bool] = True
-    batch_items: ClassVar[int] = limits.ETL_BATCH_ITEMS
+    batch_items: ClassVar[tuple[int, int]] = limits.ETL_FIRST_BATCH_ITEMS, limits.ETL_BATCH_ITEMS  # at first, at most
     batch_size_bytes: ClassVar[int] = limits.ETL_BATCH_SIZE_BYTES
 
     def __init__(self, setting: Setting) -> None:

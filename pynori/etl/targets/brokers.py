@@ -100,6 +100,7 @@ class RabbitMq(Broker):
                 if (found := self._TOO_LARGE.search(error.reply_text)) is None:
                     raise
                 self._size_bytes_max, self._channel = int(found[1]), None
+                self._forget_closure()
                 return self._send(messages)
 
     def close(self) -> None:
@@ -158,9 +159,17 @@ class RabbitMq(Broker):
             except ChannelClosedByBroker as error:
                 if error.reply_code != 406:
                     raise
+                self._forget_closure()
         if len(self._declared) >= limits.ETL_BATCH_ITEMS:
             self._declared.clear()
         self._declared.add((exchange, key))
+
+    def _forget_closure(self) -> None:
+        """pika reports a channel that the broker has closed once more, with the next events."""
+        from pika.exceptions import ChannelClosedByBroker
+
+        with suppress(ChannelClosedByBroker):
+            self._connection.process_data_events(0)
 
     def _note_return(self, channel: object, method: Any, properties: Any, body: bytes) -> None:
         for place in self._places[method.exchange, method.routing_key, *sorted(properties.headers.items())]:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
 from decimal import Decimal
+from operator import itemgetter
 from types import NoneType
 from typing import Any, ClassVar, Final, NamedTuple
 
@@ -20,7 +21,7 @@ from pynori.etl.targets.base import METADATA, Refused, encode
 from pynori.sql.addresses import Kind, SqlAddress
 from pynori.sql.connections import connect, describe, driver_error, quote_name, sql_errors
 
-Row = tuple[Any, ...]
+Row = Sequence[Any]  # or a column
 IDS_PER_STATEMENT: Final = 500  # where each is a parameter
 _COPY_ESCAPES: Final = str.maketrans({"\\": "\\\\", "\t": "\\t", "\n": "\\n", "\r": "\\r"})
 _WITH_ZONE: Final = re.compile(r"\d{4}-\d\d-\d\dT[\d:.]+(?:Z|[-+]\d\d:?\d\d)")
@@ -92,13 +93,12 @@ class Dialect:
             found.update(str(id) for (id,) in self._cursor.fetchall())
         return found
 
-    def insert(self, relation: Relation, names: Sequence[str], rows: Sequence[Row], skips: bool = False) -> None:
-        """rows: an id, and a value for each name. skips: a row that violates a unique key is left out."""
+    def insert(self, relation: Relation, ids: Row, rows: Sequence[dict[str, Any]], skips: bool = False) -> None:
+        """rows: with the same fields. skips: a row that violates a unique key is left out."""
         if not rows:
             return
-        ids, *given = zip(*rows, strict=True)
         columns, values = [relation.id_column], [ids]
-        for name, each in zip(names, given, strict=True):
+        for name in rows[0]:
             column = relation.columns.get(name) or relation.columns.get(name.lower())
             if column is None and name != METADATA:
                 raise Refused(f"the table {relation.quoted} has no column '{name[:60]}'")
@@ -106,7 +106,7 @@ class Dialect:
                 raise Refused(f"two fields are loaded to the column '{name[:60]}' of {relation.quoted}")
             if column is not None:
                 columns.append(column)
-                values.append(each)
+                values.append(list(map(itemgetter(name), rows)))
         self._insert(relation, columns, values, skips)
 
     def _insert(self, relation: Relation, columns: list[Column], values: list[Row], skips: bool) -> None:

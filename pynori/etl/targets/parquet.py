@@ -40,7 +40,8 @@ _PATH_SIZE_MAX: Final = 768  # a key in a bucket has 1,024 bytes
 
 class ParquetTarget(Target):
     is_raw, takes_deletions = False, False
-    batch_items, batch_size_bytes = limits.ETL_PARQUET_ITEMS, limits.ETL_PARQUET_FILE_SIZE_BYTES
+    batch_items = limits.ETL_PARQUET_ITEMS, limits.ETL_PARQUET_ITEMS
+    batch_size_bytes = limits.ETL_PARQUET_FILE_SIZE_BYTES
 
     def __init__(self, setting: Setting) -> None:
         super().__init__(setting)

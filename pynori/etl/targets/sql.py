@@ -10,6 +10,7 @@ import re
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import replace
+from itertools import compress
 from typing import Any, NamedTuple
 
 from pynori import limits
@@ -25,7 +26,8 @@ from pynori.runtime.scheduling import jobs
 from pynori.sql.addresses import FILE_OPTIONS, SqlAddress, parse_address
 from pynori.sql.connections import quote_name, require_driver
 
-Rows = dict[tuple[str, ...], list[tuple[Any, ...]]]  # by the names of their fields; a row begins with its document's id
+Fields = dict[str, Any]
+Rows = dict[tuple[str, ...], tuple[list[str], list[Fields]]]  # by the names of their fields: their ids, and themselves
 
 
 class Table(NamedTuple):
@@ -122,9 +124,9 @@ class SqlTarget(Target):
         kind = _address_of(self.setting.string, self.setting.task).kind
         for table in self._tables:
             listed = [
-                dict(zip((table.id_column, *names), row, strict=True))
-                for names, each in rows[table].items()
-                for row in each
+                {table.id_column: id} | row
+                for ids, same in rows[table].values()
+                for id, row in zip(ids, same, strict=True)
             ]
             commands = _statements(kind == "postgresql", self.setting.task, table, entry[0].id, listed)
             shown = {"Rows": [_shown(row) for row in listed]} if options.get("IncludeRows") else {}
@@ -139,7 +141,7 @@ class SqlTarget(Target):
                 error = {"Step": "Load", "Error": str(failure)}
             finally:
                 self.close()
-        return {"Summary": summary, "ProcessError": error}
+        return {"Summary": summary, "ProcessError": error, "ItemLoadErrors": [], "SlowSqlWarnings": []}
 
     def _allowed(self, address: SqlAddress) -> SqlAddress:
         """The address with the real paths of its files."""
@@ -156,15 +158,13 @@ class SqlTarget(Target):
         rows: dict[Table, Rows] = {table: {} for table in self._tables}
         by_name = {table.name: found for table, found in rows.items()}
         for change, loads in entries:
-            id = change.id
             for load in loads:
                 if (found := by_name.get(load.name)) is None:
                     found = by_name[load.name] = rows[self._table(load.name)]
-                fields = load.fields
-                try:
-                    found[tuple(fields)].append((id, *fields.values()))
-                except KeyError:
-                    found[tuple(fields)] = [(id, *fields.values())]
+                if (group := found.get(names := tuple(load.fields))) is None:
+                    group = found[names] = [], []
+                group[0].append(change.id)
+                group[1].append(load.fields)
         return {table: _without_id(table, found) for table, found in rows.items()}
 
     def _table(self, name: str) -> Table:
@@ -185,11 +185,13 @@ class SqlTarget(Target):
             for table in self._tables:
                 relation = self._relation(table)
                 known = dialect.present(relation, ids) if skips_repeats and table.is_insert_only else set()
-                for names, same in rows[table].items():
-                    same = self._with_attachments(same) if self._has_attachments else same
-                    dialect.insert(relation, names, [row for row in same if row[0] not in known] if known else same)
-                    if known:
-                        dialect.insert(relation, names, [row for row in same if row[0] in known], skips=True)
+                for owners, same in rows[table].values():
+                    same = self._with_attachments(owners, same) if self._has_attachments else same
+                    for skips in (False, True) if known else ():
+                        chosen = [(id in known) == skips for id in owners]
+                        dialect.insert(relation, [*compress(owners, chosen)], [*compress(same, chosen)], skips)
+                    if not known:
+                        dialect.insert(relation, owners, same)
             jobs.check()  # another run may have begun
 
     def _relation(self, table: Table) -> Relation:
@@ -202,7 +204,7 @@ class SqlTarget(Target):
         return self._relations[table]
 
     @with_our_errors
-    def _with_attachments(self, rows: list[tuple[Any, ...]]) -> list[tuple[Any, ...]]:
+    def _with_attachments(self, ids: list[str], rows: list[Fields]) -> list[Fields]:
         def value_of(id: str, value: Any) -> Any:
             if (name := _attachment_name(value)) is None or (found := find_attachment(snapshot, id, name)) is None:
                 return value if name is None else None
@@ -213,7 +215,7 @@ class SqlTarget(Target):
             return read_content(snapshot, found.content)
 
         with closing(self.setting.database.snapshot()) as snapshot:
-            return [tuple(value_of(row[0], value) for value in row) for row in rows]
+            return [{name: value_of(id, each) for name, each in row.items()} for id, row in zip(ids, rows, strict=True)]
 
     def _by_attachments(self, entries: Sequence[Entry]) -> Iterator[Sequence[Entry]]:
         """Runs of entries whose attachments fit into memory together."""
@@ -239,12 +241,11 @@ def _address_of(string: Definition, task: Definition | None = None) -> SqlAddres
 def _without_id(table: Table, rows: Rows) -> Rows:
     """The id of the document takes the place of a field with the name of its column."""
     kept: Rows = {}
-    for names, same in rows.items():
-        places = [place for place, name in enumerate(names) if name.lower() != table.id_column.lower()]
-        if len(places) < len(names) or METADATA in names:
-            own = [(place + 1, names[place] == METADATA) for place in places]
-            same = [(row[0], *(own_metadata(row[at]) if is_own else row[at] for at, is_own in own)) for row in same]
-        kept.setdefault(tuple(names[place] for place in places), []).extend(same)
+    for names, (ids, same) in rows.items():
+        own = [name for name in names if name.lower() != table.id_column.lower()]
+        if len(own) < len(names) or METADATA in names:
+            same = [{name: own_metadata(row[name]) if name == METADATA else row[name] for name in own} for row in same]
+        kept[names] = ids, same
     return kept
 
 

@@ -153,7 +153,10 @@ async def _steer(request: Request, change: Callable[[Record, EtlKind, dict[str, 
 
 
 async def statistics(request: Request) -> Response:
-    """Return the state, lag and failed documents of each ETL task, or of those that `name` gives."""
+    """Return the state, lag and failed documents of each ETL task, or of those that `name` gives.
+
+    With `lag=false` the lag is not measured anew, which takes some milliseconds for a large backlog.
+    """
     record, part = record_of(request), request.server.databases.find(request.database_name).etl
     wanted, results = {name.lower() for name in request.texts("name")}, []
     urls = request.server.state.node_urls(request.base_url())
@@ -161,7 +164,7 @@ async def statistics(request: Request) -> Response:
         if wanted and task["Name"].lower() not in wanted:
             continue
         pipelines = [each for each in part.pipelines() if each.id == task["TaskId"]]
-        for each in pipelines:
+        for each in pipelines if request.flag("lag", True) else ():
             await each.tend()
         node = responsible_node(record, task["TaskId"])
         results.append({

@@ -30,8 +30,9 @@ TARGETS: dict[str, type[Target]] = {
 
 
 def checked(kind: EtlKind, given: dict[str, Any]) -> dict[str, Any]:
-    target = TARGETS[kind.string_type]
-    return target.checked(checked_task(given, target.needs_script)) | {"EtlType": kind.string_type}
+    """Without `EtlType`: RavenDB's Node client cannot read a definition that has it."""
+    target, own = TARGETS[kind.string_type], {name: each for name, each in given.items() if name != "EtlType"}
+    return target.checked(checked_task(own, target.needs_script))
 
 
 def names(task: Definition) -> list[str]:

@@ -63,6 +63,7 @@ class Run:
         self._is_connected = False
         self._is_cut = False  # a batch has ended early, so what is read ahead does not follow it
         self._has_caught_up = False
+        self._count = target.batch_items[0]  # of the changes in the next batch
 
     def look_at(self, stored: Progress) -> None:
         if stored not in self._known and not self._foreign.done():
@@ -147,15 +148,16 @@ class Run:
 
     def _transform(self, snapshot: DocumentSnapshot) -> tuple[Batch, int]:
         assert self._mark is not None
-        changes, etag = self._source.read(
-            snapshot, self._read_to, self._target.batch_items, self._target.batch_size_bytes
-        )
+        changes, etag = self._source.read(snapshot, self._read_to, self._count, self._target.batch_size_bytes)
         if not self._target.takes_deletions and not self.progress.failures:
             changes = [each for each in changes if not isinstance(each, Departure)]
         marked_etag, vector = self._mark
         self._mark = None if etag >= marked_etag else self._mark
         start, self._read_to = self._read_to, self._read_to.moved(etag, "" if self._mark else vector, self._database)
         entries, failed = self._script.run(snapshot, changes)
+        if changes:  # a script may make much of little
+            fitting = len(changes) * self._target.batch_size_bytes // (self._script.size_bytes + 1) + 1
+            self._count = min(2 * self._count, fitting, self._target.batch_items[1])
         return Batch(entries, failed, (start, self._read_to), etag >= snapshot.counts()[2]), etag
 
     @with_our_errors

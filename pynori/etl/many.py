@@ -1,0 +1,95 @@
+"""Runs an ETL script for many documents in one call of the engine, also if it loads other documents.
+
+A call tells which ids its documents have wanted, and those documents run again with them. The ids that a batch has
+loaded come with the first calls of the next one, since many documents usually refer to few.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+import msgspec
+from pynori_core.encoding import has_fragile_number
+
+from pynori import limits
+from pynori.js.bridge import Load
+from pynori.js.engine import RUN, Program, ProgramCall
+from pynori.js.many import PlainCalls, parts_of
+from pynori.js.scripts import Scripts
+
+
+class _Answer(msgspec.Struct):
+    value: list[msgspec.Raw] = []
+    wanted: list[str] = []
+
+
+_decode = msgspec.json.Decoder(_Answer).decode
+Part = tuple[list[int], dict[str, str]]  # the places of some documents, and by id the JSON of what they may load
+
+
+class ManyCalls:
+    def __init__(self, scripts: Scripts, program: Program, arguments: bytes) -> None:
+        self._scripts = scripts
+        self._program = program
+        self._arguments = arguments
+        self._plain = PlainCalls(scripts, program, arguments)
+        self._recent: list[str] = []
+        self._is_proven = False  # the last calls have ended
+
+    def run(self, documents: Sequence[bytes], load: Load) -> list[bytes]:
+        """The JSON that the script gives for each document; b"" where a call of its own has to tell."""
+        if self._plain.is_simple or len(documents) == 1:
+            return self._plain.run(documents)
+        results = [b""] * len(documents)
+        # Numbers that JavaScript would change need the exact way, in which each document has its own table of them.
+        exact = [at for at, each in enumerate(documents) if has_fragile_number(each)]
+        for place, result in zip(exact, self._plain.run([documents[at] for at in exact]), strict=True):
+            results[place] = result
+        places = sorted(set(range(len(documents))).difference(exact)) if exact else range(len(documents))
+        common, left, parts = _texts(self._recent, load, limits.SCRIPT_MANY_SIZE_BYTES // 4), iter(places), list[Part]()
+        for texts in parts_of([documents[at] for at in places]):
+            parts.append(([next(left) for _ in texts], common))
+        self._recent = []
+        while parts:
+            # One part tries the script out, so that one that never ends costs the time of one call.
+            count = limits.ETL_SCRIPT_CALLS if self._is_proven else 1
+            self._is_proven = self._run_parts(parts[:count], documents, load, results)
+            parts = parts[count:] if self._is_proven else []
+        self._recent = list(dict.fromkeys((*self._recent, *common)))[: limits.ETL_RECENT_LOADS]
+        return results
+
+    def _run_parts(self, parts: list[Part], documents: Sequence[bytes], load: Load, results: list[bytes]) -> bool:
+        """Fills in the results. False: a whole call has failed."""
+        for _ in range(limits.SCRIPT_REPEATS):
+            calls, again = (
+                [self._call([documents[at] for at in places], texts) for places, texts in parts],
+                list[Part](),
+            )
+            for (places, texts), text in zip(parts, self._scripts.run_side_by_side(self._program, calls), strict=True):
+                answer = _decode(text) if isinstance(text, bytes) else _Answer()
+                if len(answer.value) != len(places):
+                    return False
+                for place, value in zip(places, map(bytes, answer.value), strict=True):
+                    results[place] = b"" if value == b"null" else value
+                if more := _texts(answer.wanted, load, limits.SCRIPT_AHEAD_SIZE_BYTES_MAX):
+                    self._recent += list(more)[: limits.ETL_RECENT_LOADS]
+                    again.append(([at for at in places if not results[at]], texts | more))
+            if not (parts := again):
+                break
+        return True
+
+    def _call(self, documents: Sequence[bytes], texts: dict[str, str]) -> ProgramCall:
+        fields = self._arguments, b",".join(documents), msgspec.json.encode(texts)
+        return ProgramCall(RUN, b'{"id":null,"args":%b,"documents":[%b],"texts":%b}' % fields)
+
+
+def _texts(ids: Iterable[str], load: Load, size_bytes: int) -> dict[str, str]:
+    """As many as fit the size, except those with numbers that JavaScript would change."""
+    texts = {}
+    for id in ids:
+        text = load(id) or b"null"
+        if (size_bytes := size_bytes - len(text)) < 0:
+            break
+        if not has_fragile_number(text):
+            texts[id] = text.decode()
+    return texts

@@ -1,0 +1,137 @@
+"""ETL to another document database. PYNORI_PEER_URL makes that server the target."""
+
+import contextlib
+import os
+import uuid
+
+import pytest
+
+from pynori.client.http import RequestFailed
+from tests.etl.conftest import Db
+from tests.waiting import wait_until
+
+
+@pytest.fixture
+def target(server):
+    with contextlib.closing(Db(os.environ.get("PYNORI_PEER_URL", server.url), f"etl-{uuid.uuid4().hex[:8]}")) as made:
+        yield made
+
+
+def feed(db, target, script, collections=("Orders",)):
+    db.define(
+        {"Type": "Raven", "Database": target.name, "TopologyDiscoveryUrls": [target.server_url]}, script, collections
+    )
+
+
+def carried(db, id):
+    """The attachments, counters and time series of a document; None if it is missing or changes meanwhile."""
+    with contextlib.suppress(RequestFailed, TypeError):
+        metadata = db.call("GET", "/docs", id=id)["Results"][0]["@metadata"]
+        found = {each["Name"]: db.attached(id, each["Name"]) for each in metadata.get("@attachments", ())}
+        found |= {each["CounterName"]: each["TotalValue"] for each in db.call("GET", "/counters", docId=id)["Counters"]}
+        for name in metadata.get("@timeseries", ()):
+            found[name] = [each["Values"][0] for each in db.call("GET", "/timeseries", docId=id, name=name)["Entries"]]
+        return found
+    return None
+
+
+def give_everything(db, id):
+    db.put(id, N=1)
+    db.attach(id, "a.txt", b"x" * 600_000)
+    db.attach(id, "b.txt", b"x" * 600_000)
+    db.count(id, "Likes", 3)
+    db.count(id, "views", 1)
+    db.append(id, "Heart", (1, 60), (2, 70), (3, 80), (4, 90))
+
+
+def test_without_a_script_everything_follows(db, target):
+    give_everything(db, "orders/1")
+    db.put("people/1", "People")
+    feed(db, target, "", collections=())
+    wait_until(lambda: carried(target, "orders/1") == carried(db, "orders/1"))
+
+    db.count("orders/1", "Likes", -1)
+    db.append("orders/1", "Heart", (5, 100))
+    wait_until(lambda: carried(target, "orders/1") == carried(db, "orders/1"))
+
+    db.call("POST", "/admin/tasks/state", taskName="task", type="RavenEtl", disable="true")
+    db.call("DELETE", "/attachments", id="orders/1", name="a.txt")
+    db.count("orders/1", "views", 0, "Delete")
+    for day in ("2024-01-01T00:00:00Z", "2024-01-03T00:00:00Z"):
+        db.call("POST", "/timeseries", {"Name": "Heart", "Deletes": [{"From": day, "To": day}]}, docId="orders/1")
+    db.delete("people/1")
+    db.put("people/1", "Staff", Moved=True)
+    db.call("POST", "/admin/tasks/state", taskName="task", type="RavenEtl", disable="false")
+    wait_until(lambda: carried(target, "orders/1") == {"b.txt": b"x" * 600_000, "Likes": 2, "Heart": [70, 90, 100]})
+    wait_until(lambda: target.documents() == db.documents())
+
+    db.call("POST", "/timeseries", {"Name": "Heart", "Deletes": [{}]}, docId="orders/1")
+    wait_until(lambda: "Heart" not in (carried(target, "orders/1") or ["Heart"]))
+    assert db.failures() == {}
+
+
+def test_one_document_becomes_several_and_deletions_follow(db, target):
+    script = """
+    if (this.Draft) return;
+    loadToOrders({ manager: load(this.Manager).Name });
+    for (const line of this.Lines) loadToOrderLines(line).addAttachment('copy', loadAttachment('a.txt'));
+    """
+    db.put("people/1", "People", Name="Ann")
+    db.put_all({f"orders/{n}": {"Manager": "people/1", "Lines": [{"n": 1}, {"n": 2}]} for n in (1, 2, 3)})
+    db.attach("orders/1", "a.txt", b"text")
+    feed(db, target, script)
+    db.settle()
+    assert len(target.documents()) == 9 and carried(target, "orders/1/OrderLines/2") == {"copy": b"text"}
+    db.put_all({"orders/1": {"Manager": "people/1", "Lines": [{"n": 3}]}, "orders/2": {"Draft": True}})
+    db.delete("orders/3")
+    db.settle()
+    assert target.documents() == {"orders/1": {"manager": "Ann"}, "orders/1/OrderLines/1": {"n": 3}}
+
+
+def test_behaviors_choose_counters_time_series_and_deletions(db, target):
+    script = """
+    if (this.N > 0) loadToOrders(this);
+    function loadCountersOfOrdersBehavior(id, name) { return name === 'Likes'; }
+    function loadTimeSeriesOfOrdersBehavior(id, name) { return { from: new Date('2024-01-03T00:00:00Z') }; }
+    function deleteDocumentsOfOrdersBehavior(id, deleted) { return id !== 'orders/2'; }
+    """
+    give_everything(db, "orders/1")
+    db.put_all({"orders/2": {"N": 2}, "orders/3": {"N": 3}, "orders/4": {"N": 0}})
+    feed(db, target, script)
+    wait_until(lambda: carried(target, "orders/1") == {"Likes": 3, "Heart": [80, 90]})
+    db.delete("orders/2")
+    db.delete("orders/3")
+    for id, name in (("orders/4", "Likes"), ("orders/1", "views"), ("orders/1", "Likes")):
+        db.count(id, name, 1)
+    wait_until(lambda: carried(target, "orders/1") == {"Likes": 4, "Heart": [80, 90]})
+    assert (sorted(target.documents()), db.failures()) == (["orders/1", "orders/2"], {})
+
+
+def test_added_counters_and_time_series_follow_their_changes(db, target):
+    give_everything(db, "orders/1")
+    feed(
+        db,
+        target,
+        "const d = loadToStats({}); d.addCounter(loadCounter('likes')); d.addTimeSeries(loadTimeSeries('heart'))",
+    )
+    wait_until(lambda: carried(target, "orders/1/stats/1") == {"Likes": 3, "Heart": [60, 70, 80, 90]})
+    db.count("orders/1", "Likes", 1)
+    wait_until(lambda: carried(target, "orders/1/stats/1") == {"Likes": 4, "Heart": [60, 70, 80, 90]})
+
+
+def test_a_document_that_the_target_refuses_fails_alone(db, target):
+    target.put("orders/7", "Other")
+    db.put_all({f"orders/{n}": {} for n in range(20)})
+    feed(db, target, "loadToOrders(this)")
+    db.settle()
+    assert len(target.documents()) == 20 and list(db.failures()) == ["orders/7"]
+    target.delete("orders/7")
+    db.retry()
+    wait_until(lambda: not db.failures())
+    assert target.documents() == db.documents()
+
+
+def test_a_script_that_would_read_its_own_output_is_stopped(db):
+    db.put("orders/1")
+    feed(db, db, "loadToOrders(this)")
+    assert "the target is the database itself" in db.error()
