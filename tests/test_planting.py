@@ -3,10 +3,16 @@
 import pytest
 
 from tests.cluster import raft_mutants, swim_mutants
+from tests.kv_service import mutants as shard_mutants
 from tests.planting import Mutant
 from tests.simulation import mutants
 
-TABLES = {"raft": raft_mutants.MUTANTS, "swim": swim_mutants.MUTANTS, "nodes": mutants.MUTANTS}
+TABLES = {
+    "raft": raft_mutants.MUTANTS,
+    "swim": swim_mutants.MUTANTS,
+    "nodes": mutants.MUTANTS,
+    "shards": shard_mutants.MUTANTS,
+}
 
 
 @pytest.mark.parametrize(

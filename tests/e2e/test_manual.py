@@ -71,6 +71,7 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
         "encryption",
         "etl",
         "import",
+        "key-value-operations",
         "moving-data",
         "operating",
         "security",
@@ -80,9 +81,13 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
 )
 def test_the_examples_of_a_page_work(tmp_path: Path, name: str) -> None:
     """Its commands, which start their own servers, all end with 0."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        port = free.getsockname()[1]
+    with socket.create_server(("127.0.0.1", 0)) as free, socket.create_server(("127.0.0.1", 0)) as other:
+        port, rpc_port = free.getsockname()[1], other.getsockname()[1]
     blocks = []
     for _, block, _ in EXAMPLE.findall(page(name)):
         blocks += [block, *(f"ready {url}" for url in SERVE.findall(block))]
-    perform("\n".join(blocks).replace(":8080", f":{port}"), f"http://127.0.0.1:{port}", tmp_path)
+    perform(
+        "\n".join(blocks).replace(":8080", f":{port}").replace(":6000", f":{rpc_port}"),
+        f"http://127.0.0.1:{port}",
+        tmp_path,
+    )

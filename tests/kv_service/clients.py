@@ -43,7 +43,8 @@ class Clients:
     def __init__(self, send: Send, now: Callable[[], float], chance: random.Random, key_count: int) -> None:
         self.history: list[Call] = []
         self.counts: Counter[str] = Counter()
-        self.keys = [b"%s/%d" % (b"exchanged" if each % 3 == 0 else b"mixed", each) for each in range(key_count)]
+        first = chance.randrange(10**9)  # the keys of an earlier run would not be absent
+        self.keys = [b"%s/%d" % (b"mixed" if each % 3 else b"exchanged", first + each) for each in range(key_count)]
         self.is_stopping = False
         self.now = now
         self._send = send

@@ -12,6 +12,7 @@ from __future__ import annotations
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
+from itertools import islice
 
 from tests.cluster import history as by_versions
 from tests.cluster.history import NEVER
@@ -37,11 +38,11 @@ class Call:
 
 
 def violations(history: Iterable[Call]) -> list[str]:
-    """What no order can explain; empty for a linearizable history."""
+    """For each key, something that no order can explain; empty for a linearizable history."""
     keys: dict[bytes, list[Call]] = defaultdict(list)
     for call in history:
         keys[call.key].append(call)
-    return [text for key, calls in sorted(keys.items()) for text in _violations_of(key, calls)]
+    return [text for key, calls in sorted(keys.items()) for text in islice(_violations_of(key, calls), 1)]
 
 
 def _violations_of(key: bytes, calls: list[Call]) -> Iterator[str]:

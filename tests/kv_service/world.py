@@ -50,8 +50,8 @@ class Plan:
     @classmethod
     def draw(cls, chance: random.Random) -> Plan:
         machines = chance.choice((3, 4, 4, 5))
-        armed = tuple(kind for kind in FAULTS if chance.random() < 0.3) or ("pause", "partition")
-        acts = tuple(act for act in ("add", "remove", "transfer", "snapshot") if chance.random() < 0.6)
+        armed = tuple(kind for kind in (*FAULTS, "sleep", "sleep") if chance.random() < 0.3) or ("pause", "partition")
+        acts = tuple(act for act in ("resize", "transfer", "snapshot") if chance.random() < 0.6)
         if "old copy" in armed:
             armed += ("old copy",) * (1 + len(armed) // 3)  # it takes two strikes
         factor = 3 if "old copy" in armed else chance.choice((1, 2, 3, 3, 3, 5))
@@ -59,6 +59,24 @@ class Plan:
         return cls(
             machines, nodes, shards, factor, armed, acts, chance.choice((8.0, 16.0)), chance.choice((0.4, 0.8, 1.5))
         )
+
+
+class _Faults(Faults):
+    def __init__(self, *arguments: Any) -> None:
+        super().__init__(*arguments)
+        self._kinds["sleep"] = self._sleep
+
+    def _sleep(self, node: KeyValueNode) -> None:
+        """A node stands still while others may take its leads. It wakes to reads, before it hears from anybody."""
+        free, resume = self._split({node.name}), self._pause(node)
+
+        def wake() -> None:
+            if resume is not None:
+                resume()
+            self._world.read_all(node)
+            self._mend_later(free, (0.5,))
+
+        self._mend_later(wake, (3.0,))
 
 
 class World(world.World):
@@ -85,8 +103,9 @@ class World(world.World):
         self.loop = NodeLoop(self.time, "clients", 1.0, lambda loop: None)
         self.users = Clients(self._send, lambda: self.time.now, world._child(chance), 6)
         self.clients = SimpleNamespace(work=SimpleNamespace(forgotten=[]))  # where `Faults` notes old copies
-        self.faults = Faults(self, world._child(chance))
+        self.faults = _Faults(self, world._child(chance))
         self.cluster = ""
+        self._leaves_until = 0.0
 
     def members(self) -> list[KeyValueNode]:
         """Those that run. A spare node is a cluster by itself, which no client knows."""
@@ -104,7 +123,7 @@ class World(world.World):
 
     async def _send(self, request: Request, node: KeyValueNode | None = None, stale: bool = False) -> Reply | None:
         timeout_s = 10.0 if node else self._chance.choice((0.1, 0.5, 2.0))
-        if node is None and not self.members():
+        if not (node.is_started if node else self.members()):
             return None
         node, replied = node or self._chance.choice(self.members()), self.loop.create_future()
         loop, delay = node.loop, self.network.delay
@@ -115,7 +134,8 @@ class World(world.World):
 
         def reply(given: Reply | None) -> None:
             self.note(node.name, f"{request} gets {given}")
-            self.time.after(delay(), lambda: self.loop.arrive(lambda: replied.done() or replied.set_result(given)))
+            if timeout_s > 2 or self._chance.random() > 0.05:  # else the response is lost
+                self.time.after(delay(), lambda: self.loop.arrive(lambda: replied.done() or replied.set_result(given)))
 
         self.time.after(delay(), lambda: loop.arrive(arrive))
         await asyncio.wait([replied], timeout=timeout_s)
@@ -124,6 +144,10 @@ class World(world.World):
     def start(self, coroutine: Coroutine[Any, Any, Any]) -> asyncio.Task[Any]:
         with self.loop.running():
             return self.loop.create_task(coroutine)
+
+    def read_all(self, node: KeyValueNode) -> None:
+        for key in self.users.keys:
+            self.start(self.users.perform(Request("get", key), partial(self._send, node=node)))
 
     def _operate(self) -> None:
         if members := [node for node in self.members() if node.serves]:
@@ -136,24 +160,16 @@ class World(world.World):
             if node.serves and await getattr(self, f"_{act}")(node.server) is not False:
                 self.users.counts[act] += act != "snapshot"
 
-    async def _add(self, server: Any) -> bool:
-        spare = [
-            each for each in self.nodes if each.is_up and each not in self.members() and not each._settings.seed_nodes
-        ]
-        return bool(spare) and bool(await server.nodes.add(self._chance.choice(spare).url))
-
-    async def _remove(self, server: Any) -> bool:
-        """One at a time, and three nodes stay: with fewer, an old copy may take a write with it."""
+    async def _resize(self, server: Any) -> bool:
+        """A spare node joins, or one leaves. Three stay, since with fewer an old copy may take a write with it."""
         await server.state.driver.read_barrier()
         nodes = list(server.kv.table.nodes.values())
-        if len(nodes) <= 3 or self._is_removing or any(each["leaving"] for each in nodes):
-            return False
-        self._is_removing = True
-        left = await server.nodes.remove(self._chance.choice(nodes)["tag"])
-        self._is_removing = bool(left)
-        return True
-
-    _is_removing = False
+        if len(nodes) > 3 and not any(each["leaving"] for each in nodes) and self.time.now > self._leaves_until:
+            self._leaves_until = self.time.now + 6  # by then the proposal is applied, or given up
+            await server.nodes.remove(self._chance.choice(nodes)["tag"])
+            return True
+        spare = [each for each in self.nodes if each.is_up and each not in self.members()]
+        return bool(spare) and bool(await server.nodes.add(self._chance.choice(spare).url))
 
     async def _transfer(self, server: Any) -> None:
         shard = self._chance.choice(server.kv.view().shards)
@@ -206,6 +222,7 @@ class World(world.World):
         self.note("", f"work begins: {self.plan}")
         end = self.time.now + self.plan.active_s
         self._working = [self.start(self.users.work(0.08)) for _ in range(5)]
+        self._again(2.0, end, lambda: self.read_all(self._chance.choice(self.nodes)))  # they wait for no write
         self._again(self.plan.faults_per_s, end, self.faults.strike)
         if self.plan.acts:
             self._again(0.7, end, self._operate)

@@ -8,6 +8,7 @@ See `tests/planting.py` for how.
 from __future__ import annotations
 
 import argparse
+import importlib
 import sys
 
 from tests.planting import Mutant, ask, one, plant
@@ -153,11 +154,10 @@ MUTANTS = {
 }  # fmt: skip
 
 
-def hunt(name: str, seeds: int) -> str:
+def hunt(package: str, mutant: Mutant, seeds: int) -> str:
     """Plant a bug in this process; what found it, and after how many seeds."""
-    plant(MUTANTS[name])
-    from tests.simulation.world import run
-
+    plant(mutant)
+    run = importlib.import_module(f"{package}.world").run
     for number in range(seeds):
         failure = run(FIRST_SEED + number).failure
         if failure:
@@ -165,25 +165,26 @@ def hunt(name: str, seeds: int) -> str:
     return f"- | not found within {seeds} seeds"
 
 
-def main() -> int:
-    arguments = argparse.ArgumentParser(description=__doc__)
+def main(package: str, mutants: dict[str, Mutant], description: str | None) -> int:
+    """package: has the `world` to run, and the `mutants` that calls this."""
+    arguments = argparse.ArgumentParser(description=description)
     arguments.add_argument("--seeds", type=int, default=SEEDS_MAX)
     arguments.add_argument("--hunt", action="store_true", help="in this process, and only the outcome")
     arguments.add_argument("names", nargs="*")
     given = arguments.parse_args()
     if given.hunt:
-        print(hunt(given.names[0], given.seeds))
+        print(hunt(package, mutants[given.names[0]], given.seeds))
         return 0
     survivors = 0
     print("| planted bug | seeds | found by |\n| --- | --- | --- |")
-    for name in given.names or MUTANTS:
+    for name in given.names or mutants:
         words = ("--hunt", "--seeds", str(given.seeds), name)
-        found = ask("tests.simulation.mutants", *words, seconds=SECONDS_MAX)
+        found = ask(f"{package}.mutants", *words, seconds=SECONDS_MAX)
         found = found or f"- | not found within {SECONDS_MAX} s"
-        survivors += found.startswith("-") and not MUTANTS[name].missed
+        survivors += found.startswith("-") and not mutants[name].missed
         print(f"| {name} | {found} |", flush=True)
     return int(survivors > 0)
 
 
 if __name__ == "__main__":
-    sys.exit(main())
+    sys.exit(main("tests.simulation", MUTANTS, __doc__))

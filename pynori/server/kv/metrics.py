@@ -13,7 +13,7 @@ from pynori.server.kv.hosting import Hosting, Surroundings
 
 # name, key of the statistics, sentence
 _LSM_GAUGES = (
-    ("lsm_wal_size_bytes", "journal_bytes", "Size of the write-ahead log that a restart would replay."),
+    ("lsm_wal_size_bytes", "journal_bytes", "Size of the files of the write-ahead log."),
     ("lsm_sstable_size_bytes", "run_bytes", "Size of the files of the sorted runs."),
     ("lsm_sstable_count", "run_files", "Files of the sorted runs."),
     ("lsm_sorted_runs", "runs", "Sorted runs. A read may have to look at each."),
