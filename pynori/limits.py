@@ -221,6 +221,7 @@ ETL_PAUSE_MS: Final = 50  # after a read that reached the end of the stream, so 
 ETL_TEND_INTERVAL_MS: Final = 10_000  # between measurements of the lag, and stores of a position that only moved
 ETL_TIMEOUT_MS: Final = 60_000  # for a response of a target
 ETL_RETRY_MS_MAX: Final = 15_000  # between two attempts to reach a target
+ETL_CONFIRMED_MS: Final = 500  # so long after it has stored a position, a node writes without asking the majority
 ETL_STOP_MS: Final = 2_000  # a task that has to end waits so long for the batch that it is writing
 ETL_PARQUET_FILE_SIZE_BYTES: Final = 16 * MIB  # of the documents that go into one set of files
 ETL_PARQUET_ITEMS: Final = 65_536  # their number

@@ -56,9 +56,9 @@ class Settings:
     memory_budget_megabytes: int | None = None
     database_idle_seconds: int = 900
     databases_loaded_max: int = 256
+    etl_root: Path | None = None
     backup_root: Path | None = None
     backup_destinations: str = "Local;AmazonS3"
-    etl_root: Path | None = None
     backups_running_max: int = 2
     limit_connections: int = 0
     limit_requests: int = 0

@@ -164,7 +164,11 @@ def test_rights_folders_and_encryption(certificates, tmp_path):
         admin.refusal("PUT", "/databases/plain/admin/connection-strings", string)
         trial = {"DocumentId": "a", "Configuration": task, "Connection": string, "PerformRolledBackTransaction": True}
         admin.refusal("POST", "/databases/plain/admin/etl/sql/test", trial)
-        admin.call("PUT", "/databases/plain/admin/etl", task)
+        assert "outside Etl.LocalRootPath" in admin.call("PUT", "/databases/plain/admin/etl", task, 400)["Message"]
+        (tmp_path / "root/link").unlink()
+        admin.call("PUT", "/databases/plain/admin/etl", task | {"Disabled": True})
+        (tmp_path / "root/link").symlink_to(tmp_path)
+        admin.call("POST", "/databases/plain/admin/tasks/state?taskName=t&type=SqlEtl&disable=false")
         wait_until(lambda: "outside Etl.LocalRootPath" in str(admin.call("GET", "/databases/plain/etl/stats")))
         assert not (tmp_path / "outside.db").exists()
 
@@ -179,6 +183,7 @@ def test_rights_folders_and_encryption(certificates, tmp_path):
         ]
         assert "hunter2" not in json.dumps(shown) and "postgresql://" in json.dumps(shown)
 
+        (tmp_path / "root/link").unlink()
         assert "not reached by TLS" in admin.call("PUT", "/databases/vault/admin/etl", task, 400)["Message"]
         admin.refusal("PUT", "/databases/vault/admin/etl", task | {"AllowEtlOnNonEncryptedChannel": True})
         node.root.call("PUT", "/databases/vault/admin/etl", task | {"AllowEtlOnNonEncryptedChannel": True})

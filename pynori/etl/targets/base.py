@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import datetime
@@ -47,7 +48,7 @@ class Setting:
     url: str = ""
 
 
-class Target:
+class Target(ABC):
     """Writes batches. Making one opens nothing. Its methods block, and one thread at a time may call them."""
 
     needs_script: ClassVar[bool] = True
@@ -71,13 +72,19 @@ class Target:
         return task
 
     @classmethod
+    @abstractmethod
     def admit(cls, task: Definition, string: Definition) -> None:
         """Raises: BadRequest when the connection string names a kind of target that is not supported or installed."""
 
     @classmethod
+    def paths(cls, task: Definition, string: Definition) -> list[str]:
+        """The local files and folders that it would write. `open` checks them again."""
+        return []
+
+    @classmethod
+    @abstractmethod
     def address(cls, string: Definition) -> str:
         """For people, without passwords. It never raises."""
-        raise NotImplementedError
 
     @classmethod
     def shape(cls, string: Definition) -> dict[str, Any]:
@@ -85,14 +92,14 @@ class Target:
         return {}
 
     @classmethod
+    @abstractmethod
     def is_encrypted(cls, string: Definition) -> bool:
         """Whether the data leaves by TLS."""
-        raise NotImplementedError
 
     @classmethod
+    @abstractmethod
     def flavour(cls, task: Definition) -> str:
         """In etl.js."""
-        raise NotImplementedError
 
     # ---- work
 
@@ -102,11 +109,30 @@ class Target:
         arguments = {"customPartitionValue": value} if (value := setting.task.get("CustomPartitionValue")) else {}
         return Script(setting.database, program if setting.transform.loaded() else None, arguments, self.is_raw)
 
+    @abstractmethod
     def open(self) -> None:
         """Connect, unless it is connected. Raises: PynoriError."""
 
+    @abstractmethod
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         """Write the entries in their order, up to the last failure that is allowed. Raises: PynoriError."""
+
+    @abstractmethod
+    def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
+        """What it would write, as RavenDB's test of a script shows it. Raises: Refused."""
+
+    def rest_ms(self, now: datetime, idle_ms: float) -> float:
+        """How long a change waits for others, once the script has caught up. idle_ms: since the last batch."""
+        return 0
+
+    def close(self) -> None:  # noqa: B027
+        """Disconnect. It may be opened again."""
+
+
+class HalvingTarget(Target):
+    """For a target that refuses a batch as a whole, without telling which document is to blame."""
+
+    def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
         failed: list[Failed] = []
         waiting = list(self.parts(entries))[::-1]
@@ -126,20 +152,9 @@ class Target:
         """The runs of entries that are written together."""
         return [entries]
 
+    @abstractmethod
     def write(self, entries: Sequence[Entry]) -> None:
         """Raises: Refused, after which writing any of them again must be harmless; PynoriError."""
-        raise NotImplementedError
-
-    def preview(self, entry: Entry, options: Definition) -> dict[str, Any]:
-        """What it would write, as RavenDB's test of a script shows it. Raises: Refused."""
-        raise NotImplementedError
-
-    def rest_ms(self, now: datetime, idle_ms: float) -> float:
-        """How long a change waits for others, once the script has caught up. idle_ms: since the last batch."""
-        return 0
-
-    def close(self) -> None:
-        """Disconnect. It may be opened again."""
 
 
 def own_metadata(metadata: Any) -> dict[str, Any]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -26,27 +27,27 @@ class Message(NamedTuple):
     body: bytes
 
 
-class Broker:
+class Broker(ABC):
     """One connection. declares: it creates the queues that are missing. Raises: InvalidArgument, Unavailable."""
 
     def __init__(self, settings: Definition, folders: Folders, declares: bool) -> None:
         self._address = self.address(settings)
 
     @classmethod
+    @abstractmethod
     def address(cls, settings: Definition) -> str:
         """For people, without passwords."""
-        raise NotImplementedError
 
     @classmethod
-    def is_encrypted(cls, settings: Definition) -> bool:
-        raise NotImplementedError
+    @abstractmethod
+    def is_encrypted(cls, settings: Definition) -> bool: ...
 
+    @abstractmethod
     def send(self, messages: Sequence[Message]) -> dict[int, str]:
         """By the place of its document, why a message was refused. Raises: Unavailable."""
-        raise NotImplementedError
 
-    def close(self) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def close(self) -> None: ...
 
 
 class RabbitMq(Broker):

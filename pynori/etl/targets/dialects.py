@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from datetime import UTC, datetime
@@ -45,7 +46,7 @@ class Relation(NamedTuple):
     takes_copy: bool = False
 
 
-class Dialect:
+class Dialect(ABC):
     """One connection. owner: names the script; no two of its transactions run at once. Raises: SqlFailed."""
 
     mark: ClassVar[str] = "%s"  # of a parameter
@@ -77,9 +78,9 @@ class Dialect:
                 self._connection.rollback()
                 raise refusal from None
 
+    @abstractmethod
     def relation(self, name: str, id_column: str, is_quoted: bool) -> Relation | None:
         """None: there is no such table. is_quoted: the name is case-sensitive where the database allows that."""
-        raise NotImplementedError
 
     def delete(self, relation: Relation, ids: Sequence[str]) -> None:
         for condition, parameters in self._matching(relation, ids):
@@ -119,12 +120,12 @@ class Dialect:
         statement = f"{head} VALUES ({', '.join([self.mark] * len(columns))}){ending}"
         self._cursor.executemany(statement, self._checked(list(zip(*converted, strict=True))))
 
-    def _begin(self) -> None:
-        raise NotImplementedError
+    @abstractmethod
+    def _begin(self) -> None: ...
 
+    @abstractmethod
     def _refusal(self, error: Any) -> Refused | None:
         """None: no document is to blame."""
-        raise NotImplementedError
 
     def _value(self, value: Any, column: Column) -> Any:
         """A value of JSON, or bytes, as a parameter."""

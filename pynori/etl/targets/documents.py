@@ -17,7 +17,7 @@ from pynori.errors import InvalidArgument, JavaScriptError, Unavailable, with_ou
 from pynori.etl.definitions import Definition
 from pynori.etl.script import TRANSFORMATION, Entry
 from pynori.etl.source import Extension
-from pynori.etl.targets.base import Refused, Setting, Target, encode
+from pynori.etl.targets.base import HalvingTarget, Refused, Setting, encode
 from pynori.etl.targets.commands import Command, Commands
 from pynori.runtime.net.address import is_secure, without_users
 from pynori.runtime.rand import SystemRand
@@ -32,7 +32,7 @@ _FAULTS: Final = (
 )  # fmt: skip
 
 
-class DocumentTarget(Target):
+class DocumentTarget(HalvingTarget):
     needs_script = False
 
     def __init__(self, setting: Setting) -> None:

@@ -66,6 +66,10 @@ class ParquetTarget(Target):
         require_extra("tables", "ETL to Parquet")
 
     @classmethod
+    def paths(cls, task: Definition, string: Definition) -> list[str]:
+        return [str(each.get("FolderPath") or "") for kind, each in _destinations(string).items() if kind == "Local"]
+
+    @classmethod
     def address(cls, string: Definition) -> str:
         found = _destinations(string)
         bucket, folder = found.get("S3", {}), found.get("Local", {})

@@ -19,7 +19,7 @@ from pynori.documents.contents import read_content
 from pynori.errors import InvalidArgument, PynoriError, SqlFailed, with_our_errors
 from pynori.etl.definitions import Definition
 from pynori.etl.script import REFERENCE, TRANSFORMATION, Entry
-from pynori.etl.targets.base import METADATA, Refused, Setting, Target, own_metadata
+from pynori.etl.targets.base import METADATA, HalvingTarget, Refused, Setting, own_metadata
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Duplicate, Relation
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
@@ -38,7 +38,7 @@ class Table(NamedTuple):
     is_insert_only: bool
 
 
-class SqlTarget(Target):
+class SqlTarget(HalvingTarget):
     is_raw = False
 
     def __init__(self, setting: Setting) -> None:
@@ -71,6 +71,11 @@ class SqlTarget(Target):
     @classmethod
     def admit(cls, task: Definition, string: Definition) -> None:
         require_driver(_address_of(string, task).kind)
+
+    @classmethod
+    def paths(cls, task: Definition, string: Definition) -> list[str]:
+        address = _address_of(string, task)
+        return address.files if address.kind == "sqlite" else []
 
     @classmethod
     def address(cls, string: Definition) -> str:

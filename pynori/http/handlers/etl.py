@@ -34,6 +34,8 @@ async def put(request: Request) -> Response:
         target.admit(task, string)
         export.check_channel(site, target, task, string)
         _admit_channel(request, task)
+        for path in target.paths(task, string):
+            await asyncio.to_thread(site.folders.allowed, path)
     await asyncio.to_thread(outgoing.compile_scripts, kind, site, task)
     return await define(request, kind, task, request.texts("reset"))
 

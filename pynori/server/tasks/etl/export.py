@@ -65,8 +65,10 @@ class Export(Pipeline):
         check_channel(site, self._make_target, self.task, setting.string)
         progress = self.stored()
         if self._last is not None and self._last[0] == progress != self._last[1]:
-            await self.save(progress := self._last[1])  # so that its batch is not sent again and again
+            progress = self._last[1]  # so that its batch is not sent again and again
         while True:
+            if progress != self.stored():
+                await self.save(progress)
             target = self._make_target(replace(setting, url=site.state.url, tls=site.state.tls))
             self._run = Run(self, self._source, target, progress)
             try:

@@ -78,7 +78,7 @@ class EtlKind:
 
 
 OUTGOING = "pynori.server.tasks.etl.outgoing"
-KINDS = (
+KINDS: tuple[EtlKind, ...] = (
     EtlKind("RavenEtl", "RavenEtls", "Raven", "RavenDB ETL", OUTGOING),
     EtlKind("SqlEtl", "SqlEtls", "Sql", "SQL ETL", OUTGOING),
     EtlKind("OlapEtl", "OlapEtls", "Olap", "OLAP ETL", OUTGOING),

@@ -25,6 +25,7 @@ from pynori.etl.folders import Folders
 from pynori.parts.runner import Task
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
+from pynori.server.tasks.responsible import responsible_node
 from pynori.server.tasks.statuses import TaskKey, publish_status, read_status
 
 # Fields of a definition that the server sets: by pipeline, its generation; how often failures were retried, discarded.
@@ -100,6 +101,14 @@ class Pipeline(Task):
             key = TaskKey(site.database.name, site.group_id, self.first_id)
             if not await publish_status(site.state, key, status | {self.name: msgspec.to_builtins(progress)}):
                 raise Unavailable("the cluster cannot store the position of the task")
+
+    async def confirm(self) -> None:
+        """Return if the majority agrees that the task is this node's. Raises: PynoriError."""
+        state = self.site.state
+        if not state.driver.is_alone:
+            await state.driver.read_barrier()
+        if responsible_node(state.records.shared(self.site.database.name), self.id) != state.node_tag:
+            raise Unavailable("the task has moved to another node")
 
     def is_stopped(self, progress: Progress) -> bool:
         """Whether so many documents have failed that it has to wait for a retry."""

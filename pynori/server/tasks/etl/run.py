@@ -59,7 +59,7 @@ class Run:
         self._writing: asyncio.Task[None] | None = None
         self._thread: Future[Any] | None = None  # the last call of the target
         self._mark: tuple[int, str] | None = None  # an etag, and the database's change vector when that was its last
-        self._stored_ms, self._used_ms = self._clock.monotonic_ms(), -math.inf  # the target
+        self._stored_ms, self._used_ms = self._clock.monotonic_ms(), -math.inf  # when the target was last written
         self._is_connected = False
         self._is_cut = False  # a batch has ended early, so what is read ahead does not follow it
         self._has_caught_up = False
@@ -203,6 +203,8 @@ class Run:
             self._export.is_working = True
 
     async def _load(self, entries: list[Entry], room: int) -> list[Failed]:
+        if self._clock.monotonic_ms() - self._stored_ms > limits.ETL_CONFIRMED_MS:  # it may have been frozen or cut off
+            await self._export.confirm()
         target, self._is_connected = self._target, True
         refused = await self._call(partial(target.load, entries, room))
         self._used_ms = self._clock.monotonic_ms()
