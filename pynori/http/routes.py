@@ -59,7 +59,7 @@ from pynori.http.handlers import (
     tasks,
     topology,
 )
-from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX, KV_VALUE_SIZE_BYTES_MAX
+from pynori.limits import CERTIFICATE_FILE_SIZE_BYTES_MAX, RPC_MESSAGE_SIZE_BYTES_MAX
 
 NONE, READ, WRITE = Permission.NONE, Permission.READ, Permission.WRITE
 DATABASE_ADMIN, OPERATOR = Permission.DATABASE_ADMIN, Permission.OPERATOR
@@ -312,7 +312,7 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/kv", key_value.scan, READ),
     Route("DELETE", "/kv/{key}", key_value.delete, READ),
     Route("GET", "/kv/{key}", key_value.get, READ),
-    Route("PUT", "/kv/{key}", key_value.put, READ, Body.WHOLE, KV_VALUE_SIZE_BYTES_MAX),
+    Route("PUT", "/kv/{key}", key_value.put, READ, Body.WHOLE, RPC_MESSAGE_SIZE_BYTES_MAX),
     Route("GET", "/license/status", topology.license_status, READ),
     Route("GET", "/livez", monitoring.live, NONE),
     Route("GET", "/metrics", monitoring.metrics, OPERATOR),

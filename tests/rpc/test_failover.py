@@ -123,3 +123,27 @@ def test_counters_watches_and_locks_survive_a_node(nodes: dict[str, Node], prefi
     finally:
         victim.kill()
         victim.start()
+
+
+def test_a_node_without_a_majority_ends_its_watches_and_serves_stale_reads(
+    nodes: dict[str, Node], prefix: bytes
+) -> None:
+    m, others = generated.messages(), [nodes["b"].process, nodes["c"].process]
+    with grpc.insecure_channel(nodes["a"].address, GRPC_OPTIONS) as channel:
+        stub = generated.stub(channel)
+        changes = stub.Watch(m.WatchRequest(key=prefix), timeout=WAIT_SECONDS)
+        next(changes)
+        stub.Put(m.PutRequest(key=prefix, value=b"1"), timeout=WAIT_SECONDS)
+        assert next(changes).events[0].value == b"1"
+        try:
+            for process in others:
+                process.send_signal(signal.SIGSTOP)
+            with pytest.raises(grpc.RpcError, match="cannot reach a majority"):
+                next(changes)
+            with pynori.kv.connect(nodes["a"].address, timeout=2) as kv:
+                assert kv.get(prefix, stale=True).value == b"1"
+                with pytest.raises((errors.Unavailable, errors.RequestTimeout)):
+                    kv.get(prefix)
+        finally:
+            for process in others:
+                process.send_signal(signal.SIGCONT)

@@ -177,6 +177,7 @@ def test_the_http_forms(stub, m, node: Node, prefix: bytes) -> None:
         ("PUT", "/kv/" + "k" * 1025, {}, 400),
     ):
         assert request_of(node, method, target, **fields)[0] == expected
+    assert b"a value must have at most" in request_of(node, "PUT", path, bytes((1 << 20) + 1))[1]
     once = [request_of(node, "PUT", f"/kv/{prefix.decode()}b", "ß".encode(), Idempotency_Key="1")[1] for _ in range(2)]
     assert once[0] == once[1]
     first = json.loads(request_of(node, "GET", f"/kv?prefix={prefix.decode()}&limit=1&keys_only")[1])
