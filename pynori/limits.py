@@ -762,6 +762,33 @@ RECEIPT_SIZE_BYTES_MAX: Final = 8 * MIB  # of the result that is kept under a re
 NEW_DATABASE_COPIES: Final = 3  # of a database that a client makes on a cluster with as many members
 CLIENT_CACHE_SIZE_BYTES: Final = 32 * MIB
 
+# ---- alerts and diagnosis
+MONITOR_LOOK_MS: Final = 5_000  # between two looks for problems, and two samples of the key figures
+MONITOR_SAMPLES_KEPT: Final = 720  # an hour
+MONITOR_FRESH_MS: Final = 1_000  # a measured lag is reused so long, and a rate covers at least this time
+MONITOR_RELAY_MS: Final = 3_000  # for another node's report; a frozen node delays a view of the cluster so long
+MONITOR_TEXT_SIZE_MAX: Final = 2_000  # characters that are kept of a URL, a query or its parameters
+MONITOR_VISITS_KEPT: Final = 8  # times of scrapes and of probes
+ALERT_START_MS: Final = 15_000  # a node takes so long to find its cluster, and the problems that it had before
+ALERT_CLEAR_MS: Final = 8_000  # a problem is absent so long before its alert is resolved
+ALERT_EVENT_KEPT_MS: Final = 24 * 3_600_000  # a usage hint stays so long after its last occurrence
+ALERT_RESOLVED_KEPT_MS: Final = 7 * 24 * 3_600_000
+ALERTS_RESOLVED_KEPT: Final = 200
+ALERT_TEXT_SIZE_MAX: Final = 2_000  # characters
+MEMORY_ALERT_PERCENT: Final = 90  # of the process's limit
+MEMORY_FREE_PERCENT_MIN: Final = 5  # of the machine's memory
+SLOW_SYNC_MS: Final = 64  # the median from which a disk is slow; a rotating one takes 10
+SLOW_SYNCS_MIN: Final = 5  # for a verdict
+SLOW_SYNC_LOOKS_MAX: Final = 12  # without so many, the last verdict lapses
+HUGE_RESULTS: Final = 2_048  # of one response, beyond which there is a hint
+SLOW_QUERIES_KEPT: Final = 500
+SLOW_QUERIES_OF_DATABASE_KEPT: Final = 50
+LIVE_REQUESTS_KEPT: Final = 2_000  # between two polls
+LIVE_REQUESTS_MS: Final = 15_000  # requests are recorded so long after a poll
+NOTABLE_REQUEST_MS: Final = 100  # a request that takes so long is in the debug log
+LOG_LINES_KEPT: Final = 2_000  # in memory, for the API
+RAFT_EVENTS_KEPT: Final = 200
+
 
 def check() -> None:
     """Raise when two limits contradict each other."""

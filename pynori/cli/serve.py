@@ -108,6 +108,8 @@ async def _serve(loaded: Loaded) -> None:
     server.tasks.start("memory budget", memory.run())
     server.tasks.start("garbage collection", FullCollections(server.clock).run())
     server.tasks.start("pressure monitor", server.pressure.watch())
+    server.tasks.start("monitor", server.monitor.watch())
+    server.monitor.origins = loaded.origins
     server.metrics.add_source(memory.families)
     server.turns.on_shared = share_disk
     server.want_stop = stopping.set

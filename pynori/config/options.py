@@ -79,6 +79,8 @@ class Settings:
     master_key_timeout_seconds: int = 30
     health_url: str | None = None
     health_details: bool = False
+    slow_query_ms: int = 500
+    lag_alert_seconds: int = 300
     total_shards: int = limits.SHARDS_TOTAL
     replication_factor: int = 3
     rebalance_shards_per_second: int = 20
@@ -712,6 +714,22 @@ OPTIONS: tuple[Option, ...] = (
         SWITCH,
         ("health-details",),
         "Health.Url also serves /health and /metrics to anybody. They show the names and sizes of databases.",
+    ),
+    Option(
+        "Monitoring.SlowQueryInMs",
+        "slow_query_ms",
+        _integer(10, 2**31 - 1),
+        ("slow-query-ms",),
+        "A query that takes this long goes into the slow-query log, and raises a hint.",
+        "milliseconds",
+    ),
+    Option(
+        "Monitoring.LagAlertInSec",
+        "lag_alert_seconds",
+        _seconds_or_never(),
+        ("lag-alert-seconds",),
+        "An index, a replication link or an ETL task that is this far behind raises an alert.",
+        "seconds",
     ),
     Option(
         "KeyValue.TotalShards",

@@ -38,6 +38,7 @@ from pynori.http.handlers import (
     items,
     key_value,
     keys,
+    monitor,
     monitoring,
     multi_get,
     operations,
@@ -67,6 +68,7 @@ CLUSTER_ADMIN = Permission.CLUSTER_ADMIN
 
 ROUTES: tuple[Route, ...] = (
     Route("GET", "/", studio.start, NONE),
+    audited(Route("POST", "/admin/alerts/dismiss", monitor.dismiss, READ)),
     Route("DELETE", "/admin/analyzers", code_definitions.delete_analyzer, OPERATOR),
     whole("PUT", "/admin/analyzers", code_definitions.put_analyzers, OPERATOR),
     audited(Route("POST", "/admin/backup-task/delay", backups.delay, READ)),
@@ -109,6 +111,17 @@ ROUTES: tuple[Route, ...] = (
     Route("GET", "/admin/debug/memory/stats", diagnostics.memory, OPERATOR),
     Route("GET", "/admin/logs/configuration", monitoring.get_log_configuration, OPERATOR),
     whole("POST", "/admin/logs/configuration", monitoring.set_log_configuration, OPERATOR),
+    Route("GET", "/admin/monitoring/history", monitor.history, OPERATOR),
+    Route("GET", "/admin/monitoring/indexes", monitor.indexes, OPERATOR),
+    Route("GET", "/admin/monitoring/logs", monitor.logs, OPERATOR),
+    audited(Route("GET", "/admin/monitoring/package", monitor.package, OPERATOR)),
+    Route("GET", "/admin/monitoring/raft", monitor.raft, OPERATOR),
+    Route("GET", "/admin/monitoring/requests", monitor.requests, OPERATOR),
+    Route("GET", "/admin/monitoring/settings", monitor.settings, OPERATOR),
+    Route("GET", "/admin/monitoring/slow-queries", monitor.slow_queries, OPERATOR),
+    Route("GET", "/admin/monitoring/storage", monitor.storage, OPERATOR),
+    Route("GET", "/admin/monitoring/threads", monitor.threads, OPERATOR),
+    Route("GET", "/admin/monitoring/visits", monitor.visits, OPERATOR),
     Route("POST", "/admin/operations/kill", operations.kill_of_server, OPERATOR),
     Route("GET", "/admin/operations/next-operation-id", operations.next_id_of_server, OPERATOR),
     audited(whole("POST", "/admin/replication/conflicts/solver", replication.put_solver, READ)),
@@ -129,6 +142,7 @@ ROUTES: tuple[Route, ...] = (
     Route("DELETE", "/admin/sorters", code_definitions.delete_sorter, OPERATOR),
     whole("PUT", "/admin/sorters", code_definitions.put_sorters, OPERATOR),
     Route("GET", "/admin/test/delay", diagnostics.delay, OPERATOR),
+    Route("GET", "/alerts", monitor.alerts, READ),
     Route("GET", "/analyzers", code_definitions.get_analyzers, READ),
     Route("GET", "/build/version", topology.build_version, NONE),
     Route("GET", "/certificates/whoami", certificates.who_am_i, READ),
@@ -170,6 +184,7 @@ ROUTES: tuple[Route, ...] = (
     whole("POST", "/databases/{db}/admin/periodic-backup", tasks.put_backup, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/record", databases.record_of_path, DATABASE_ADMIN),
     whole("POST", "/databases/{db}/admin/refresh/config", expiration.post, DATABASE_ADMIN),
+    Route("GET", "/databases/{db}/admin/requests", monitor.requests, DATABASE_ADMIN, loads=False),
     whole("DELETE", "/databases/{db}/admin/revisions", revision_administration.delete, DATABASE_ADMIN),
     whole(
         "POST", "/databases/{db}/admin/revisions/bin-cleaner/config", revision_administration.configure, DATABASE_ADMIN
@@ -179,6 +194,7 @@ ROUTES: tuple[Route, ...] = (
     whole(
         "POST", "/databases/{db}/admin/revisions/conflicts/config", revision_administration.configure, DATABASE_ADMIN
     ),
+    Route("GET", "/databases/{db}/admin/slow-queries", monitor.slow_queries, DATABASE_ADMIN, loads=False),
     Route("DELETE", "/databases/{db}/admin/sorters", code_definitions.delete_sorter, DATABASE_ADMIN),
     whole("PUT", "/databases/{db}/admin/sorters", code_definitions.put_sorters, DATABASE_ADMIN),
     Route("DELETE", "/databases/{db}/admin/tasks", tasks.delete, DATABASE_ADMIN),

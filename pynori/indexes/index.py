@@ -410,6 +410,8 @@ class Index:
             began = outcome.progress.last_indexing or ""
             self.batches.append(BatchReport(number, began, outcome.documents, outcome.duration_ms, outcome.more))
             self.mapped_per_second = outcome.documents * 1_000.0 / max(outcome.duration_ms, 0.001)
+            log.debug("indexes", f"a batch of {self.name}", db=self._database.name, documents=outcome.documents,
+                      ms=round(outcome.duration_ms, 1))  # fmt: skip
         self.move()
 
     def retire(self, successor: Index | None) -> None:

@@ -12,6 +12,7 @@ from pynori.errors import OperationCanceled
 from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
+    from collections.abc import Callable
     from datetime import datetime
 
     from pynori.queries.request import QueryRequest
@@ -20,7 +21,10 @@ if TYPE_CHECKING:
 class RunningQuery:
     """One query under way."""
 
-    __slots__ = ("began_ms", "id", "index_name", "is_streaming", "job", "request", "started")
+    __slots__ = (
+        "asked_ms", "began_ms", "id", "index_name", "is_streaming", "job", "matched_ms", "request", "results",
+        "started",
+    )  # fmt: skip
 
     def __init__(
         self, id: int, index_name: str, request: QueryRequest, started: datetime, began_ms: float, is_streaming: bool,
@@ -31,6 +35,9 @@ class RunningQuery:
         self.request = request
         self.started = started
         self.began_ms = began_ms
+        self.asked_ms = began_ms  # before it waited for its index
+        self.matched_ms = 0.0  # 0: it has not
+        self.results: int | None = None  # of its response, where that is known
         self.is_streaming = is_streaming
         self.job = job or Job()
 
@@ -43,6 +50,7 @@ class RunningQueries:
     """Those of one database."""
 
     def __init__(self) -> None:
+        self.on_end: Callable[[RunningQuery], None] | None = None
         self._numbers = itertools.count(1)
         self._running: dict[int, RunningQuery] = {}  # each change is one operation of the dictionary
 
@@ -54,7 +62,8 @@ class RunningQueries:
         return found
 
     def end(self, query: RunningQuery) -> None:
-        self._running.pop(query.id, None)
+        if self._running.pop(query.id, None) is not None and self.on_end is not None:
+            self.on_end(query)
 
     def all(self) -> list[RunningQuery]:
         """The oldest first."""

@@ -10,6 +10,7 @@ Names that users give may hold anything, also line breaks and the sequences that
 
 from __future__ import annotations
 
+import contextlib
 import logging
 import sys
 import traceback
@@ -20,6 +21,7 @@ from typing import Any, TextIO
 import msgspec
 
 from pynori import limits
+from pynori.runtime.ring import Ring
 
 LEVELS = {"trace": 5, "debug": logging.DEBUG, "info": logging.INFO, "warn": logging.WARNING, "error": logging.ERROR}
 _LEVEL_NAMES = {number: name for name, number in LEVELS.items()}
@@ -28,6 +30,7 @@ _logger = logging.getLogger("pynori")
 _logger.propagate = False
 # An embedded Pynori does not call `configure`: its lines go only to handlers that the program gives to "pynori".
 _logger.addHandler(logging.NullHandler())
+RECENT = Ring[tuple[int, str]](limits.LOG_LINES_KEPT)  # the level and the JSON of each line since `configure`
 
 
 # Characters that end a line for some reader, command a terminal, turn the direction of a text, or are half a pair.
@@ -49,7 +52,9 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
     formatter = JsonFormatter(node) if form == "json" else TextFormatter(stream.isatty())
     terminal = logging.StreamHandler(stream)
     terminal.setFormatter(formatter)
-    handlers: list[logging.Handler] = [terminal]
+    recent = _RecentLines()
+    recent.setFormatter(JsonFormatter(node))
+    handlers: list[logging.Handler] = [terminal, recent]
     if directory is not None:
         from logging.handlers import RotatingFileHandler
 
@@ -71,6 +76,10 @@ def configure(level: str, form: str, node: str, directory: Path | None = None, s
     set_level(level)
 
 
+def is_configured() -> bool:
+    return any(isinstance(each, _RecentLines) for each in _logger.handlers)
+
+
 def set_level(level: str) -> None:
     """Change what is written from now on; `level` is one of LEVELS."""
     _logger.setLevel(LEVELS[level])
@@ -79,6 +88,10 @@ def set_level(level: str) -> None:
 def level() -> str:
     """The level in force."""
     return _LEVEL_NAMES.get(_logger.level, "info")
+
+
+def trace(source: str, message: str, **fields: Any) -> None:
+    _write("trace", source, message, fields)
 
 
 def debug(source: str, message: str, **fields: Any) -> None:
@@ -102,6 +115,12 @@ def _write(level_name: str, source: str, message: str, fields: dict[str, Any]) -
     number = LEVELS[level_name]
     if _logger.isEnabledFor(number):
         _logger.log(number, "%s", message[: limits.LOG_MESSAGE_SIZE_MAX], extra={"source": source, "fields": fields})
+
+
+class _RecentLines(logging.Handler):
+    def emit(self, record: logging.LogRecord) -> None:
+        with contextlib.suppress(TypeError, ValueError):  # a line that cannot be formatted must not fail its work
+            RECENT.add((record.levelno, self.format(record)))
 
 
 class JsonFormatter(logging.Formatter):

@@ -90,6 +90,11 @@ class Metrics(Collector):
             counters = self._key_requests[operation, status] = RequestCounters(operation)
         return counters
 
+    def all_requests(self) -> list[tuple[str, RequestCounters]]:
+        """Each with its `status`; "" for those of HTTP."""
+        of_keys = [(status, counters) for (_, status), counters in self._key_requests.items()]
+        return [("", counters) for counters in self._requests.values()] + of_keys
+
     def add_source(self, source: Source) -> None:
         """Ask `source` for families at each scrape."""
         self._sources.append(source)

@@ -23,6 +23,13 @@ def memory_bytes_max(root: Path = Path("/")) -> int:
     return min(found)
 
 
+def machine_memory(root: Path = Path("/")) -> tuple[int, int] | None:
+    """The bytes that the machine can give without swapping, and all that it has; None when it does not tell."""
+    sizes = {line.partition(":")[0]: line.split()[1:2] for line in _text(root / "proc/meminfo").splitlines()}
+    found = [int(size) * 1_024 for name in ("MemAvailable", "MemTotal") for size in sizes.get(name, ())]
+    return (found[0], found[1]) if len(found) == 2 else None
+
+
 @functools.cache
 def processors(root: Path = Path("/")) -> int:
     """How many processors the process can keep busy: those it may run on, or fewer by a container's CPU quota."""

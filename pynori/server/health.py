@@ -24,11 +24,13 @@ def live(server: Server) -> tuple[int, bytes]:
 
 def quick(server: Server) -> tuple[int, bytes]:
     """Status and body of `/health/quick`: as `live`, and a node of the key-value service must reach a quorum."""
+    server.monitor.probes.append(server.clock.monotonic_ms())
     return live(server) if server.kv is None or server.kv.is_ready() else (503, b"UNAVAILABLE")
 
 
 def ready(server: Server) -> tuple[int, bytes]:
     """Status and body of `/readyz`: as `quick`, and unavailable also where a restart would not help."""
+    server.monitor.probes.append(server.clock.monotonic_ms())
     return live(server) if all(each.is_ready() for each in server.services) else (503, b"UNAVAILABLE")
 
 

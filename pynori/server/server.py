@@ -7,13 +7,11 @@ the reverse order: the caller closes the listeners first. No service knows the s
 from __future__ import annotations
 
 import os
-from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from datetime import datetime
 from typing import TYPE_CHECKING, Any
 
-from prometheus_client.core import GaugeMetricFamily, Metric
 from pynori_core.base import EngineError
 
 import pynori
@@ -31,7 +29,7 @@ from pynori.runtime.clock import Clock, SystemClock
 from pynori.runtime.extras import require_extra
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.net.channel import Channel
-from pynori.runtime.problems import ALL_DATABASES, Problem
+from pynori.runtime.problems import Problem
 from pynori.runtime.rand import Rand, SystemRand
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.key_ring import KeyRing
@@ -41,6 +39,8 @@ from pynori.server.databases import keys
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.loading import UnloadRules
 from pynori.server.kv.supervision import ShardSupervision
+from pynori.server.monitor import relay
+from pynori.server.monitor.service import Monitor
 from pynori.server.parts.tenants.settings import default_limits
 from pynori.server.process.data_directory import AUDIT, SHARDS, DataDirectory
 from pynori.server.process.log_configuration import LogConfiguration
@@ -157,10 +157,10 @@ class Server:
         if settings.rpc_addr is not None:
             self._add_key_value_service(ring)
         self._first_seen: dict[tuple[str | None, str], datetime] = {}  # of the problems, by database and key
+        self._add_monitor(ring)
         self.services = self._services()
         for service in self.services:
             self.metrics.add_source(service.families)
-        self.metrics.add_source(self._problem_families)
 
     def _services(self) -> list[Service]:
         """In the order in which they open. A new service is one line here."""
@@ -180,6 +180,9 @@ class Server:
             self.seeds,
             ShardSupervision(self.state, self.nodes, self.settings, self.clock),
             self.kv,
+            self.monitor.lag,
+            self.monitor.machine,
+            self.monitor,
         )
         return [each for each in services if each is not None]
 
@@ -190,15 +193,15 @@ class Server:
         self._first_seen = seen = {key: before.get(key, now) for key in ((each.database, each.key) for each in found)}
         return [replace(each, since=each.since or seen[each.database, each.key]) for each in found]
 
-    def _problem_families(self) -> Iterator[Metric]:
-        labels = ["kind", "severity", "database"]
-        family = GaugeMetricFamily("pynori_problems", "Problems and hints that /health shows.", labels=labels)
-        found = Counter(
-            (each.kind, each.severity.value, (each.database or "").strip(ALL_DATABASES)) for each in self.problems()
-        )
-        for values, count in found.items():
-            family.add_metric(values, count)
-        yield family
+    def _add_monitor(self, ring: KeyRing | None) -> None:
+        folder = None if self.data_directory is None else self.data_directory.path
+        self.monitor = Monitor(
+            self.settings, self.state, self.databases, self.metrics, self.clock, folder,
+            None if ring is None else ring.system, self.problems, self._free_and_total_bytes,
+        )  # fmt: skip
+        self.relay = relay.Relay(self.monitor, self.tasks)
+        self.channels[relay.OPERATION] = self.relay.accept
+        self.log_configuration.on_change = self.monitor.traffic.adjust
 
     def _secure(self, tls: NodeTls) -> None:
         from pynori.server.security.certificate_health import CertificateHealth

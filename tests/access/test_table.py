@@ -31,7 +31,7 @@ UNUSUAL = {
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
         "POST ~/subscriptions/try, "
-        "PUT /kv/{key}, DELETE /kv/{key}, "
+        "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
     ),
     "write": "GET ~/hilo/next",

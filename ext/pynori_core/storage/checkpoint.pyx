@@ -236,6 +236,7 @@ cdef int read_back_roots(Env* env, uint64_t limit, ErrorDetail* error) noexcept 
 
 
 cdef int write_all(Env* env, FileHeader* header, uint64_t* pages, ErrorDetail* error) noexcept nogil:
+    cdef uint64_t began_us = timing_now_us()
     cdef int result = flush_versions(env, header.checkpoint_txn, pages, error)
     if result != OK:
         return result              # pages are in memory and in the journal: the next checkpoint writes them again
@@ -246,6 +247,7 @@ cdef int write_all(Env* env, FileHeader* header, uint64_t* pages, ErrorDetail* e
         result = pager_store_header(&env.pager, header, error)
     if result != OK:
         env_poison(env, error)
+    timing_add(TIMED_CHECKPOINT, began_us)
     return result
 
 

@@ -317,7 +317,7 @@ cdef void journal_unreserve(Journal* journal, uint64_t bytes_max) noexcept nogil
 
 cdef int append_bytes(Journal* journal, RecordHeader* header, uint8_t* record, ErrorDetail* error) noexcept nogil:
     cdef DiskFile* file = journal.current.file
-    cdef uint64_t size_bytes
+    cdef uint64_t size_bytes, began_us
     cdef int result
     header.magic = MAGIC_RECORD
     header.version = FORMAT_VERSION
@@ -329,11 +329,13 @@ cdef int append_bytes(Journal* journal, RecordHeader* header, uint8_t* record, E
     size_bytes = record_size(header.stored_size)
     header.header_hash = record_header_hash(header)
     memcpy(record, header, sizeof(RecordHeader))
+    began_us = timing_now_us()
     result = disk_write(file, record, size_bytes, journal.offset)
     if result == 0 and not file.durable:
         result = journal.disk.sync(file, DISK_SYNC_DATA)
     if result != 0:
         return disk_error(error, result, b"write a record", file.name, journal.offset)
+    timing_add(TIMED_SYNC if size_bytes < TIMED_LARGE_BYTES else TIMED_LARGE_SYNC, began_us)
     atomic_add64(&journal.syncs, 1)
     atomic_add64(&journal.bytes_written, size_bytes)
     journal.chain = header.header_hash

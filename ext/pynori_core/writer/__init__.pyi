@@ -5,6 +5,10 @@ from typing import Any, final
 from pynori_core.base import EngineError, WriteStart
 from pynori_core.documents import Applied, Batch, CommandResult, DocumentStore
 
+# ---- huge_documents
+
+def take_huge_documents() -> list[tuple[bytes, str, int]]: ...
+
 # ---- receipts
 
 def add_receipts(batch: Batch, order: bytes) -> None: ...

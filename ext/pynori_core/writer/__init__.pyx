@@ -5,6 +5,7 @@ One extension module, its parts from the bottom up: a part uses those above it i
 
 include "ahead.pyx"
 include "cleaner.pyx"
+include "huge_documents.pyx"
 include "row_writes.pyx"
 include "content_versions.pyx"
 include "extension_writes.pyx"

@@ -420,6 +420,8 @@ cdef int row_write(Writer* writer, Subject* subject, uint8_t kind, uint32_t coll
     if unlikely(row == NULL):
         code = writer_txn(writer).error.code
         return code if code != OK else broken(writer, b"the last etag is behind the rows")
+    if unlikely(subject.body_size >= HUGE_DOCUMENT_BYTES) and kind == ITEM_DOCUMENT:
+        huge_note(writer.tables.database_id, subject.id, subject.id_size, subject.body_size)
     header = <ItemHeader*>row
     memset(header, 0, sizeof(ItemHeader))
     header.kind = kind

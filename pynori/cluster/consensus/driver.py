@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import asyncio
 import math
+from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
@@ -34,7 +35,7 @@ from pynori.cluster.consensus.transport import Transport
 from pynori.cluster.consensus.vote_guard import READ_CONTEXT, VoteGuard
 from pynori.cluster.raft.describe import Level, Sentence
 from pynori.cluster.raft.membership import MembershipChange
-from pynori.cluster.raft.node import RaftNode
+from pynori.cluster.raft.node import RaftNode, Status
 from pynori.cluster.raft.options import Options
 from pynori.cluster.raft.types import (
     APPEND_THREAD,
@@ -110,13 +111,15 @@ class Driver:
         self._log = RaftLog(loaded, self._want_snapshot)
         self.guard = VoteGuard(self._log, 4 * election_ms / 1_000)
         self.outgrown_at = -math.inf  # when a leader last spoke to this node, which takes itself to be alone
+        self._events = deque[tuple[float, str]](maxlen=limits.RAFT_EVENTS_KEPT)
+        self._loop = asyncio.get_running_loop()
         self._node = RaftNode(
             Options(
                 node_id=node_id, random_ticks=rand.below, election_ticks=limits.RAFT_ELECTION_TICKS,
                 heartbeat_ticks=limits.RAFT_HEARTBEAT_TICKS,
                 applied=loaded.applied, asynchronous_storage=True, pre_vote=True, check_quorum=True,
                 uncommitted_bytes_max=limits.RAFT_UNCOMMITTED_BYTES_MAX, step_down_on_removal=True,
-                window_count_max=limits.RAFT_WINDOW_COUNT_MAX, listener=_log_sentence,
+                window_count_max=limits.RAFT_WINDOW_COUNT_MAX, listener=self._hear,
             ),
             self._log,
         )  # fmt: skip
@@ -124,7 +127,6 @@ class Driver:
         self._state_sender = StateSender(
             store, self.transport.hello, self.transport.url, self._state_sent, lambda: self.transport.tls
         )
-        self._loop = asyncio.get_running_loop()
         process = int.from_bytes(rand.random_bytes(7), "big")
         self._proposals = Proposals(process, max(limits.PROPOSAL_WAIT_MS, 6 * election_ms) / 1_000)
         self._state_machine = StateMachine(loaded, store, process, self._change_membership)
@@ -213,6 +215,19 @@ class Driver:
         """How many entries a node lacks; None when it was not heard of, or this node does not lead."""
         progress = self._node.status().progress.get(node_id)
         return None if progress is None or not progress.match else self._log.last_index() - progress.match
+
+    def inspect(self) -> tuple[Status, RaftLog]:
+        """For reports, which read both at once and change nothing."""
+        return self._node.status(), self._log
+
+    def events(self) -> list[tuple[float, str]]:
+        """What the core has said lately about elections and the like, each with its age in seconds."""
+        return [(self._loop.time() - at, text) for at, text in self._events]
+
+    def _hear(self, sentence: Sentence, values: tuple[object, ...]) -> None:
+        if sentence.level > Level.DEBUG:
+            self._events.append((self._loop.time(), text := sentence.text(values)))
+            log.debug("raft", text)
 
     # ------------------------------------------------------------ proposing
 
@@ -687,8 +702,3 @@ class Driver:
                     break
         await self.leave()
         await self._loop.run_in_executor(None, self._store.close)
-
-
-def _log_sentence(sentence: Sentence, values: tuple[object, ...]) -> None:
-    if sentence.level > Level.DEBUG:
-        log.debug("raft", sentence.text(values))

@@ -39,7 +39,9 @@ def full(request: Request) -> Response:
 def metrics(request: Request) -> Response:
     """Return the metrics in Prometheus' text format."""
     request.listener.count_all()
-    return Response(200, request.server.metrics.render(), content_type=METRICS)
+    content = request.server.metrics.render()
+    request.server.monitor.scrapes.append(request.server.clock.monotonic_ms())
+    return Response(200, content, content_type=METRICS)
 
 
 def routes(request: Request) -> Response:

@@ -163,6 +163,8 @@ class Execution:
         self._began_ms = clock.monotonic_ms() if began_ms is None else began_ms
         self._close = close
         self._running = running
+        if running is not None:
+            running.asked_ms, running.matched_ms = self._began_ms, clock.monotonic_ms()
         self._includes = Includes(query, values, included, are_whole=isinstance(self._projector, WholeDocuments))
         self._distinct = Distinct() if query.select is not None and query.select.distinct else None
         self._filter = filter
@@ -355,6 +357,8 @@ class Execution:
 
     def pieces(self) -> Iterator[bytes]:
         """The whole answer of /queries."""
+        if self._running is not None and not self._paged_late:
+            self._running.results = max(0, min(self._page.take, self._found.total - self._page.skip))
         yield b'{"Results":['
         yield from self._joined()
         yield b'],"Includes":{'

@@ -48,6 +48,7 @@ class OpenDatabases:
         # By lower-case name, from the beginning of an unload to the end of the next load.
         self.unloaded: dict[str, UnloadedDatabase] = {}
         self.on_open: Callable[[Database], None] = lambda database: None  # called before the first request
+        self.on_admit: Callable[[OpenDatabase], None] = lambda opened: None  # the same, with its parts
         self.tenants = Tenants()
         self.etl_folders = Folders()
         self._state = state
@@ -160,6 +161,7 @@ class OpenDatabases:
         if unloaded is not None:
             opened.recall(unloaded)
         self._failures.pop(name.lower(), None)
+        self.on_admit(opened)
         self._open[name.lower()] = opened
         opened.follow()
         await opened.transactions.catch_up_at_start()

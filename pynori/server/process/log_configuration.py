@@ -7,7 +7,7 @@ number and size (`limits.LOG_FILES_KEPT`). A client may set their greatest age a
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import Any
 
 from pynori import limits
@@ -29,6 +29,7 @@ class LogConfiguration:
     """What clients read and set at `/admin/logs/configuration`."""
 
     def __init__(self, settings: Settings) -> None:
+        self.on_change: Callable[[], None] = lambda: None
         self._path = None if settings.log_directory is None else str(settings.log_directory)
         self._level = settings.log_level
         # Modes are about log files: a server that writes none starts with None.
@@ -70,6 +71,7 @@ class LogConfiguration:
             self._change_mode(given)
         else:
             raise InvalidArgument("the body must contain 'Mode', or 'Logs' with a 'MinLevel'; there are no other logs")
+        self.on_change()
 
     def _change_level(self, given: Mapping[str, Any]) -> None:
         level = LEVELS.get(str(given.get("MinLevel")).capitalize())

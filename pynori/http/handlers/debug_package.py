@@ -1,0 +1,115 @@
+"""The debug package: one zip with a folder of reports for each node, made to be given to somebody else.
+
+It must hold no secret and nothing of a document. So it has no requests, no parameters and no literals of queries. An
+error of a script or of a task's target may quote a document, so a message about a database ends before its cause.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import io
+import re
+import zipfile
+from collections.abc import Callable
+from typing import Any
+
+import msgspec
+
+import pynori
+from pynori.http.core.secrets import without_secrets
+from pynori.runtime.clock import wire_time
+from pynori.runtime.net.address import without_users
+from pynori.server.monitor.reports import Question, Report
+from pynori.server.server import Server
+
+REMOVED = "[removed]"
+# Sources of log lines and kinds of alerts whose causes are about the network and the disk.
+_HARMLESS = frozenset(("backup", "cluster", "disk", "link", "quota", "raft", "rehab", "serve", "supervisor"))
+_QUOTED = re.compile(r"""'(?:[^'\\]|\\.)*(?:'|\\?$)|"(?:[^"\\]|\\.)*(?:"|\\?$)|`[^`]*(?:`|$)""", re.DOTALL)
+_LITERAL = re.compile(rf"{_QUOTED.pattern}|//[^\n]*|/\*.*?(?:\*/|$)|(?<![\w$])\d[\w.]*", re.DOTALL)
+_FRAME = re.compile(r'^  File "[^"]+\.(?:py|pyx)", line \d+, in [\w<>.]+$', re.MULTILINE)
+
+
+async def build(server: Server, tags: list[str] | None) -> bytes:
+    """tags: of the nodes to include; None: all. A node that does not respond gets a file that says so."""
+    files: dict[str, Any] = {"cluster.json": _cluster(server)}
+
+    async def collect(tag: str) -> None:
+        for question, clean in _PARTS:
+            (found,) = await server.relay.ask_all(question, [tag]) or [{"Error": "it has left the cluster"}]
+            if found["Error"]:
+                files[f"node-{tag}/error.txt"] = found["Error"] + "\n"
+                return
+            if question.report == "metrics":
+                files[f"node-{tag}/metrics.txt"] = found["Text"]
+            else:
+                files[f"node-{tag}/{question.report}.json"] = clean(found)
+
+    await asyncio.gather(*map(collect, tags or server.relay.urls()))
+    return await asyncio.to_thread(_zipped, files)
+
+
+def _cluster(server: Server) -> Report:
+    state = server.state
+    records = [state.records.get(name) for name in state.tables["records"]]
+    return {
+        "CollectedAt": wire_time(server.clock.now()), "CollectedBy": server.node_tag, "Version": pynori.__version__,
+        "Topology": state.shapes.cluster_topology(server.url),
+        "Shards": None if server.kv is None else server.kv.placement(), "Databases": without_secrets(records),
+    }  # fmt: skip
+
+
+def _without_cause(text: str) -> str:
+    before, colon, _ = text.partition(": ")
+    return _QUOTED.sub(f"'{REMOVED}'", before) + (f": {REMOVED}" if colon else "")
+
+
+def _alerts(report: Report) -> Report:
+    for each in report["Alerts"]:
+        is_harmless = each["Database"] in (None, "*") or each["Kind"] in _HARMLESS
+        each["Text"] = without_users(each["Text"]) if is_harmless else _without_cause(each["Text"])
+    return report
+
+
+def _logs(report: Report) -> Report:
+    return report | {"Entries": [_log_line(each) for each in report["Entries"]]}
+
+
+def _log_line(line: Report) -> Report:
+    kept = {
+        name: value
+        for name, value in line.items()
+        if name in ("ts", "level", "src", "node", "db", "err.code") or not isinstance(value, str | list | dict)
+    }
+    is_harmless = line["src"] in _HARMLESS and "err" not in line
+    kept["msg"] = without_users(line["msg"] if is_harmless else _without_cause(line["msg"]))
+    if "err" in line:
+        kept |= {"err": line["err"].partition(":")[0], "stack": [e.strip() for e in _FRAME.findall(line["stack"])]}
+    return kept
+
+
+def _slow_queries(report: Report) -> Report:
+    entries = [each | {"Query": _LITERAL.sub("?", each["Query"]), "Parameters": REMOVED} for each in report["Entries"]]
+    return report | {"Entries": entries}
+
+
+_PARTS: tuple[tuple[Question, Callable[[Report], Report]], ...] = (
+    (Question("threads"), dict),
+    (Question("alerts"), _alerts),
+    (Question("settings"), dict),
+    (Question("raft", count=200), dict),
+    (Question("history", count=3_600), dict),
+    (Question("storage"), dict),
+    (Question("indexes"), dict),
+    (Question("slow-queries"), _slow_queries),
+    (Question("logs"), _logs),
+    (Question("metrics"), dict),
+)
+
+
+def _zipped(files: dict[str, Any]) -> bytes:
+    content = io.BytesIO()
+    with zipfile.ZipFile(content, "w", zipfile.ZIP_DEFLATED) as archive:
+        for name, value in sorted(files.items()):
+            archive.writestr(name, value if isinstance(value, str) else msgspec.json.format(msgspec.json.encode(value)))
+    return content.getvalue()

@@ -1,0 +1,35 @@
+"""The last entries of an endless series, for readers that poll. Any thread may add and read."""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from itertools import islice
+from typing import Any, Generic, TypeVar
+
+Entry = TypeVar("Entry")
+
+
+class Ring(Generic[Entry]):
+    """A cursor is the number of entries that had been added when a reader last looked."""
+
+    __slots__ = ("_added", "_entries", "_lock")
+
+    def __init__(self, count_max: int) -> None:
+        self._entries = deque[Entry](maxlen=count_max)
+        self._added = 0
+        self._lock = threading.RLock()  # a finalizer may add while its thread holds the lock
+
+    def add(self, entry: Entry) -> None:
+        with self._lock:
+            self._entries.append(entry)
+            self._added += 1
+
+    def page(self, after: int | None) -> dict[str, Any]:
+        """`Entries` since a cursor, the next `Cursor`, and how many were `Missed`. None: all that are kept."""
+        with self._lock:
+            kept, added = self._entries.copy(), self._added
+        # A cursor beyond the end is one of an earlier process.
+        wanted = len(kept) if after is None or after > added else added - after
+        entries = list(islice(kept, max(0, len(kept) - wanted), None))
+        return {"Cursor": added, "Missed": wanted - len(entries), "Entries": entries}

@@ -1,0 +1,225 @@
+"""Alerts: the problems of this node with a memory, which `alerts.json` keeps across restarts.
+
+A problem is raised as an alert when it is first seen, and resolved once it has been absent for ALERT_CLEAR_MS, so one
+that flickers is one alert. A dismissed alert stays away until its problem has been resolved and comes back, or gets
+worse. A usage hint reports an event instead: each occurrence renews it, and it is resolved by a day without one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+from datetime import datetime, timedelta
+from hashlib import sha256
+from pathlib import Path
+from typing import Any, Literal
+
+import msgspec
+
+from pynori import limits
+from pynori.errors import PynoriError
+from pynori.runtime import log
+from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.security.keys import Key
+from pynori.security.sealed_files import read_file, replace_file
+from pynori.server.monitor.advice import advice_for
+
+FILE_NAME = "alerts.json"
+FORMAT = 1
+RANKS = {Severity.CRITICAL: 0, Severity.ERROR: 1, Severity.HINT: 2}
+# Several nodes see the same problem of these kinds, and give it the same id.
+_OF_THE_CLUSTER = frozenset(
+    ("backup", "conflicts", "huge-documents", "node", "rehab", "shards-leaving", "shards-replicas", "shards-zones",
+     "snapshots")
+)  # fmt: skip
+# Every node of a cluster has these for a moment after its start.
+_OF_A_START = frozenset(("majority", "seeds", "shards-quorum", "shards-upgrade", "shards-replicas"))
+
+
+class Alert(msgspec.Struct, rename="pascal"):
+    key: str
+    database: str | None  # as in Problem
+    group_id: str  # of that database: a later one of the same name inherits no alerts
+    severity: Severity
+    text: str
+    advice: str
+    since: datetime
+    last_seen: datetime
+    is_event: bool = False
+    count: int = 1  # how often it was raised; of an event, how often it has occurred
+    state: Literal["active", "dismissed", "resolved"] = "active"
+    ended_at: datetime | None = None
+
+    @property
+    def kind(self) -> str:
+        return self.key.partition("/")[0]
+
+    @property
+    def place(self) -> tuple[str, str]:
+        return (self.database or "").lower(), self.key
+
+
+class _File(msgspec.Struct, rename="pascal"):
+    format: int
+    alerts: list[Alert]
+
+
+class Alerts:
+    """Those of one node. Belongs to its event loop."""
+
+    def __init__(self, folder: Path | None, key: Key | None, clock: Clock, group_id: Callable[[str], str]) -> None:
+        """key: encrypts the file. group_id: of the database with a name; "": there is none."""
+        self._path = None if folder is None else folder / FILE_NAME
+        self._key = key
+        self._clock = clock
+        self._group_id = group_id
+        self._started_ms = clock.monotonic_ms()
+        self._alerts: dict[tuple[str, str], Alert] = {}
+        self._clear_at_ms: dict[tuple[str, str], float] = {}  # unless the problem is seen again
+        self._is_changed = False
+        self._has_failed = False  # the last save
+        self._saving = asyncio.Lock()
+
+    def all(self) -> list[Alert]:
+        return list(self._alerts.values())
+
+    def active(self) -> list[Alert]:
+        return [each for each in self._alerts.values() if each.state == "active"]
+
+    # ------------------------------------------------------------ changes
+
+    def follow(self, problems: Iterable[Problem], is_unknown: Callable[[str], bool]) -> None:
+        """These are all problems now. is_unknown: whether a database is unloaded, and cannot tell of its own."""
+        now_ms = self._clock.monotonic_ms()
+        is_starting = now_ms - self._started_ms < limits.ALERT_START_MS
+        seen = {self._see(each, False) for each in problems if not (is_starting and each.kind in _OF_A_START)}
+        self._clear_at_ms |= dict.fromkeys(seen, now_ms + limits.ALERT_CLEAR_MS)
+        now = self._clock.now()
+        for place, alert in list(self._alerts.items()):
+            if place in seen:
+                continue
+            if alert.group_id != self._group_of(alert.database):
+                self._forget(place)
+            elif alert.state == "resolved":
+                if now - (alert.ended_at or now) > timedelta(milliseconds=limits.ALERT_RESOLVED_KEPT_MS):
+                    self._forget(place)
+            elif alert.is_event:
+                if now - alert.last_seen > timedelta(milliseconds=limits.ALERT_EVENT_KEPT_MS):
+                    self._resolve(alert)
+            elif now_ms >= self._clear_at_ms.get(place, 0) and not is_unknown(place[0]):
+                self._resolve(alert)
+
+    def note(self, event: Problem) -> None:
+        """Something has happened that is worth a hint."""
+        self._see(event, True)
+
+    def dismiss(self, alert: Alert) -> None:
+        if alert.state == "active":
+            alert.state, alert.ended_at = "dismissed", self._clock.now()
+            self._is_changed = True
+
+    def _see(self, problem: Problem, is_event: bool) -> tuple[str, str]:
+        now, group_id = self._clock.now(), self._group_of(problem.database)
+        text = problem.text[: limits.ALERT_TEXT_SIZE_MAX]
+        new = Alert(
+            problem.key, problem.database, group_id, problem.severity, text, advice_for(problem), problem.since or now,
+            now, is_event,
+        )  # fmt: skip
+        old = self._alerts.get(new.place)
+        if old is not None and old.group_id != group_id:
+            old = None
+        is_worse = old is not None and RANKS[new.severity] < RANKS[old.severity]
+        if old is not None and (old.state == "active" or (old.state == "dismissed" and not (is_event or is_worse))):
+            new.since, new.state, new.ended_at, new.count = old.since, old.state, old.ended_at, old.count + is_event
+            self._is_changed |= is_worse or (is_event and new.count.bit_count() == 1)  # not for each of many events
+        else:
+            new.count += 0 if old is None else old.count
+            self._is_changed = True
+            write = log.info if new.severity is Severity.HINT else log.warn
+            write("alerts", f"raised {new.key}: {text}", **_fields(new))
+        self._alerts[new.place] = new
+        return new.place
+
+    def _resolve(self, alert: Alert) -> None:
+        alert.state, alert.ended_at = "resolved", self._clock.now()
+        self._is_changed = True
+        log.info("alerts", f"resolved {alert.key}", **_fields(alert))
+        resolved = [each for each in self._alerts.values() if each.state == "resolved"]
+        if len(resolved) > limits.ALERTS_RESOLVED_KEPT:
+            self._forget(min(resolved, key=lambda each: each.last_seen).place)
+
+    def _forget(self, place: tuple[str, str]) -> None:
+        self._alerts.pop(place, None)
+        self._clear_at_ms.pop(place, None)
+        self._is_changed = True
+
+    def _group_of(self, database: str | None) -> str:
+        return "" if database is None or database == ALL_DATABASES else self._group_id(database)
+
+    # ------------------------------------------------------------ the file
+
+    def load(self, lag_ms: float) -> None:
+        """Take over the alerts of the last run. lag_ms: how long it takes to find a lag again."""
+        if self._path is None or not self._path.exists():
+            return
+        try:
+            is_plain = self._path.read_bytes().startswith(b'{"Format"')  # it may be older than the master key
+            stored = msgspec.json.decode(read_file(self._path, None if is_plain else self._key), type=_File)
+            if stored.format != FORMAT:
+                raise ValueError(f"it has the format {stored.format}, and this version reads {FORMAT}")
+        except (OSError, PynoriError, msgspec.MsgspecError, ValueError) as error:
+            log.warn("alerts", f"{self._path} cannot be read, so earlier alerts are lost: {error}")
+            return
+        self._is_changed = is_plain and self._key is not None
+        for alert in stored.alerts:
+            self._alerts[alert.place] = alert
+            wait_ms = limits.ALERT_START_MS + limits.ALERT_CLEAR_MS + (lag_ms if alert.kind.endswith("-lag") else 0)
+            self._clear_at_ms[alert.place] = self._started_ms + wait_ms
+
+    async def save(self) -> None:
+        """Write the file if something has changed. After a failure, such as a full disk, the next call tries again."""
+        async with self._saving:
+            if self._path is None or not self._is_changed:
+                return
+            self._is_changed = False
+            content = msgspec.json.encode(_File(FORMAT, self.all()))
+            try:
+                await asyncio.to_thread(replace_file, self._path, content, self._key)
+            except OSError as error:
+                if not self._has_failed:
+                    log.warn("alerts", f"{self._path} cannot be written: {error}")
+                self._is_changed = self._has_failed = True
+            else:
+                self._has_failed = False
+
+
+def id_of(alert: Alert, server_id: str) -> str:
+    owner = "" if alert.kind in _OF_THE_CLUSTER else server_id
+    return sha256("\0".join((owner, *alert.place)).encode(errors="replace")).hexdigest()[:10]
+
+
+def shape(alert: Alert, server_id: str, node_tag: str) -> dict[str, Any]:
+    """As clients read it, except that `Database` may be ALL_DATABASES."""
+    return {
+        "Id": id_of(alert, server_id), "Node": node_tag, "Nodes": [node_tag], "Database": alert.database,
+        "Key": alert.key, "Kind": alert.kind, "Severity": alert.severity.value, "State": alert.state,
+        "Text": alert.text, "Advice": alert.advice, "Since": wire_time(alert.since),
+        "LastSeen": wire_time(alert.last_seen), "EndedAt": alert.ended_at and wire_time(alert.ended_at),
+        "Count": alert.count,
+    }  # fmt: skip
+
+
+def merged(shapes: Iterable[dict[str, Any]]) -> list[dict[str, Any]]:
+    """The alerts of several nodes, each once: the active ones first, then the worst, then the oldest."""
+    states = ("active", "dismissed", "resolved")
+    found: dict[str, dict[str, Any]] = {}
+    for each in sorted(shapes, key=lambda a: (states.index(a["State"]), RANKS[a["Severity"]], a["Since"])):
+        first = found.setdefault(each["Id"], each)
+        if first is not each and first["State"] == each["State"]:
+            first["Nodes"] = sorted([*first["Nodes"], each["Node"]])
+    return list(found.values())
+
+
+def _fields(alert: Alert) -> dict[str, str]:
+    return {} if alert.database is None or alert.database == ALL_DATABASES else {"db": alert.database}

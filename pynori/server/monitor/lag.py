@@ -1,0 +1,199 @@
+"""How far indexes, replication links and ETL tasks are behind, as problems and metrics; and the states of tasks.
+
+Lag is the age of the oldest change that has not been processed. Each look notes the database's last etag for those who
+have not reached it, so a lag is too low by the time between two looks at most, and costs a write nothing.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import Counter, deque
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+
+from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
+
+from pynori import limits
+from pynori.errors import PynoriError
+from pynori.indexes.index import Index
+from pynori.replication.outgoing import OutgoingLink
+from pynori.runtime.clock import Clock
+from pynori.runtime.problems import Problem, Severity
+from pynori.server.base.service import Service
+from pynori.server.databases.databases import Databases
+from pynori.server.databases.open_database import OpenDatabase
+
+_Marks = deque[tuple[float, int]]  # when the database had which last etag, the oldest first
+
+
+@dataclass(slots=True)
+class DatabaseLag:
+    """One database at the last look."""
+
+    opened: OpenDatabase
+    indexes: list[tuple[Index, bool, float]] = field(default_factory=list)  # whether it is stale; its lag in seconds
+    links: list[tuple[OutgoingLink, int, float]] = field(default_factory=list)  # its lag in etags and in seconds
+
+    @property
+    def stale_count(self) -> int:
+        return sum(is_stale for _, is_stale, _ in self.indexes)
+
+    @property
+    def index_seconds(self) -> float:
+        return max((seconds for index, _, seconds in self.indexes if index.is_enabled), default=0.0)
+
+    @property
+    def link_seconds(self) -> float:
+        return max((seconds for _, _, seconds in self.links), default=0.0)
+
+
+# The name, the sentence, and a function of an index, its staleness and its lag.
+_INDEX_GAUGES: tuple[tuple[str, str, Callable[[Index, bool, float], float]], ...] = (
+    ("stale", "1 while the index has changes to process, else 0.", lambda index, is_stale, lag: is_stale),
+    ("lag_seconds", "The age of the oldest change that the index lacks.", lambda index, is_stale, lag: lag),
+    ("failed", "1 while the index is in the error state, else 0.", lambda index, *_: index.state == "Error"),
+    ("errors", "Errors of single documents that the index keeps.", lambda index, *_: len(index.errors)),
+    (
+        "batch_duration_seconds",
+        "The duration of the index's last batch.",
+        lambda index, *_: index.batches[-1].duration_ms / 1_000 if index.batches else 0,
+    ),
+)
+
+
+class LagWatch(Service):
+    def __init__(self, databases: Databases, clock: Clock, alert_seconds: int) -> None:
+        self._databases = databases
+        self._clock = clock
+        self._alert_seconds = alert_seconds
+        self._marks: dict[tuple[str, ...], _Marks] = {}  # of those who are behind
+        self._looked_ms = -math.inf
+        self._found: list[DatabaseLag] = []
+
+    def measure(self) -> list[DatabaseLag]:
+        """Of the open databases that can be read."""
+        now_ms, opened = self._clock.monotonic_ms(), self._databases.open_databases()
+        if now_ms - self._looked_ms >= limits.MONITOR_FRESH_MS or opened != [each.opened for each in self._found]:
+            before, self._marks, self._looked_ms = self._marks, {}, now_ms
+            self._found = [DatabaseLag(each) for each in opened]
+            for each in self._found:
+                with contextlib.suppress(PynoriError):  # a broken database reports itself
+                    self._look_at(each, before)
+        return self._found
+
+    def _look_at(self, found: DatabaseLag, before: dict[tuple[str, ...], _Marks]) -> None:
+        opened = found.opened
+        last_etag = opened.database.last_etag
+
+        def seconds(key: tuple[str, ...], lacks: Callable[[int], bool]) -> float:
+            marks = self._marks[key] = before.get(key) or deque()
+            while marks and not lacks(marks[0][1]):
+                marks.popleft()
+            if not marks or (marks[-1][1] != last_etag and len(marks) < limits.MONITOR_SAMPLES_KEPT):
+                marks.append((self._looked_ms, last_etag))
+            return round((self._looked_ms - marks[0][0]) / 1_000, 1)
+
+        for index in opened.indexes.all():
+            is_stale = index.is_stale()
+            lag = seconds((opened.group_id, "index", index.name), index.is_stale) if is_stale else 0.0
+            found.indexes.append((index, is_stale, lag))
+        for link in opened.replication.outgoing:
+            behind = max(0, last_etag - link.accepted)
+            lag = seconds((opened.group_id, link.destination.owner), link.accepted.__lt__) if behind else 0.0
+            found.links.append((link, behind, max(0.0, lag - link.destination.delay_ms / 1_000)))
+
+    # ------------------------------------------------------------ problems
+
+    def problems(self) -> list[Problem]:
+        found: list[Problem] = []
+        for each in self.measure():
+            with contextlib.suppress(PynoriError):
+                own = [*self._of_indexes(each), *self._of_links(each), *self._of_tasks(each.opened)]
+                found += [problem.of(each.opened.name) for problem in own]
+        return found
+
+    def _of_indexes(self, database: DatabaseLag) -> Iterator[Problem]:
+        for index, _, seconds in database.indexes:
+            if seconds < self._alert_seconds or not index.is_enabled:
+                continue
+            key, text = f"index-lag/{index.name}", f"index {index.name} is {seconds:.0f} s behind"
+            if index.is_paused:
+                yield Problem(key, f"{text}, because it is paused", "Resume it.", severity=Severity.HINT)
+            elif index.batch_failure:
+                yield Problem(key, f"{text}, and its batches fail: {index.batch_failure}")
+            else:
+                advice = "Find the cost of its batches with `pynori diagnose indexes`, and simplify it or write less."
+                yield Problem(key, text, advice)
+
+    def _of_links(self, database: DatabaseLag) -> Iterator[Problem]:
+        """A link that is down is a problem of its own."""
+        for link, _, seconds in database.links:
+            if seconds >= self._alert_seconds and link.is_connected and not link.lasting_failure:
+                to = link.destination
+                text = f"replication to {'node ' if to.is_internal else ''}{to.name} is {seconds:.0f} s behind"
+                advice = "Check the network between the nodes, and the disk and the load of the destination."
+                yield Problem(f"replication-lag/{to.task_id or to.name}", text, advice)
+
+    def _of_tasks(self, opened: OpenDatabase) -> Iterator[Problem]:
+        """Those that are stuck without an error. One that fails is a problem of its own."""
+        for pipeline in opened.etl.own():
+            seconds = pipeline.backlog().get("LagSeconds") or 0
+            if seconds >= self._alert_seconds and opened.etl.statistics(pipeline)["State"] == "Active":
+                text = f"{pipeline.title} is {seconds:.0f} s behind"
+                advice = "Check the load and the locks of its target; `pynori etl` shows the progress."
+                yield Problem(f"task-lag/{pipeline.first_id}/{pipeline.name}", text, advice)
+
+    # ------------------------------------------------------------ metrics
+
+    def families(self) -> Iterator[Metric]:
+        found = self.measure()
+        indexes = [([each.opened.name, row[0].name], row) for each in found for row in each.indexes]
+        for name, sentence, value in _INDEX_GAUGES:
+            family = GaugeMetricFamily(f"pynori_index_{name}", sentence, labels=["database", "index"])
+            for labels, row in indexes:
+                family.add_metric(labels, value(*row))
+            yield family
+        mapped = CounterMetricFamily(
+            "pynori_index_documents", "Documents that the index has processed.", labels=["database", "index"]
+        )
+        for labels, (index, _, _) in indexes:
+            mapped.add_metric(labels, index.progress.map_attempts)
+        yield mapped
+        yield from _link_families(found)
+        yield _task_family(found)
+
+
+def _link_families(found: list[DatabaseLag]) -> Iterator[Metric]:
+    labels = ["database", "destination", "task"]
+    etags = GaugeMetricFamily(
+        "pynori_replication_lag_etags", "How many etags the other instance is behind this one.", labels=labels
+    )
+    age = GaugeMetricFamily(
+        "pynori_replication_lag_seconds",
+        "The age of the oldest change that the other instance lacks, beyond the task's delay.",
+        labels=labels,
+    )
+    for each in found:
+        for link, behind, seconds in each.links:
+            values = [each.opened.name, link.destination.name, str(link.destination.task_id or "")]
+            etags.add_metric(values, behind)
+            age.add_metric(values, seconds)
+    yield etags
+    yield age
+
+
+def _task_family(found: list[DatabaseLag]) -> Metric:
+    family = GaugeMetricFamily(
+        "pynori_tasks",
+        "Background tasks that this node is responsible for. The state is active, paused or failing.",
+        labels=["database", "kind", "state"],
+    )
+    states = {"Active": "active", "NotActive": "paused"}
+    for each in found:
+        runner = each.opened.tasks
+        statuses = ((task.key, runner.status_of(task.key) or ("", None)) for task in runner.tasks())
+        counts = Counter((key.partition("/")[0], states.get(state, "failing")) for key, (state, _) in statuses)
+        for (kind, state), count in counts.items():
+            family.add_metric([each.opened.name, kind, state], count)
+    return family

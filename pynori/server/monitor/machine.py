@@ -1,0 +1,110 @@
+"""Memory that runs short, and the time that journals and checkpoints wait for the disk."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import accumulate
+from pathlib import Path
+
+from prometheus_client.core import GaugeMetricFamily, HistogramMetricFamily, Metric
+from pynori_core.storage import DISK_TIME_BOUNDS_MS, disk_times
+
+from pynori import limits
+from pynori.runtime import resources
+from pynori.runtime.problems import Problem, Severity
+from pynori.server.base.service import Service
+
+
+@dataclass(frozen=True, slots=True)
+class Durations:
+    """A histogram. The last bucket has no bound."""
+
+    bounds_ms: Sequence[float]
+    counts: Sequence[int]
+    sum_ms: float
+
+    @property
+    def count(self) -> int:
+        return sum(self.counts)
+
+    @property
+    def mean_ms(self) -> float:
+        return round(self.sum_ms / max(1, self.count), 3)
+
+    def since(self, earlier: Durations) -> Durations:
+        counts = [now - then for now, then in zip(self.counts, earlier.counts, strict=True)]
+        return Durations(self.bounds_ms, counts, self.sum_ms - earlier.sum_ms)
+
+    def quantile_ms(self, share: float) -> float:
+        """Interpolated within its bucket, as Prometheus does it."""
+        rank, low_ms = share * self.count, 0.0
+        for count, high_ms in zip(self.counts, self.bounds_ms, strict=False):
+            if rank <= count:
+                return round(low_ms + (high_ms - low_ms) * rank / max(1, count), 3)
+            rank, low_ms = rank - count, high_ms
+        return low_ms
+
+
+def disk_durations() -> list[Durations]:
+    """Of small syncs, large syncs and checkpoints, since the process began."""
+    return [Durations(DISK_TIME_BOUNDS_MS, counts, sum_ms) for counts, sum_ms in disk_times()]
+
+
+class MachineWatch(Service):
+    """Its problems are those of the last `look`. root: of /proc and /sys."""
+
+    def __init__(self, directory: Path | None, root: Path = Path("/")) -> None:
+        self._directory = directory
+        self._root = root
+        self._syncs = disk_durations()[0]  # at the last verdict
+        self._slow: list[Problem] = []
+        self._short: list[Problem] = []
+        self._quiet_looks = 0
+
+    def look(self) -> None:
+        self._short = list(self._of_memory())
+        syncs = disk_durations()[0]
+        recent = syncs.since(self._syncs)
+        self._quiet_looks += 1
+        if recent.count >= limits.SLOW_SYNCS_MIN or self._quiet_looks >= limits.SLOW_SYNC_LOOKS_MAX:
+            self._syncs, self._quiet_looks, self._slow = syncs, 0, []
+            if recent.count >= limits.SLOW_SYNCS_MIN and recent.quantile_ms(0.5) >= limits.SLOW_SYNC_MS:
+                text = f"the disk of {self._directory} is slow: a sync of the journal takes {recent.mean_ms:.0f} ms"
+                advice = "Each write waits for a sync. Look for other users of the disk, and run `pynori doctor`."
+                self._slow = [Problem("slow-disk", text, advice, severity=Severity.HINT)]
+
+    def _of_memory(self) -> Iterator[Problem]:
+        used, most = resources.private_bytes(), resources.memory_bytes_max(self._root)
+        available, total = resources.machine_memory(self._root) or (1, 1)
+        if used * 100 >= most * limits.MEMORY_ALERT_PERCENT:
+            text = f"memory is short: the process uses {used // limits.MIB} MB of {most // limits.MIB} MB"
+            yield Problem("memory", text, "Lower Memory.BudgetInMb, or give the process more memory.")
+        elif available * 100 < total * limits.MEMORY_FREE_PERCENT_MIN:
+            text = f"memory is short: the machine has {available // limits.MIB} MB available"
+            advice = "Stop other programs on the machine, or lower Memory.BudgetInMb."
+            yield Problem("memory", text, advice, severity=Severity.HINT)
+
+    def problems(self) -> list[Problem]:
+        return self._short + self._slow
+
+    def families(self) -> Iterator[Metric]:
+        small, large, checkpoints = disk_durations()
+        syncs = HistogramMetricFamily(
+            "pynori_journal_sync_duration_ms",
+            "Time to write and sync one record of any journal, in milliseconds. A large record has 1 MB or more.",
+            labels=["size"],
+        )
+        syncs.add_metric(["small"], _buckets(small), small.sum_ms)
+        syncs.add_metric(["large"], _buckets(large), large.sum_ms)
+        yield syncs
+        sentence = "Time that checkpoints take to write and sync their pages, in milliseconds."
+        yield HistogramMetricFamily(
+            "pynori_checkpoint_duration_ms", sentence, _buckets(checkpoints), checkpoints.sum_ms
+        )
+        sentence = "The memory of the machine, or the limit of the process's container."
+        yield GaugeMetricFamily("pynori_memory_limit_bytes", sentence, resources.memory_bytes_max(self._root))
+
+
+def _buckets(durations: Durations) -> list[tuple[str, float]]:
+    return list(zip([*map(str, durations.bounds_ms), "+Inf"], accumulate(durations.counts), strict=True))

@@ -1,0 +1,92 @@
+"""Asks any node of the cluster for a report, so that a caller needs to reach only one. It needs no majority."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+
+from pynori import limits
+from pynori.cluster.model import topology
+from pynori.cluster.state.nodes import answer_with, ask_node
+from pynori.errors import InvalidArgument, NodesNotReachable, PynoriError
+from pynori.runtime.net.channel import Channel
+from pynori.runtime.net.sockets import only_nodes
+from pynori.runtime.scheduling.tasks import Tasks
+from pynori.server.monitor.service import Monitor
+
+if TYPE_CHECKING:
+    from pynori.server.monitor.reports import Question, Report
+
+OPERATION = "monitor"
+
+
+class Relay:
+    def __init__(self, monitor: Monitor, tasks: Tasks) -> None:
+        self._monitor = monitor
+        self._state = monitor.state
+        self._tasks = tasks
+
+    def urls(self) -> dict[str, str]:
+        """Of all nodes, by tag."""
+        return topology.urls(self._state.topology) | {self._state.node_tag: self._state.url}
+
+    def known(self, tag: str) -> str:
+        """The tag as the cluster spells it. Raises: InvalidArgument."""
+        if tag.upper() not in self.urls():
+            raise InvalidArgument(f"'node' must be one of {', '.join(self.urls())}, got '{tag[:40]}'")
+        return tag.upper()
+
+    async def ask(self, tag: str, question: Question) -> Report:
+        """Raises: NodesNotReachable, and what the report raises on this node."""
+        from pynori.server.monitor.reports import report
+
+        if tag == self._state.node_tag:
+            return await report(self._monitor, question)
+        hello = self._state.driver.transport.hello() | {"question": msgspec.to_builtins(question)}
+        try:
+            async with asyncio.timeout(limits.MONITOR_RELAY_MS / 1_000):
+                found = await ask_node(self.urls().get(tag, ""), OPERATION, hello, only_nodes(self._state.tls))
+        except PynoriError as error:
+            found = {"Error": error.message}
+        except TimeoutError:
+            found = {"Error": f"no response within {limits.MONITOR_RELAY_MS / 1_000:g} s"}
+        if "Error" in found:
+            raise NodesNotReachable(f"node {tag} gave no report: {found['Error']}")
+        return found
+
+    async def ask_all(self, question: Question, tags: list[str] | None = None) -> list[Report]:
+        """The report of each node with `Tag`, `Url` and `Error`. A node with an error has only these."""
+
+        async def one(tag: str, url: str) -> Report:
+            try:
+                return {"Tag": tag, "Url": url, "Error": None, **await self.ask(tag, question)}
+            except PynoriError as error:
+                return {"Tag": tag, "Url": url, "Error": error.message}
+
+        return await asyncio.gather(*(one(*each) for each in self.urls().items() if tags is None or each[0] in tags))
+
+    def accept(self, hello: dict[str, Any]) -> Channel:
+        """Another node asks. Raises: Forbidden when it is of another cluster, InvalidArgument."""
+        from pynori.server.monitor.reports import REPORTS, Question, report
+
+        self._state.driver.transport.check(hello)
+        try:
+            question = msgspec.convert(hello.get("question"), Question)
+        except msgspec.ValidationError as error:
+            raise InvalidArgument(f"the question of another node is invalid: {error}") from None
+        if question.report not in REPORTS:
+            raise InvalidArgument(f"this version has no report '{question.report[:40]}'")
+
+        async def respond() -> None:
+            try:
+                answer_with(channel, await report(self._monitor, question))
+            except PynoriError as error:
+                answer_with(channel, {"Error": error.message})
+
+        def opened() -> None:
+            self._tasks.start("report for another node", respond())
+
+        channel = Channel(lambda kind, payload: None, lambda reason: None, opened)
+        return channel

@@ -1,0 +1,223 @@
+"""What a node reports about itself, as JSON values. `REPORTS` has each by the name under which other nodes ask.
+
+No report checks a permission: the node that the caller asks does that.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import deque
+from collections.abc import Callable
+from dataclasses import fields
+from datetime import timedelta
+from typing import Any
+
+import msgspec
+
+import pynori
+from pynori.cluster.consensus.entries import decode_proposal
+from pynori.cluster.model import topology
+from pynori.cluster.raft.types import Entry, EntryKind
+from pynori.config import OPTIONS, Settings
+from pynori.errors import PynoriError
+from pynori.indexes.index import Index
+from pynori.runtime import log, resources, thread_report
+from pynori.runtime.clock import wire_time
+from pynori.runtime.net.address import without_users
+from pynori.server.monitor import alerts
+from pynori.server.monitor.machine import disk_durations
+from pynori.server.monitor.service import Monitor
+
+Report = dict[str, Any]
+_HIDDEN = frozenset(each.name for each in fields(Settings) if not each.repr)
+
+
+class Question(msgspec.Struct, omit_defaults=True):
+    """Which report is wanted. Each reads the fields that concern it."""
+
+    report: str
+    database: str | None = None
+    after: int | None = None  # a cursor
+    count: int = 0
+    level: str = "trace"
+    id: str = ""
+
+
+def _alerts(monitor: Monitor, question: Question) -> Report:
+    monitor.look()
+    state = monitor.state
+    return {"Alerts": [alerts.shape(each, state.server_id, state.node_tag) for each in monitor.alerts.all()]}
+
+
+def _dismiss(monitor: Monitor, question: Question) -> Report:
+    for each in monitor.alerts.all():
+        if alerts.id_of(each, monitor.state.server_id) == question.id:
+            monitor.alerts.dismiss(each)
+    return {}
+
+
+def _history(monitor: Monitor, question: Question) -> Report:
+    latest, databases = monitor.history.latest()
+    return {
+        "Role": monitor.state.driver.role, "Version": pynori.__version__,
+        "UptimeSeconds": round(monitor.metrics.uptime_ms() / 1_000), "Processors": resources.processors(),
+        "MemoryMaxBytes": resources.memory_bytes_max(), "DiskSizeBytes": monitor.space()[1],
+        "Samples": msgspec.to_builtins(monitor.history.samples(question.count)),
+        "Latest": msgspec.to_builtins(latest), "Databases": databases,
+    }  # fmt: skip
+
+
+def _group_id(monitor: Monitor, question: Question) -> str | None:
+    return None if question.database is None else monitor.state.records.group_id(question.database)
+
+
+def _slow_queries(monitor: Monitor, question: Question) -> Report:
+    return monitor.slow_queries.page(_group_id(monitor, question), question.after)
+
+
+def _requests(monitor: Monitor, question: Question) -> Report:
+    return monitor.traffic.poll(_group_id(monitor, question), question.after)
+
+
+def _logs(monitor: Monitor, question: Question) -> Report:
+    page = log.RECENT.page(question.after)
+    lowest = log.LEVELS.get(question.level, 0)
+    lines = [msgspec.json.decode(line) for number, line in page["Entries"] if number >= lowest]
+    return page | {"Level": log.level(), "Entries": lines}
+
+
+def _settings(monitor: Monitor, question: Question) -> Report:
+    defaults, found = Settings(), []
+    for option in OPTIONS:
+        value, default = getattr(monitor.settings, option.field), getattr(defaults, option.field)
+        origin = monitor.origins.get(option.field) or ("default" if value == default else "the program")
+        if option.field == "log_level" and log.is_configured() and log.level() != value:
+            value, origin = log.level(), "a request to /admin/logs/configuration"
+        found.append({
+            "Name": option.name, "Value": "(hidden)" if value and option.field in _HIDDEN else _spelt(value),
+            "Default": _spelt(default), "Origin": origin, "Unit": option.unit, "Description": option.sentence,
+        })  # fmt: skip
+    return {"Settings": found}
+
+
+def _spelt(value: object) -> str | None:
+    if isinstance(value, tuple):
+        return ",".join(value)
+    return None if value is None else str(value).lower() if isinstance(value, bool) else without_users(str(value))
+
+
+def _raft(monitor: Monitor, question: Question) -> Report:
+    state, now = monitor.state, monitor.clock.now()
+    status, stored = state.driver.inspect()
+    nodes = topology.nodes(state.topology)
+    tags = {node["id"]: tag for tag, node in nodes.items()}
+    first, last = stored.first_index(), stored.last_index()
+    shown = stored.entries(max(first, last - question.count + 1), last + 1, 2**62) if question.count else []
+    channels, sights, peers = state.driver.transport.peers(), state.gossip.sights(), []
+    for tag, node in nodes.items():
+        if node["id"] != status.node_id:
+            is_connected, lost_seconds = channels.get(node["id"], (False, None))
+            progress = status.progress.get(node["id"])
+            peers.append({
+                "Tag": tag, "Url": node["url"], "Role": node["role"], "IsConnected": is_connected,
+                "UnreachableSince": None if lost_seconds is None else wire_time(now - timedelta(seconds=lost_seconds)),
+                "RoundTripMs": sights[tag].round_trip_ms if tag in sights else None,
+                "MatchIndex": progress and progress.match, "Behind": progress and max(0, last - progress.match),
+            })  # fmt: skip
+    spelt = {f"{node_id:x}": tag for node_id, tag in tags.items()}
+    events = [
+        {
+            "Time": wire_time(now - timedelta(seconds=age_seconds)),
+            "Text": re.sub(
+                r"(?<=node )[0-9a-f]+\b|\b[0-9a-f]{8,}\b", lambda found: spelt.get(found[0], found[0]), text
+            ),
+        }
+        for age_seconds, text in state.driver.events()
+    ]
+    return {
+        "Role": state.driver.role, "Term": status.hard_state.term, "Leader": tags.get(status.soft_state.leader),
+        "VotedFor": tags.get(status.hard_state.vote), "FirstIndex": first, "LastIndex": last,
+        "CommitIndex": status.hard_state.commit, "AppliedIndex": state.driver.applied_index, "Peers": peers,
+        "Entries": [_entry(each, status.hard_state.commit) for each in shown], "Events": events,
+    }  # fmt: skip
+
+
+def _entry(entry: Entry, commit: int) -> Report:
+    """Without the command's fields, which hold values and secrets."""
+    is_command = entry.kind == EntryKind.NORMAL
+    name = "membership" if not is_command else decode_proposal(entry.data).name if entry.data else "new leader"
+    return {
+        "Index": entry.index, "Term": entry.term, "Command": name, "SizeBytes": len(entry.data),
+        "IsCommitted": entry.index <= commit,
+    }  # fmt: skip
+
+
+def _storage(monitor: Monitor, question: Question) -> Report:
+    times = {
+        name: {"Count": e.count, "MeanMs": e.mean_ms, "P50Ms": e.quantile_ms(0.5), "P99Ms": e.quantile_ms(0.99)}
+        for name, e in zip(("Sync", "LargeSync", "Checkpoint"), disk_durations(), strict=True)
+    }
+    databases = []
+    for each in monitor.databases.open_databases():
+        with contextlib.suppress(PynoriError, OSError):
+            known = each.database.statistics()
+            databases.append({
+                "Name": each.name, "SizeBytes": known.size_bytes, "Commits": known.commits, "Syncs": known.syncs,
+                "JournalBytes": known.journal_bytes, "Checkpoints": known.checkpoints,
+                "CheckpointPages": known.checkpoint_pages, "QueuedTransactions": known.queue_count,
+                "WriterWaits": known.writer_waits,
+            })  # fmt: skip
+    return {"Times": times, "Databases": databases}
+
+
+def _indexes(monitor: Monitor, question: Question) -> Report:
+    found = [
+        {"Database": each.opened.name, **_index(index), "IsStale": is_stale, "LagSeconds": seconds}
+        for each in monitor.lag.measure()
+        for index, is_stale, seconds in each.indexes
+    ]
+    return {"Indexes": sorted(found, key=lambda each: -each["DurationMs"])}
+
+
+def _index(index: Index) -> Report:
+    """With the cost of the batches that it remembers."""
+    documents, taken_ms = sum(e.documents for e in index.batches), sum(e.duration_ms for e in index.batches)
+    return {
+        "Name": index.name, "State": index.state, "Errors": len(index.errors), "Batches": len(index.batches),
+        "Documents": documents, "DurationMs": round(taken_ms, 1),
+        "MsPerDocument": round(taken_ms / max(1, documents), 3),
+        "LongestBatchMs": round(max((each.duration_ms for each in index.batches), default=0), 1),
+    }  # fmt: skip
+
+
+def _threads(monitor: Monitor, question: Question) -> Report:
+    return {"Threads": thread_report.own_threads()}
+
+
+def _metrics(monitor: Monitor, question: Question) -> Report:
+    return {"Text": monitor.metrics.render().decode()}
+
+
+def _visits(monitor: Monitor, question: Question) -> Report:
+    """How many seconds ago the last scrapes and health probes came."""
+
+    def ages(times: deque[float]) -> list[float]:
+        return [round((monitor.clock.monotonic_ms() - each) / 1_000, 1) for each in reversed(times)]
+
+    return {"Scrapes": ages(monitor.scrapes), "Probes": ages(monitor.probes)}
+
+
+REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
+    "alerts": _alerts, "dismiss": _dismiss, "history": _history, "slow-queries": _slow_queries, "requests": _requests,
+    "logs": _logs, "settings": _settings, "raft": _raft, "storage": _storage, "indexes": _indexes, "threads": _threads,
+    "metrics": _metrics, "visits": _visits,
+}  # fmt: skip
+
+
+async def report(monitor: Monitor, question: Question) -> Report:
+    """Raises: PynoriError."""
+    found = REPORTS[question.report](monitor, question)
+    if question.report == "dismiss":
+        await monitor.alerts.save()
+    return found

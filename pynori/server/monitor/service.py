@@ -1,0 +1,126 @@
+"""The monitor of a node: it looks at all problems regularly, and keeps the alerts and the key figures."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+
+from prometheus_client.core import GaugeMetricFamily, Metric
+from pynori_core.documents import format_database_id
+from pynori_core.writer import take_huge_documents
+
+from pynori import limits
+from pynori.cluster.state import ClusterState
+from pynori.config import Settings
+from pynori.runtime import log
+from pynori.runtime.clock import Clock
+from pynori.runtime.metrics import Metrics
+from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.security.keys import Key
+from pynori.server.base.service import Service
+from pynori.server.databases.databases import Databases
+from pynori.server.monitor.alerts import Alerts
+from pynori.server.monitor.history import History
+from pynori.server.monitor.lag import LagWatch
+from pynori.server.monitor.machine import MachineWatch
+from pynori.server.monitor.queries import SlowQueries
+from pynori.server.monitor.traffic import Traffic
+
+_HUGE_ADVICE = "Each change rewrites and replicates the whole document. Split it, or move data into attachments."
+
+
+class Monitor(Service):
+    def __init__(
+        self, settings: Settings, state: ClusterState, databases: Databases, metrics: Metrics, clock: Clock,
+        folder: Path | None, key: Key | None, problems: Callable[[], list[Problem]],
+        space: Callable[[], tuple[int, int]],
+    ) -> None:  # fmt: skip
+        """key: for the file of alerts. problems: of all services. space: the free and all bytes of the disk."""
+        self.settings = settings
+        self.state = state
+        self.databases = databases
+        self.metrics = metrics
+        self.clock = clock
+        self.space = space
+        self.origins: Mapping[str, str] = {}  # of the settings, as in `Loaded`
+        self.alerts = Alerts(folder, key, clock, self.group_id)
+        self.lag = LagWatch(databases, clock, settings.lag_alert_seconds)
+        self.machine = MachineWatch(folder)
+        self.history = History(metrics, self.lag, self.alerts, lambda: space()[0], clock)
+        self.slow_queries = SlowQueries(settings.slow_query_ms, clock, self.alerts.note, self._hand_over)
+        self.traffic = Traffic(clock)
+        # When Prometheus and load balancers have asked lately.
+        self.scrapes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
+        self.probes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
+        self._problems = problems
+        self._loop = asyncio.get_running_loop()
+        databases.on_admit = self.slow_queries.follow
+
+    def group_id(self, database: str) -> str:
+        """Of the database with this name; "": there is none."""
+        records = self.state.records
+        return records.group_id(database) if records.has(database) else ""
+
+    async def open(self) -> None:
+        self.alerts.load(self.settings.lag_alert_seconds * 1_000 + limits.MONITOR_LOOK_MS)
+        self.traffic.adjust()
+
+    async def watch(self) -> None:
+        """Look every MONITOR_LOOK_MS, until cancelled. Whoever owns the process starts it."""
+        while True:
+            await asyncio.sleep(limits.MONITOR_LOOK_MS / 1_000)
+            try:
+                self.machine.look()
+                self.look()
+                self.history.sample()
+                self.traffic.adjust()
+                self.slow_queries.keep(self.group_id)
+                await self.alerts.save()
+            except Exception as error:  # a fault in one look must not leave the node without alerts
+                log.error("alerts", f"the monitor has failed, and looks again: {error}", error=error)
+
+    def look(self, problems: list[Problem] | None = None) -> None:
+        """Bring the alerts up to date."""
+        for database_id, id, size_bytes in take_huge_documents():
+            text = f"a document of {size_bytes / limits.MIB:.0f} MB was stored: {id}"
+            for each in self.databases.open_databases():
+                if each.database.id == format_database_id(database_id):
+                    self.alerts.note(
+                        Problem("huge-documents", text, _HUGE_ADVICE, severity=Severity.HINT).of(each.name)
+                    )
+        self.alerts.follow(self._problems() if problems is None else problems, self.databases.unloaded.__contains__)
+
+    async def stop(self) -> None:
+        await self.alerts.save()
+
+    def _hand_over(self, call: Callable[[], None]) -> None:
+        with contextlib.suppress(RuntimeError):  # the loop has ended before a query's thread
+            self._loop.call_soon_threadsafe(call)
+
+    def families(self) -> Iterator[Metric]:
+        problems = self._problems()
+        self.look(problems)
+        labels = ["kind", "severity", "database"]
+        for name, sentence, found in (
+            ("pynori_problems", "Problems and hints that /health shows.", problems),
+            ("pynori_alerts", "Alerts and hints that are neither resolved nor dismissed.", self.alerts.active()),
+        ):
+            family = GaugeMetricFamily(name, sentence, labels=labels)
+            counts = Counter((e.kind, e.severity.value, (e.database or "").strip(ALL_DATABASES)) for e in found)
+            for values, count in counts.items():
+                family.add_metric(values, count)
+            yield family
+        yield from self.slow_queries.families()
+        yield from self._raft_families()
+
+    def _raft_families(self) -> Iterator[Metric]:
+        driver = self.state.driver
+        for name, sentence, value in (
+            ("term", "The term of the cluster's Raft group.", driver.term),
+            ("is_leader", "1 on the leader of the cluster, else 0.", driver.is_leader),
+            ("has_majority", "1 while this node reaches a majority of the cluster, else 0.", not driver.is_cut_off),
+        ):
+            yield GaugeMetricFamily(f"pynori_raft_{name}", sentence, value=int(value))
