@@ -216,7 +216,9 @@ class Server:
         from pynori.server.kv.service import KvService
 
         folder = None if self.data_directory is None else self.data_directory.path / SHARDS
-        self.kv = KvService(self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.disk_watch)
+        self.kv = KvService(
+            self.state, self.settings, self.clock, self.rand, folder, ring, self.seeds, self.cluster, self.disk_watch
+        )
         self.channels["shards"] = self.kv.accept
         if self.renewal is not None:
             self.renewal.on_known = self.kv.reconnect

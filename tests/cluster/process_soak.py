@@ -35,6 +35,14 @@ IDS = 12
 FAKETIME = next(Path("/usr/lib").glob("*/faketime/libfaketimeMT.so.1"), None)
 
 
+def faked_time(file: Path) -> dict[str, str]:
+    """The environment of a process whose time of day is off by what a file says."""
+    return {
+        "LD_PRELOAD": str(FAKETIME), "FAKETIME_TIMESTAMP_FILE": str(file), "FAKETIME_CACHE_DURATION": "1",
+        "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1", "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+    }  # fmt: skip
+
+
 @dataclass
 class Round:
     """What the clients of one round have done."""
@@ -140,11 +148,7 @@ class Nemesis:
         if FAKETIME is not None:
             self._kinds["wrong clock"] = self._wrong_clock
             self._set_clock("+0")
-            stage.environments[self._untimely] = {
-                "LD_PRELOAD": str(FAKETIME), "FAKETIME_TIMESTAMP_FILE": str(self._clock),
-                "FAKETIME_CACHE_DURATION": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1", "NO_FAKE_STAT": "1",
-                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
-            }  # fmt: skip
+            stage.environments[self._untimely] = faked_time(self._clock)
 
     def torment(self, seconds: float) -> None:
         until, kinds = time.monotonic() + seconds, []

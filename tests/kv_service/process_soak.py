@@ -1,8 +1,9 @@
 """Real nodes of the key-value service under faults while clients work; `ci/soak keys [MINUTES] [--seed N]`.
 
 Each round starts four nodes. While clients put, delete and get over gRPC, nodes are killed, frozen, cut off in one
-direction or both and set back to old copies of their files; a fifth one joins and leaves, and snapshots are taken. In
-the end the history must be linearizable, every shard at its place, and the files of every node sound.
+direction or both and set back to old copies of their files; a clock jumps, if libfaketime is installed; a fifth node
+joins and leaves, and snapshots are taken. In the end the history must be linearizable, every shard at its place,
+and the files of every node sound.
 """
 
 from __future__ import annotations
@@ -14,10 +15,11 @@ import shutil
 import sys
 import time
 from collections import Counter
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from functools import partial
 from pathlib import Path
 
+from tests.cluster.process_soak import FAKETIME, faked_time
 from tests.kv_service.clients import Clients, Request
 from tests.kv_service.history import violations
 from tests.kv_service.nodes import KeyValueStage
@@ -25,8 +27,8 @@ from tests.kv_service.snapshot_contents import contents_of
 from tests.soak_seeds import asked, first_seed, move_on
 from tests.walk.stage import Refused
 
-NODES, SPARE, FORGETFUL = (1, 2, 3, 4), 5, 2
-ROUND_S = 30.0
+NODES, SPARE, FORGETFUL, UNTIMELY = (1, 2, 3, 4), 5, 2, 3
+ROUND_S = 45.0
 
 
 @contextlib.contextmanager
@@ -51,10 +53,15 @@ class Nemesis:
         self._clients = clients
         self._chance = chance
         self._copy = stage.directory(FORGETFUL).with_name("copy")
+        self._coming: list[Callable[[int], None]] = []
 
     def strike(self) -> None:
-        faults = (self.kill, self.freeze, self.partition, self.one_way, self.old_copy, self.rebalance, self.snapshot)
-        fault = self._chance.choice(faults)
+        """Every kind has its turn."""
+        if not self._coming:
+            self._coming = [self.kill, self.freeze, self.partition, self.one_way, self.rebalance, self.snapshot]
+            self._coming += [self.old_copy, self.old_copy, *([self.clock_jump] if FAKETIME else [])]
+            self._chance.shuffle(self._coming)
+        fault = self._coming.pop()
         self._clients.counts[f"fault: {fault.__name__}"] += 1
         fault(self._chance.choice(NODES))
         time.sleep(self._chance.random())
@@ -83,6 +90,9 @@ class Nemesis:
         self._stage.cuts |= {(other, node) if is_deaf else (node, other) for other in self._stage.running}
         self._last()
         self._stage.cuts.clear()
+
+    def clock_jump(self, node: int) -> None:
+        set_clock(self._stage, self._chance.choice(("+1y", "-1d", "+90", "+0")))
 
     def old_copy(self, node: int) -> None:
         """Only one node forgets: two may take with them what a majority had."""
@@ -117,16 +127,28 @@ class Nemesis:
                 self._clients.note_snapshot(begin, contents_of(Path(state["Result"]["File"])))
 
 
+def set_clock(stage: KeyValueStage, offset: str) -> None:
+    """Of one node, which must be started after the first call."""
+    file = stage.backups.with_name("clock")
+    file.with_suffix(".new").write_text(offset)
+    file.with_suffix(".new").rename(file)
+    stage.environments[UNTIMELY] = faked_time(file)
+
+
 def perform(seed: int, seconds: float = ROUND_S) -> tuple[list[str], Counter[str]]:
     """One round; what is wrong, and what was done."""
     stage = KeyValueStage(f"keys-{seed}", quiet=True, has_relays=True)
     stage.words[0] = ("--total-shards", "16", "--rebalance-shards-per-second", "2")
+    if FAKETIME is not None:
+        set_clock(stage, "+0")
     try:
         stage.form(*NODES)
         with working(stage, NODES, seed) as clients:
             nemesis, until = Nemesis(stage, clients, random.Random(seed)), time.monotonic() + seconds
             while time.monotonic() < until:
                 nemesis.strike()
+        if FAKETIME is not None:
+            set_clock(stage, "+0")
         for node in NODES:
             stage.wait(f"node {node} is healthy", lambda node=node: stage.health(node)["status"] == "healthy", 60)
         stage.wait("every shard is at its place", lambda: not stage.shards(1)["ShardsToMove"], 60)

@@ -59,9 +59,14 @@ def test_one_node_grows_to_four_and_the_first_one_leaves(tmp_path: Path) -> None
         await until(lambda: first.state.is_passive and all(node.replicas() == set(range(12)) for node in others))
         with pytest.raises(Unavailable, match="removed from its cluster"):
             await first.get(used)
-        assert not first.kv.is_ready()
+        await cluster.stop(first)
+        await cluster.start(first)
+        assert not first.kv.is_ready() and "shards-left" in first.problems()
         await others[2].put({key: KEYS[key] for key in KEYS.keys() - used.keys()})
         assert await others[2].get(KEYS) == KEYS
+        await others[0].server.nodes.add(first.server.url)
+        await until(lambda: first.kv.is_ready() and first.replicas())
+        assert await first.get(KEYS) == KEYS
 
     run(tmp_path, steps)
 

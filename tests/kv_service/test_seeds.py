@@ -1,5 +1,6 @@
 """Nodes find their cluster by seeds, and those that start together found exactly one."""
 
+import shutil
 from itertools import combinations, product
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 
 from pynori import limits
 from pynori.cluster.model import topology
+from pynori.errors import Unavailable
 from pynori.server.services.seeds import is_founder
 from tests.kv_service.in_process import KEYS, Cluster, Node, run
 from tests.waiting import until
@@ -79,5 +81,37 @@ def test_a_name_is_given_once(tmp_path: Path) -> None:
         twin = await cluster.add(node_id="n1", seed_nodes=(f"127.0.0.1:{first.rpc_port}",))
         await until(lambda: "has the name 'n1'" in twin.problems().get("shards-name", ""))
         assert not twin.kv.is_ready() and len(first.kv.view().nodes) == 1
+
+    run(tmp_path, steps)
+
+
+def test_a_cluster_works_with_only_its_grpc_addresses(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        nodes = [cluster.new(), cluster.new()]
+        for node in nodes:
+            node.settings["public_url"] = f"http://127.0.0.1:{node.rpc_port}"
+            node.settings["seed_nodes"] = (f"127.0.0.1:{nodes[0].rpc_port}",)
+        await cluster.start(*nodes)
+        for node in nodes:
+            node.listener.close()
+        await until(lambda: are_one_cluster(nodes))
+        await nodes[0].put(KEYS)
+        assert await nodes[1].get(KEYS) == KEYS
+
+    run(tmp_path, steps)
+
+
+def test_a_member_that_has_lost_its_disk_serves_no_empty_store(tmp_path: Path) -> None:
+    """Without seeds it starts as a cluster of one, until the others call."""
+
+    async def steps(cluster: Cluster) -> None:
+        first, second = await cluster.of(2)
+        await second.put(KEYS)
+        await cluster.stop(first)
+        shutil.rmtree(first.directory)
+        await cluster.start(first)
+        await until(lambda: not first.kv.is_ready())
+        with pytest.raises(Unavailable, match="may have lost its data directory"):
+            await first.get(KEYS)
 
     run(tmp_path, steps)

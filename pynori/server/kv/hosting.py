@@ -185,6 +185,11 @@ class Hosting:
                 (self.folder.parent / _OLD_COPY).unlink()
 
 
+def has_former_files(directory: Path, node_id: int) -> bool:
+    """Whether a node has shards from the time before it got this raft id. Blocks."""
+    return any(each.is_dir() and not each.name.startswith(f"{node_id:014x}-") for each in directory.glob("*-*"))
+
+
 def note_old_copy(directory: Path) -> None:
     """Keep a doubt about the shards across restarts, until the host has stored it. Blocks."""
     directory.mkdir(exist_ok=True)

@@ -30,17 +30,19 @@ from pynori.runtime.rand import Rand
 from pynori.security.key_ring import KeyRing
 from pynori.server.base.service import Service
 from pynori.server.kv import health, metrics
-from pynori.server.kv.hosting import Hosting, Surroundings, note_old_copy
+from pynori.server.kv.hosting import Hosting, Surroundings, has_former_files, note_old_copy
 from pynori.server.kv.schedules import Schedules
 from pynori.server.kv.snapshots import Snapshots
 from pynori.server.kv.table import ShardTable
 from pynori.server.kv.transfers import transfer
 from pynori.server.kv.views import Views
+from pynori.server.services.cluster import ClusterService
 from pynori.server.services.disk_watch import DiskWatch
 from pynori.server.services.seeds import Seeds
 from pynori.shards.keys import Keys
 
 _AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
+_HAS_LEFT = "this node has the shards of a cluster that it has left"
 
 
 class KvService(Service):
@@ -48,11 +50,12 @@ class KvService(Service):
 
     def __init__(
         self, state: ClusterState, settings: Settings, clock: Clock, rand: Rand, directory: Path | None,
-        ring: KeyRing | None, seeds: Seeds, disk_watch: DiskWatch | None,
+        ring: KeyRing | None, seeds: Seeds, cluster: ClusterService, disk_watch: DiskWatch | None,
     ) -> None:  # fmt: skip
         self._state = state
         self._settings = settings
         self._seeds = seeds
+        self._cluster = cluster
         self._disk_watch = disk_watch
         self.table = ShardTable(state)
         views = Views(self.table, settings)
@@ -68,6 +71,7 @@ class KvService(Service):
         self._serves = asyncio.Event()
         self._switching = asyncio.Lock()
         self._is_stopping = False
+        self._has_former_files = False  # of shards that it had under another raft id
         # An old copy of the cluster's state may lack shards in which this node has voted.
         self._is_behind = state.driver.guard.is_active
         self.snapshots = Snapshots(self._around, self.hosting, None if ring is None else ring.master)
@@ -143,8 +147,10 @@ class KvService(Service):
     async def open(self) -> None:
         if self._seeds.is_settled:
             await self._state.found()
-        if self._is_behind and self._state.driver.guard.is_certain and self._around.directory is not None:
-            await asyncio.to_thread(note_old_copy, self._around.directory)
+        if (directory := self._around.directory) is not None:
+            if self._is_behind and self._state.driver.guard.is_certain:
+                await asyncio.to_thread(note_old_copy, directory)
+            self._has_former_files = await asyncio.to_thread(has_former_files, directory, self._state.driver.node_id)
         await self._keep_hosting()
 
     async def announce(self, address: str) -> None:
@@ -177,6 +183,7 @@ class KvService(Service):
         while True:
             await self._keep_hosting()
             if self._hosting is not None:
+                self._look_at_serving()
                 self._hosting.look()
                 self._look_at_disk(self._hosting)
             pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX) if self._failure else limits.SHARD_LOOK_MS
@@ -195,13 +202,18 @@ class KvService(Service):
     def _look_at_serving(self) -> None:
         hosting = self._hosting
         serves = hosting is not None and not hosting.is_outdated and hosting.node_id in self.table.nodes
-        self._serves.set() if serves else self._serves.clear()
+        self._serves.set() if serves and not self._obstacle() else self._serves.clear()
 
     def _obstacle(self) -> str:
-        """Why this node cannot open its host; "": it can."""
+        """Why this node must not serve keys; "": it may."""
         state = self._state
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
+        # As a cluster of one, it would tell the clients of its former cluster that no key exists.
+        if not self._cluster.is_ready():
+            return "another cluster counts this node as a member, so it may have lost its data directory"
+        if self._has_former_files and state.driver.is_alone and self.table.layout is None:
+            return _HAS_LEFT
         if state.driver.node_id in self.table.nodes:
             return ""
         if state.was_removed:
@@ -287,6 +299,9 @@ class KvService(Service):
         found = [each for each in (self._failure, self._refusal) if each is not None]
         if self._obstacle() == _AWAITS_UPGRADE:
             found.append(Problem("shards-upgrade", _AWAITS_UPGRADE, severity=Severity.HINT))
+        if self._obstacle() == _HAS_LEFT:
+            advice = "Add it to a cluster. To use it by itself, move its folder Shards away and restart it."
+            found.append(Problem("shards-left", _HAS_LEFT, advice))
         if self._writes_refused:
             found.append(Problem("shards-disk", f"puts are refused: {self._writes_refused}", "Free disk space."))
         return found + health.problems(self._around, self._hosting) + self.schedules.problems()

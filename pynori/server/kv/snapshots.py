@@ -29,6 +29,7 @@ from pynori.errors import (
     Unavailable,
 )
 from pynori.runtime import log
+from pynori.runtime.extras import require_extra
 from pynori.security.keys import Key
 from pynori.server.kv import snapshot_files
 from pynori.server.kv.hosting import Hosting, Surroundings
@@ -127,6 +128,8 @@ class Snapshots:
         self._hosting()
         if shard is not None:
             check_shard(around, shard)
+        if key is not None:
+            require_extra("security", "An encrypted snapshot")
         began = around.clock.now()
         await around.state.driver.read_barrier()  # so that every shard that was ever written is known here
         shards = sorted(around.table.started) if shard is None else [shard]
@@ -191,6 +194,8 @@ class Snapshots:
         self._hosting()
         if shard is not None:
             check_shard(around, shard)
+        if key is not None:
+            require_extra("security", "An encrypted snapshot")
         with self._job() as job:
             reader = Reader(source, await job.do(_chosen, source, name, shard))
             try:
