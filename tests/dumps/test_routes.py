@@ -89,12 +89,24 @@ def test_refused_items_are_listed(new) -> None:
     odd = [document("x" * 600), {"a": 1}, document("half", text="\ud800"), document("Raven/Hilo/n", "@hilo", Max=1)]
     result = db.load(dump_of(
         DatabaseRecord={"PeriodicBackups": [{"LocalSettings": {"FolderPath": "/b"}}], "Settings": [{"DataDir": "/d"}],
-                        "Revisions": 5, "SqlEtls": [{}], "ExternalReplications": [{"Name": "out", "TaskId": 9}]},
+                        "Revisions": 5, "SnowflakeEtls": [{}], "ExternalReplications": [{"Name": "out", "TaskId": 9}]},
         Docs=[*odd, document("bare", metadata=lost), *(document(f"n/{number}") for number in range(20))],
         CounterGroups=[{"DocId": "nobody", "Values": {"@vals": {"a": [1, 1]}}}],
         Identities=[{"Key": "n|", "Value": "3"}], Novelties=[{"Name": "new"}],
     ))  # fmt: skip
-    named = ["PeriodicBackups", "DataDir", "Revisions", "SqlEtls", "xx", "@id", "half", "lost", "n/7", "nobody", "new"]
+    named = [
+        "PeriodicBackups",
+        "DataDir",
+        "Revisions",
+        "Snowflake",
+        "xx",
+        "@id",
+        "half",
+        "lost",
+        "n/7",
+        "nobody",
+        "new",
+    ]
     assert len(result["LeftOut"]) == len(named) and all(f"'{each}" in " ".join(result["LeftOut"]) for each in named)
     found, record = db.content(), db.record()
     assert len(found["documents"]) == 22 and found["documents"]["Raven/Hilo/n"]["Max"] == 99

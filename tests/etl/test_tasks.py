@@ -130,11 +130,11 @@ def test_a_restart_a_trial_restore_and_a_dump(serve, command_line, table, tmp_pa
             assert Db(server.url, name, create=False).stats()["State"] == "Disabled"
         assert numbers(table) == [5]
 
+        assert command_line("backup", db.url, str(tmp_path / "last")).returncode == 0
         db.close()
-        Db(server.url, "Trial", create=False).call(
-            "POST", "/admin/tasks/state", taskName="task", type="SqlEtl", disable="false"
-        )
-        wait_until(lambda: numbers(table) == [1, 2])
+        backup = next((tmp_path / "last").rglob("*.pynori-full-backup"))
+        assert command_line("restore", str(backup), f"{server.url}/Successor").returncode == 0
+        wait_until(lambda: numbers(table) == [2])
 
 
 def test_rights_folders_and_encryption(certificates, tmp_path):
