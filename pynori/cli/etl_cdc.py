@@ -11,7 +11,7 @@ import msgspec
 from pynori.cli import exit_codes
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import node_with, server_at, with_tls
-from pynori.cli.terminal import end, say
+from pynori.cli.terminal import end, say, show
 from pynori.client.http import database_path
 from pynori.runtime.net.address import parse_database_address, with_scheme
 
@@ -53,7 +53,7 @@ def command(
             end(exit_codes.FAILED, found["Errors"][0])
         task = {"Name": name, "ConnectionStringName": name, "Tables": _tables(found["Tables"], roots, embedded)}
         if dry_run:
-            click.echo(msgspec.json.format(msgspec.json.encode(task)))
+            show(*msgspec.json.format(msgspec.json.encode(task)).decode().split("\n"))
             return
         strings = database_path(database, "/admin/connection-strings")
         if client.get_json(strings)["SqlConnectionStrings"].get(name, string) != string:

@@ -48,15 +48,14 @@ def _children(command: click.Command) -> dict[str, click.Command]:
 
 def _section(path: str, command: click.Command, level: str) -> Iterator[str]:
     usage = " ".join(command.collect_usage_pieces(click.Context(command)))
-    yield from ("", f"{level} {path}", "", "```text", f"{path} {usage}".rstrip(), "```")
+    options = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
+    tls = " (also takes the [TLS options](#tls-options))" if any(map(_is_tls, options)) else ""
+    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{tls}")
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         is_verbatim = paragraph.startswith("\b\n")
         yield from ("", "```text", paragraph[2:], "```") if is_verbatim else ("", paragraph)
-    options = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
     if rows := [_row(each) for each in options if not _is_tls(each)]:
         yield from ("", *OPTIONS_HEAD, *rows)
-    if any(map(_is_tls, options)):
-        yield from ("", "It also takes the [TLS options](#tls-options).")
     for name, child in _children(command).items():
         yield from _section(f"{path} {name}", child, "###")
 

@@ -24,7 +24,8 @@ EVERYTHING = OPERATOR | {"cluster admin"}
 # The routes whose permission does not follow from their path and method. ~ is the path of a database.
 UNUSUAL = {
     "none": (
-        "GET /, GET /build/version, GET /health/quick, GET /livez, GET /readyz, GET /setup/alive, GET /studio, "
+        "GET /, GET /build/version, GET /health/quick, GET /healthz, GET /livez, GET /readyz, "
+        "GET /setup/alive, GET /studio, "
         "GET /studio/{file}"
     ),
     "read": (

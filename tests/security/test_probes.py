@@ -18,7 +18,9 @@ def answered_paths(url: str) -> set[str]:
     with HttpClient(url) as client:
         for route in ROUTES:
             try:
-                client.request(route.method.replace("HEAD", "GET"), route.path.format(db="db", file="index.html"))
+                client.request(
+                    route.method.replace("HEAD", "GET"), route.path.format(db="db", file="index.html", key="k")
+                )
                 found.add(route.path)
             except RequestFailed as error:
                 assert "no handler" in str(error)
@@ -34,4 +36,4 @@ def test_no_other_route_is_there(certificates: Certificates, details: set[str]) 
             with closing(await listen_for_probes(node.listener, Address("http", "127.0.0.1", 0))) as probes:
                 return await asyncio.to_thread(answered_paths, str(probes.address))
 
-    assert uvloop.run(main()) == {"/health/quick", "/livez", "/readyz"} | details
+    assert uvloop.run(main()) == {"/health/quick", "/healthz", "/livez", "/readyz"} | details
