@@ -1,6 +1,7 @@
 """The shards of the key-value service: many Raft groups on one host, and the state machine of keys.
 
-From the bottom up: `types`, `messages`, the disks; `node` (what all parts share), `replicas` (files), `routing` (calls
-without a leader), `roles`, `snapshots`, `doubts`, `elections`, `moves`, `control` (the engine's slow path); `machine`,
-`scans`, `watches`, `exports`, `keys`; `host`, `links`. The steady path is `pynori_core.shards`.
+From the bottom up: `types`, `messages`; `node` (what all parts share), `replicas` (files), `routing` (calls without a
+leader), `roles`, `snapshots`, `doubts`, `elections`, `moves`, `deadlines`; `commands`, `machine`, `watches`, `scans`,
+`exports`, `keys`; `control` (the engine's slow path), `host`; and what a host is given: `disk` or `memory_disk`, and
+`links`. The steady path is `pynori_core.shards`. FORMAT.md has the bytes.
 """

@@ -7,19 +7,21 @@ share it are looked at once. No group needs a timer of its own for that.
 
 from __future__ import annotations
 
+import contextlib
 from collections.abc import Callable
 
 from pynori_core.base import CorruptError, EngineError, Poisoned, UnknownOutcome
-from pynori_core.shards import EMPTY, IS_EAGER, IS_LOW, IS_UNFIT, Call, Follower, Group, Peer
+from pynori_core.shards import IS_EAGER, IS_LOW, IS_UNFIT, Call, Follower, Group, Peer
 
 from pynori import limits
 from pynori.errors import Overloaded, Unavailable, from_engine
 from pynori.runtime import log
 from pynori.shards import messages
+from pynori.shards.deadlines import Deadlines
 from pynori.shards.doubts import Doubts
 from pynori.shards.elections import Elections
 from pynori.shards.moves import Moves
-from pynori.shards.node import Node
+from pynori.shards.node import Node, is_routed
 from pynori.shards.replicas import Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.routing import Routing
@@ -43,6 +45,7 @@ class Control:
         self.doubts = Doubts(node, replicas, roles)
         self.elections = Elections(node, replicas, routing, roles, self.doubts, self.snapshots)
         self.moves = Moves(node, replicas, roles, self.snapshots)
+        self.deadlines = Deadlines(node)
         self.watches = Watches(node, self.flags_changed)
         self.park, self.redirect, self.admit, self.fail = routing.park, routing.redirect, routing.admit, routing.fail
         self.defer, self.query_failed, self.seek = routing.defer, routing.query_failed, node.seek
@@ -52,7 +55,8 @@ class Control:
         self.is_closed = False
         self.is_broken = False  # the disk must be opened again
         self._timer: Timer | None = None
-        self._ticked_at = self._swept_at = self._pinged_at = node.loop.time()
+        self._ticked_at = self._swept_at = node.loop.time()
+        self._sweeps = 0
         self._sweep_s = limits.SHARD_SWEEP_MS / 1_000
         self._sessions: dict[int, dict[int, int]] = {}
         self._dropped: dict[Peer, None] = {}  # whose entries were dropped
@@ -102,9 +106,10 @@ class Control:
         self._dropped[peer] = None
 
     def write_failed(self, error: EngineError) -> None:
-        if self.node.failure is None:
+        is_new, self.node.failure = self.node.failure is None, from_engine(error)
+        if is_new:
             log.error("shards", f"writing the shards has failed: {error}")
-        self.node.failure = from_engine(error)
+            self.moves.give_away()
         self.is_broken = self.is_broken or isinstance(error, Poisoned | UnknownOutcome)
         self.flags_changed()
 
@@ -155,7 +160,7 @@ class Control:
         for group in list(node.groups.values()):
             if group.is_leader:
                 self._repair_lead(group, peer, is_restarted or was_down)
-            elif was_down and (group.route is None or group.route.is_down):
+            elif was_down and not is_routed(group):
                 node.seek_in_turn(group)
         self.routing.resend(peer)
 
@@ -204,10 +209,8 @@ class Control:
             case messages.PartTaken():
                 self.snapshots.take_receipt(message)
             case messages.Lost():
-                if not self.doubts.guards:
-                    log.warn(
-                        "shards", f"shard {shard} lacks entries that this node has acknowledged: its files are old"
-                    )
+                if not self.doubts.is_stored:
+                    log.warn("shards", f"shard {shard} lacks entries that it has acknowledged: the files are old")
                     self.doubts.begin(None)
             case messages.AskLogs():
                 self.doubts.tell_logs(peer, message)
@@ -306,7 +309,7 @@ class Control:
             self._swept_at = now
             self._sweep(now)
         self.moves.tick()
-        is_busy |= self._expire()
+        is_busy |= self.deadlines.tick(now)
         self.flags_changed()
         if node.has_new_leaders:
             node.has_new_leaders = False
@@ -316,34 +319,31 @@ class Control:
             engine.is_ticking = False
             self._arm(self._sweep_s)
 
-    def _expire(self) -> bool:
-        """Append an empty entry where the state machine waits for its time; returns whether there was one."""
-        node, count = self.node, 0
-        now_ms = int(node.loop.time() * 1_000)
-        for shard, due in node.machine.due.items() if not self._engine.is_stalled else ():
-            group = node.groups[shard]
-            if group.is_leader and due <= now_ms + group.clock_offset and not group.transferee:
-                count += 1
-                self._engine.propose(group, EMPTY, b"")
-        return count > 0
-
     def _sweep(self, now: float) -> None:
         node = self.node
+        self._sweeps += 1
+        is_slow_due = self._sweeps % limits.SHARD_SLOW_SWEEPS == 0
         self._read_wall()
         self._recover()
-        down = [peer for peer in node.peers.values() if peer.is_down and peer.id in node.placement.nodes]
-        if self._engine.calls or now - self._pinged_at >= limits.SHARD_PING_MS / 1_000:
-            self._pinged_at = now
-            for peer in down:
+        down = [peer for peer in node.peers.values() if peer.is_down]
+        for peer in down if is_slow_due or self._engine.calls else ():
+            if peer.id in node.placement.nodes:
                 self._engine.notify(peer, True)
-        lost = {
-            peer.id for peer in node.peers.values() if peer.is_down and now - node.changed_at[peer.id] > node.election_s
-        }
-        for group in node.led() if lost else ():
-            if len(group.membership.voters - lost) < group.quorum:
-                self.roles.resign(group)
         self.doubts.sweep()
         self.moves.sweep(now)
+        if is_slow_due:
+            self._sweep_groups(now, {peer.id for peer in down if now - node.changed_at[peer.id] > node.election_s})
+
+    def _sweep_groups(self, now: float, lost: set[int]) -> None:
+        """What looks at every open group. lost: nodes that have been down for longer than an election takes."""
+        node, led = self.node, self.node.led()
+        for group in led:
+            if group.reads:
+                self.routing.prune(group)
+            if lost and len(group.membership.voters - lost) < group.quorum:
+                self.roles.resign(group)
+        self.moves.balance(led, now)
+        self.deadlines.sweep(now)
         node.machine.sweep(False)
         try:
             self.replicas.sweep(self.snapshots.held())
@@ -376,8 +376,10 @@ class Control:
         if self.is_broken:
             return
         if self._must_sync_again:
-            self._must_sync_again = False
-            node.disk.sync()
+            with contextlib.suppress(EngineError):
+                self._engine.settle()  # the disk must not write a batch without its applied indexes
+                self._must_sync_again = False
+                node.disk.sync()
         elif node.failure is not None:
             self._engine.after_sync(lambda: None)
         for shard in list(self.roles.halted) if node.failure is None else ():

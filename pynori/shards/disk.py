@@ -19,7 +19,9 @@ from pynori_core.shards import Syncs
 from pynori_core.storage import Env
 
 from pynori import limits
+from pynori.cluster.consensus.store import encrypt_store
 from pynori.runtime import codecs  # noqa: F401  (hands the engine its LZ4)
+from pynori.runtime.replacement import finish_replacement
 from pynori.security.keys import Key
 from pynori.shards.replicas import NODE_STORE
 
@@ -46,7 +48,14 @@ class LsmDisk:
 
     @classmethod
     def open(cls, directory: Path | None, key: Key | None = None, **options: int) -> LsmDisk:
-        """Open the stores in `directory`, or create them; None: in memory. options: of `Stores`. Blocks."""
+        """Open the stores in `directory`, or create them; None: in memory. options: of `Stores`. Blocks.
+
+        With a key, files that are in the clear are first replaced with an encrypted copy.
+        """
+        if directory is not None and directory.exists():
+            finish_replacement(directory)
+            if key is not None:
+                encrypt_store(directory, key, _copy)
         if directory is None:
             env = Env.create(None)
         else:
@@ -131,3 +140,23 @@ class LsmDisk:
         for each in (self.lsm, self.env):
             with contextlib.suppress(DiskError, DiskFull, Poisoned, UnknownOutcome):  # what was promised is durable
                 each.close()
+
+
+def _copy(directory: Path, copy: Path, key: Key) -> None:
+    with (
+        Env.open(str(directory)) as old_env,
+        Stores(old_env) as old,
+        Env.create(str(copy), key=key) as new_env,
+        Stores(new_env) as new,
+    ):
+        batch, size_bytes = Batch(), 0
+        for store in old.stores():
+            with old.scan(store) as cursor:
+                for name, value, _ in cursor:
+                    batch.put(store, name, value)
+                    size_bytes += len(name) + len(value) + limits.SHARD_ITEM_OVERHEAD_BYTES
+                    if size_bytes >= limits.SHARD_PART_SIZE_BYTES:
+                        new.write(batch, sync=False)
+                        batch, size_bytes = Batch(), 0
+        new.write(batch)
+        new.flush()  # or the first start would replay a long journal

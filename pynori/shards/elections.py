@@ -24,7 +24,7 @@ from pynori.cluster.raft.types import Message, MessageKind, Role
 from pynori.shards.doubts import Doubts
 from pynori.shards.log_view import LogView
 from pynori.shards.messages import Ballot, Hint, Take, Wake
-from pynori.shards.node import Node, Search
+from pynori.shards.node import Node, Search, is_routed
 from pynori.shards.replicas import Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.routing import Routing
@@ -65,9 +65,7 @@ class Elections:
         self._engine.touch(None)  # the ticks must run
         for shard, search in list(node.searches.items()):
             group = node.groups[shard]
-            if group.is_leader or (
-                group.route is not None and not group.route.is_down and group.route_term >= group.term
-            ):
+            if group.is_leader or (is_routed(group) and group.route_term >= group.term):
                 del node.searches[shard]
                 self._campaigns.pop(shard, None)
             elif search.at <= now and count == _STEPS_PER_TURN_MAX:
@@ -103,10 +101,9 @@ class Elections:
 
     def _may_stand(self, group: Group) -> bool:
         node = self._node
-        is_fit = not (
-            group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._doubts.guards
-        )
-        return is_fit and node.id in group.membership.voters and group.applied == group.commit
+        if group.is_halted or self._engine.is_stalled or node.is_leaving or group.shard in self._doubts.guards:
+            return False
+        return node.id in group.membership.voters and group.applied == group.commit
 
     def take_wake(self, peer: Peer, shard: int, wake: Wake) -> None:
         node, hint = self._node, self._node.hint(shard)
@@ -176,12 +173,11 @@ class Elections:
     def _take_response(self, group: Group, message: Message) -> None:
         raft = self._campaigns.get(group.shard)
         # A leader that has shown itself meanwhile may have changed the log.
-        if raft is not None and raft.term == group.term and group.leader is None and not group.is_leader:
-            is_same = (
-                raft.log.last_id() == (group.last, group.last_term) and raft.tracker.membership == group.membership
-            )
-            if is_same and raft.vote == group.vote and self._may_stand(group):
-                self._run(group, raft, message)
+        if raft is None or group.leader is not None or group.is_leader or not self._may_stand(group):
+            return
+        known = (raft.term, raft.vote, raft.log.last_id(), raft.tracker.membership)
+        if known == (group.term, group.vote, (group.last, group.last_term), group.membership):
+            self._run(group, raft, message)
 
     def take_order(self, group: Group, peer: Peer, term: int) -> bool:
         """The leader hands over; returns whether this node stands."""
@@ -228,13 +224,29 @@ class Elections:
         else:
             group.vote = raft.vote
             self._replicas.save(group)
-        node.seek(group)
-        if raft.vote:  # that election gets its time
-            node.searches[group.shard].at = node.loop.time() + node.jitter(node.election_s)
+        if raft.vote:
+            node.postpone(group)
+        else:
+            node.seek(group)
 
     def _send(self, group: Group, messages: list[Message]) -> None:
+        node = self._node
         for message in messages:
-            if message.target == self._node.id:
+            if message.target == node.id:
                 self._take_response(group, message)
-            else:
-                self._node.tell(self._node.peer(message.target), group.shard, Ballot(encode_message(message)))
+                continue
+            node.tell(node.peer(message.target), group.shard, Ballot(encode_message(message)))
+            if message.kind != MessageKind.PRE_VOTE and not message.reject and not group.is_leader:
+                node.postpone(group)
+            if message.kind == MessageKind.PRE_VOTE_RESPONSE and not message.reject:
+                self._give_way(group, message.target)
+
+    def _give_way(self, group: Group, rival: int) -> None:
+        """Of two that ask for pre-votes at once, the less preferred one stops."""
+        own = self._campaigns.get(group.shard)
+        if (
+            own is not None
+            and own.role == Role.PRE_CANDIDATE
+            and self._node.rank(group, rival) < self._node.rank(group)
+        ):
+            del self._campaigns[group.shard]

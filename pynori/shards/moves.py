@@ -10,7 +10,7 @@ from __future__ import annotations
 from functools import partial
 
 import msgspec
-from pynori_core.shards import CHANGE, IS_UNFIT, Follower, Group
+from pynori_core.shards import CHANGE, IS_LOW, IS_UNFIT, Follower, Group
 
 from pynori import limits
 from pynori.cluster.raft.membership import (
@@ -131,7 +131,7 @@ class Moves:
         if follower is None:
             return self._propose(group, ChangeKind.ADD_LEARNER, node_id)
         if not _is_fit(follower) or self._snapshots.has(follower):
-            return not follower.peer.flags & IS_UNFIT
+            return not follower.peer.flags & (IS_LOW | IS_UNFIT)
         has_caught_up = follower.next > group.commit and follower.match >= self._changes.get(group.shard, (0, 0))[1]
         return not has_caught_up or self._propose(group, ChangeKind.ADD_VOTER, node_id)
 
@@ -159,8 +159,6 @@ class Moves:
         node = self._node
         if node.is_leaving or node.failure is not None:
             self.give_away()
-        else:
-            self._balance(now)
         for shard, at in list(self._unsettled.items()):
             group = node.groups.get(shard)
             if len(self._checking) >= _CHECKS_MAX:
@@ -169,9 +167,10 @@ class Moves:
                 self._checking.add(shard)
                 node.members(shard, partial(self._checked, shard), 4 * node.election_s)
 
-    def _balance(self, now: float) -> None:
+    def balance(self, led: list[Group], now: float) -> None:
+        """Give leads back to the preferred nodes."""
         node, count = self._node, 0
-        for group in node.led():
+        for group in led:
             wanted = node.placement.replicas[group.shard]
             if not wanted or wanted[0] == node.id or self.pinned.get(group.shard) == (group.term, wanted):
                 continue

@@ -20,6 +20,7 @@ from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Pl
 
 ENTRY = struct.Struct("<QQQB")  # the head of an entry: term, shard time, call id, kind
 NO_HINT = Hint(0, 0, 0)
+_SYNC_S_MAX = 2.0  # a sync that took longer was one of a full disk, or of a node that stood still
 _decode_members = msgspec.msgpack.Decoder(Members).decode
 
 
@@ -29,6 +30,11 @@ def log_key(index: int) -> bytes:
 
 def outcome_key(index: int) -> bytes:
     return log_key(index) + b"o"
+
+
+def is_routed(group: Group) -> bool:
+    """Whether its calls have a leader to go to."""
+    return group.is_leader or (group.route is not None and not group.route.is_down)
 
 
 @dataclass(slots=True)
@@ -72,6 +78,10 @@ class Node:
     def new_number(self) -> int:
         """One that no other process draws, with room to count on from it."""
         return (int.from_bytes(self.rand.random_bytes(8), "big") >> 2) + 1
+
+    def election_time_s(self) -> float:
+        """How long an election may take. It needs three syncs in a row, and each may wait for a running one."""
+        return self.election_s + 6 * min(self.engine.sync_s, _SYNC_S_MAX)
 
     def jitter(self, duration_s: float) -> float:
         """Between a duration and twice as much."""
@@ -128,12 +138,17 @@ class Node:
             self.searches[group.shard] = Search(self.loop.time() + delay_s)
             self.on_search()
 
-    def rank(self, group: Group) -> int:
-        """How many live voters are preferred to this node as the leader."""
-        voters = group.membership.voters
+    def postpone(self, group: Group) -> None:
+        """Give an election that has begun its time."""
+        self.seek(group)
+        self.searches[group.shard].at = self.loop.time() + self.jitter(self.election_time_s())
+
+    def rank(self, group: Group, node_id: int = 0) -> int:
+        """How many live voters are preferred to a node as the leader; by default, to this one."""
+        voters, node_id = group.membership.voters, node_id or self.id
         order = dict.fromkeys((*self.placement.replicas[group.shard], *sorted(voters)))
         live = [each for each in order if each in voters and self.is_up(each)]
-        return live.index(self.id) if self.id in live else len(live)
+        return live.index(node_id) if node_id in live else len(live)
 
     def seek_in_turn(self, group: Group) -> None:
         """All voters may have noticed the same at once: the preferred one goes first."""

@@ -58,7 +58,7 @@ class Replicas:
         with closing(self._disk.scan(NODE_STORE, _RECORD_PREFIX, b"s")) as cursor:
             self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
         self._applied_closed: dict[int, int] = {}
-        self._sweeps = 0
+        self._rounds_then = 0  # at the last sweep
         self._applied_then: dict[int, int] = {}
 
     def _check_identity(self) -> None:
@@ -176,12 +176,14 @@ class Replicas:
     def sweep(self, held: dict[int, int]) -> None:
         """Keep the logs within their budget. held: by shard, the index of a snapshot that is being sent."""
         groups, options = self._node.groups.values(), self._node.options
-        self._sweeps += 1
-        if self._sweeps % limits.SHARD_RECENT_SWEEPS == 0:
-            for group in groups:
-                if group.is_leader:
-                    group.recent = max(group.before, self._applied_then.get(group.shard, 0) - options.log_entries_min)
-                    self._applied_then[group.shard] = group.applied
+        if self._rounds_then == self._engine.rounds:
+            return
+        self._rounds_then = self._engine.rounds
+        for group in groups:
+            if group.is_leader:
+                # The search for a repeated write begins at the commit index that its sender knows.
+                group.recent = max(group.before, self._applied_then.get(group.shard, 0) - options.log_entries_min)
+                self._applied_then[group.shard] = group.applied
         sizes = [group.log_bytes for group in groups]
         if sum(sizes) <= options.log_size_bytes:
             return

@@ -110,7 +110,7 @@ class Roles:
         if follower.is_paused or follower.next <= group.last or follower.match < group.lead_start:
             return False
         group.transferee = node_id
-        self.transfers[group.shard] = self._node.loop.time() + self._node.election_s
+        self.transfers[group.shard] = self._node.loop.time() + self._node.election_time_s()
         self._node.tell(follower.peer, group.shard, Stand(group.term, is_pinned))
         return True
 
@@ -156,7 +156,7 @@ class Roles:
         if refusal.term > group.term:
             self.enter_term(group, refusal.term)
         follower = self.follower(group, peer.id)
-        if follower is None or refusal.term != group.term or not refusal.index:
+        if follower is None or refusal.term != group.term or not (refusal.index or refusal.is_blank):
             return None
         if follower.is_paused and refusal.index != follower.next - 1:
             return None  # of an append that was sent before the probe

@@ -28,7 +28,7 @@ from pynori.errors import (
 )
 from pynori.runtime import log
 from pynori.shards.messages import Failure, Hint, Redirect
-from pynori.shards.node import ENTRY, Node, outcome_key
+from pynori.shards.node import ENTRY, Node, is_routed, outcome_key
 from pynori.shards.types import Cold
 
 _VERSION = struct.Struct("<BQQ")
@@ -36,7 +36,8 @@ _ERRORS = {
     each.code: each
     for each in (
         DiskFull, HistoryGone, InternalError, NoLeader, OutcomeNotKnown, Overloaded, Unavailable, errors.Corrupt,
-        errors.InvalidArgument, errors.OperationFailed, errors.StorageFailed, errors.WritesStopped,
+        errors.InvalidArgument, errors.OperationFailed, errors.StorageFailed, errors.UnknownOutcome,
+        errors.WritesStopped,
     )
 }  # fmt: skip
 
@@ -52,7 +53,7 @@ class Routing:
     def park(self, group: Group, call: Call) -> None:
         self.parked.setdefault(group.shard, []).append(call)
         self._parked_at.setdefault(group.shard, self._node.loop.time())
-        if not group.is_leader and (group.route is None or group.route.is_down):
+        if not is_routed(group):
             self._node.seek(group)
 
     def resume(self, shard: int) -> None:
@@ -126,11 +127,12 @@ class Routing:
         for shard, since in list(self._parked_at.items()):
             group = node.groups[shard]
             calls = self.parked[shard] = [call for call in self.parked[shard] if not call.is_over]
-            if not calls or group.is_leader or (group.route is not None and not group.route.is_down):
+            if not calls or is_routed(group):
                 self.resume(shard)
             elif now - since > 4 * node.election_s and group.is_member and not node.has_quorum(group.membership):
                 for call in calls:
                     self.fail(call, self._no_leader(shard))
+                self.resume(shard)
             else:
                 node.seek(group)
 
@@ -165,6 +167,11 @@ class Routing:
         group.writes, group.reads = {}, []
         for call in calls:
             self.redirect(group, call, False)
+
+    def prune(self, group: Group) -> None:
+        """Forget reads that nobody waits for any more."""
+        oldest = self._engine.shard_time(group) - limits.KV_TIMEOUT_MS_MAX
+        group.reads = [call for call in group.reads if not call.is_over and call.now > oldest]
 
     def admit(self, group: Group, call: Call) -> bool:
         """Whether to append a write. If not, it is taken care of."""

@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from pynori_core.base import EngineError
-from pynori_core.shards import IS_LOW, IS_UNFIT, Follower, Group, Peer
+from pynori_core.shards import IS_LOW, Follower, Group, Peer
 
 from pynori import limits
 from pynori.shards.messages import Part, PartTaken, Position
@@ -81,7 +81,7 @@ class Snapshots:
             group = follower.group
             if follower.is_retired or follower.peer.is_down or not follower.is_paused:
                 del self._waiting[follower]
-            elif group.applied >= group.lead_start and follower.peer.flags & (IS_LOW | IS_UNFIT) != IS_LOW | IS_UNFIT:
+            elif not follower.peer.flags & IS_LOW:
                 del self._waiting[follower]
                 try:
                     self._begin(follower)

@@ -20,7 +20,7 @@ from pynori.errors import HistoryGone, InvalidArgument, Overloaded, PynoriError,
 from pynori.shards import commands
 from pynori.shards.commands import ChangesQuery, PositionQuery
 from pynori.shards.messages import Changed, Number, Poll
-from pynori.shards.node import Node
+from pynori.shards.node import Node, is_routed
 from pynori.shards.types import Event
 
 Deliver = Callable[[list[Event] | PynoriError], object]
@@ -258,7 +258,7 @@ class Watches:
         due = []
         for shard, position in self.feeds.items():
             group = node.groups[shard]
-            if not group.is_leader and (group.route is None or group.route.is_down):
+            if not is_routed(group):
                 node.seek(group)
             if group.is_leader or (group.is_local and not group.is_halted):
                 due += [shard] if group.applied > position else []

@@ -99,8 +99,29 @@ def test_writes_go_on_without_a_node_and_the_rest_sleeps(how: str, pause_s: floa
     assert sum(cluster.frames.values()) - frames <= 2 * 11
     assert cluster.hosts[1].counters()["leader_changes"] == 21
     cluster.thaw(3) if how == "freeze" else cluster.start(3)
-    cluster.run(6)
+    cluster.run(7)
     assert cluster.hosts[2].leaders() == [each[0] for each in cluster.placement.replicas]
+
+
+def test_elections_succeed_on_slow_disks() -> None:
+    cluster = Simulation(1, shards=16)
+    cluster.sync_s = (0.5, 1.2)
+    for _ in range(2):
+        outcomes = cluster.call(
+            cluster.hosts[1].keys.put_many, [Put(b"k%d" % each, b"") for each in range(60)], timeout_ms=15_000
+        )
+        assert all(isinstance(each, Result) for each in outcomes), outcomes
+        cluster.freeze(3)
+
+
+def test_a_new_leader_sends_a_snapshot_to_the_majority_that_it_needs() -> None:
+    cluster = Simulation(1, shards=1, options=HostOptions(log_size_bytes=1_000, log_entries_min=4))
+    put_all(cluster, 1, b"", 1)
+    cluster.kill(3)
+    put_all(cluster, 1, b"v")
+    cluster.run(2)
+    cluster.kill(1)
+    assert cluster.call(cluster.start(3).keys.get, b"k399").value == b"v"
 
 
 def test_swim_wakes_the_groups_of_a_dead_leader() -> None:
@@ -151,7 +172,7 @@ def test_a_replica_catches_up_from_a_snapshot_in_parts() -> None:
     put_all(cluster, 1, b"", 1)
     cluster.kill(3)
     put_all(cluster, 1, bytes(10_000))
-    cluster.run(1)
+    cluster.run(2)
     assert cluster.hosts[1].counters()["log_bytes"] < 700_000
     carry = cluster.carry
     cluster.carry = lambda source, target, frame: (sizes.append(len(frame)), carry(source, target, frame))
@@ -261,6 +282,26 @@ def test_a_full_disk_costs_the_lead_and_reads_go_on() -> None:
         disk.is_full = False
     cluster.run(1)
     assert cluster.call(keys.put, b"k", b"5").found and cluster.hosts[1].failure is None
+
+
+def test_a_leader_whose_followers_take_nothing_does_not_heap_up_writes() -> None:
+    cluster = Simulation(1, shards=1)
+    put_all(cluster, 1, b"", 1)
+    cluster.disks[2].is_full = cluster.disks[3].is_full = True
+    for _ in range(100):
+        cluster.call(cluster.hosts[1].keys.put, b"k", b"v", timeout_ms=100)
+    assert len(cluster.hosts[1].engine.group(0).tail) < 25
+    cluster.disks[2].is_full = False
+    assert cluster.call(cluster.hosts[1].keys.put, b"k", b"v").found
+
+
+def test_many_expirations_take_few_entries() -> None:
+    cluster = Simulation(1, nodes=1, shards=1)
+    keys = cluster.hosts[1].keys
+    cluster.call(keys.put_many, [Put(b"k%d" % each, b"", 1_000 if each % 2 else 1 + each) for each in range(5_000)])
+    before = cluster.hosts[1].status()[0].applied
+    cluster.run(7)
+    assert cluster.hosts[1].status()[0].applied - before < 15 and list(cluster.disks[1].stores[2]) == [b"m"]
 
 
 def test_a_damaged_replica_stops_alone() -> None:

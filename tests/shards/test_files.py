@@ -4,6 +4,7 @@ import asyncio
 from pathlib import Path
 
 import pytest
+from pynori_core.base import Busy
 
 from pynori.errors import CannotStart
 from pynori.runtime.rand import SystemRand
@@ -54,14 +55,15 @@ async def call(method, *arguments, **options):
     return await future
 
 
-@pytest.mark.parametrize("is_encrypted", [False, True])
-def test_keys_survive_a_restart(tmp_path: Path, is_encrypted: bool) -> None:
+@pytest.mark.parametrize("encrypted_from", ["never", "the first start", "the second start"])
+def test_keys_survive_a_restart(tmp_path: Path, encrypted_from: str) -> None:
     """Also after a flush; with a key, no file shows them."""
+    is_encrypted = encrypted_from != "never"
     key = Key.generate() if is_encrypted else None
     values = {b"key-%d" % each: b"a secret value %d" % each for each in range(300)}
 
     async def run() -> None:
-        async with Alone(tmp_path / "kv", key) as node:
+        async with Alone(tmp_path / "kv", key if encrypted_from == "the first start" else None) as node:
             written = await call(node.keys.put_many, [Put(*each) for each in values.items()])
             node.disk.lsm.flush()
             await call(node.keys.delete, b"key-0")
@@ -80,5 +82,21 @@ def test_keys_survive_a_restart(tmp_path: Path, is_encrypted: bool) -> None:
                 pass
 
     asyncio.run(run())
-    files = [each.read_bytes() for each in (tmp_path / "kv").rglob("*") if each.is_file()]
+    files = [each.read_bytes() for each in tmp_path.rglob("*") if each.is_file()]
     assert any(b"secret value" in each for each in files) != is_encrypted
+
+
+def test_a_key_that_is_not_in_memory_is_read_in_a_thread(tmp_path: Path) -> None:
+    async def run() -> None:
+        async with Alone(tmp_path / "kv") as node:
+            await call(node.keys.put, b"k", b"v", ttl_ms=60_000)
+            asked = []
+
+            def busy(store: int, key: bytes) -> None:
+                asked.append(key)
+                raise Busy("the block is on disk")
+
+            node.disk.peek = busy
+            assert (await call(node.keys.get, b"k")).value == b"v" and len(asked) == 1
+
+    asyncio.run(run())

@@ -117,6 +117,7 @@ class Engine:
     unsynced_bytes: int
     frames_sent: int
     bytes_sent: int
+    sync_s: float
     rounds: int
     forwarded: int
     def __init__(

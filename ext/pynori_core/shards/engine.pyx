@@ -35,6 +35,7 @@ cdef class Engine(Frames):
     cdef list finished                      # calls of this node whose outcome is known
     cdef bint is_syncing, is_closed
     cdef uint64_t syncing_bytes
+    cdef double sync_began, synced_s        # of the running sync; the duration of recent ones, which decays
     cdef public bint is_restricted          # writes must ask `control`
     cdef public bint is_stalled             # the disk takes no entries
     cdef public bint is_ticking
@@ -146,17 +147,23 @@ cdef class Engine(Frames):
         for group in self.syncing:
             group.is_promised = False
             group.syncing, group.syncing_term = group.promised, group.promised_term
-        self.is_syncing = True
+        self.is_syncing, self.sync_began = True, self.time()
         self.syncing_bytes = self.unsynced_bytes
         self.rounds += 1
         self.disk.sync()
         return 0
+
+    @property
+    def sync_s(self):
+        """How long syncs take at present, rather more than less."""
+        return max(self.synced_s, <double>self.time() - self.sync_began if self.is_syncing else 0.0)
 
     def synced(self):
         """The sync that `disk.sync` has started has succeeded."""
         cdef Group group
         groups, callbacks, self.syncing, self.after_running = self.syncing, self.after_running, [], []
         self.is_syncing = False
+        self.synced_s = max(self.synced_s * 0.75, <double>self.time() - self.sync_began)
         self.unsynced_bytes -= self.syncing_bytes
         self.schedule()
         for group in groups:
@@ -411,6 +418,8 @@ cdef class Engine(Frames):
     def submit(self, uint32_t shard, uint32_t kind, bytes payload not None, done, decode, double timeout_s):
         """Have a call served by the shard's leader. `done` gets `decode` of the outcome, or an error."""
         cdef Call call = Call.__new__(Call)
+        if shard >= len(self.groups):
+            raise ValueError(f"a shard must be below {len(self.groups)}, got {shard}")
         self.next_id += 1
         call.id, call.shard, call.kind, call.payload = self.next_id, shard, kind, payload
         call.done, call.decode, call.deadline = done, decode, <double>self.time() + timeout_s
@@ -491,6 +500,9 @@ cdef class Engine(Frames):
         """A call at the leader. is_vouched: it comes from a voter that was in this term after the call began."""
         if call.kind <= SHRINK_CALL:
             if (call.first_term or group.transferee or self.is_restricted) and not self.control.admit(group, call):
+                return 0
+            if len(group.tail) > 1 and load64(bytes_of(group.tail[0]) + 8) + STUCK_MS < self.shard_time(group):
+                self.control.redirect(group, call, True)
                 return 0
             if not call.first_term:
                 call.first_term, call.after = group.term, group.commit

@@ -23,6 +23,7 @@ cdef class Files:
     cdef Output found                       # the value that `find` has found
     cdef list dirty                         # groups whose progress is to be stored
     cdef bint is_scheduled, has_batch
+    cdef bint is_refused                    # the disk has refused the batch
     cdef public int64_t wall_offset         # the time of day less the event loop's, in milliseconds; 0: not known
     cdef readonly uint64_t unsynced_bytes
 
@@ -53,7 +54,7 @@ cdef class Files:
         """Read a key of a group's state into `found`. Returns OK, E_NOT_FOUND, or E_BUSY if that needs the device."""
         cdef ErrorDetail error
         cdef int code
-        if group.is_dirty:
+        if group.is_dirty or self.is_refused:
             self.settle()
         output_clear(&self.found)
         if self.syncs is None or self.syncs.lsm == NULL:
@@ -96,8 +97,9 @@ cdef class Files:
                 self.put(0, key, 3, at, 40, at, 0)
             del self.dirty[:]
         if self.has_batch:
+            self.is_refused = True
             self.disk.write()
-            self.has_batch = False
+            self.has_batch = self.is_refused = False
         return 0
 
     cpdef int touch(self, Group group) except -1:

@@ -17,6 +17,7 @@ cdef enum:
     FLIGHT_SIZE_MAX = 4194304       # bytes that a peer has not echoed, above which it gets no entries
     ECHO_SIZE = 262144              # bytes received, after which the echo does not wait for another frame
     APPEND_SIZE = 262144            # an append ends with the entry that reaches this size
+    STUCK_MS = 2000                 # a leader with entries this old that are not committed appends no more writes
     RECORD_HEAD_SIZE = 8
     NUMBERS_MAX = 5                 # of one record
     ENTRY_HEAD_SIZE = 25            # term, stamp, call id, kind

@@ -303,8 +303,11 @@ def _environment(directory: Path, key: Key | None) -> Env:
     return opener(str(directory), scratch_bytes_max=_SCRATCH_BYTES, checkpoint_bytes=_CHECKPOINT_BYTES, key=key)
 
 
-def encrypt_store(directory: Path, key: Key) -> None:
-    """Exchange a closed store for an encrypted copy. A call after a crash finishes the work."""
+def encrypt_store(directory: Path, key: Key, make_copy: Callable[[Path, Path, Key], None] | None = None) -> None:
+    """Exchange a closed store for an encrypted copy. A call after a crash finishes the work.
+
+    make_copy: for an environment that is not the cluster's state; it gets the folder, the new folder and the key.
+    """
     directory = directory.resolve()
     finish_replacement(directory)
     copy = directory.with_name(f".encrypting-{directory.name}")
@@ -313,7 +316,7 @@ def encrypt_store(directory: Path, key: Key) -> None:
     if is_encrypted(directory):
         return
     try:
-        _copy_store(directory, copy, key)
+        (make_copy or _copy_store)(directory, copy, key)
     except BaseException:
         shutil.rmtree(copy, ignore_errors=True)  # it may have filled the disk
         raise
