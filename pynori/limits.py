@@ -252,6 +252,7 @@ QUERY_TURN_MS: Final = 250  # then the next one begins beside it
 QUERY_TIME_MS_DEFAULT: Final = 300_000  # until the answer begins, and from one of its pieces to the next
 QUERY_LOOP_MS_MAX: Final = 5  # a query that was thought short begins again in a thread after this time
 LOOP_ITEMS_MAX: Final = 2_048  # ids, values or skipped documents of a request; a thread takes more
+COLD_READS_MS: Final = 1_000  # without a read from the disk; then loads no longer fetch their pages in threads
 GIL_STEP_ITEMS: Final = 1_024  # of a long list, for one native call that keeps the GIL
 GIL_STEP_SIZE_BYTES: Final = 1 * MIB  # the same of long bytes
 SERVING_SLICE_US: Final = 300  # of the threads that requests wait for; the kernel gives others 700 or more
@@ -397,6 +398,7 @@ JSON_PATCH_COPIED_SIZE_BYTES_MAX: Final = DOCUMENT_SIZE_BYTES_MAX  # of all its 
 
 # ---- scripts
 SCRIPT_SIZE_BYTES_MAX: Final = 256 * KIB  # all sources of one program
+SIMPLE_SCRIPTS_MAX: Final = 512  # patches whose native steps a process keeps, about 30 KB each
 SCRIPT_CONTEXTS_MAX: Final = 64  # compiled programs that a process keeps, about 300 KB each
 SCRIPT_MEMORY_SIZE_BYTES_MAX: Final = 64 * MIB  # memory of one compiled program
 SCRIPT_GROWN_MEMORY_SIZE_BYTES_MAX: Final = 512 * MIB  # to which that grows for a call with large documents

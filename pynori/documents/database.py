@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import IO, TYPE_CHECKING, Any
 from weakref import WeakSet
 
-from pynori_core.base import EngineError, WriteStart
+from pynori_core.base import EngineError
 from pynori_core.documents import (
     EMPTY_FRAME,
     LATEST_FRAME_VERSION,
@@ -42,9 +42,10 @@ from pynori_core.documents import (
     outgoing,
 )
 from pynori_core.tools import Compaction, scrub
-from pynori_core.writer import Dispatcher, DocumentWriter, PutStart
+from pynori_core.writer import Dispatcher, DocumentWriter
 
 from pynori import limits
+from pynori.documents.cold_reads import ColdReads
 from pynori.documents.contents import Contents
 from pynori.documents.kinds import ExtensionCommand, Kind, noted_count
 from pynori.documents.series.configuration import Configuration
@@ -120,7 +121,7 @@ class Database:
         self.query_memory = QueryMemory()
         self._loop = asyncio.get_running_loop()
         self._dispatcher = Dispatcher.acquire(self._loop, from_engine)
-        self._puts = PutStart(self._writer, self._dispatcher)
+        self.cold_reads = ColdReads(store)
         self._streams: WeakSet[DocumentStream] = WeakSet()
         self._snapshots: WeakSet[DocumentSnapshot] = WeakSet()
         self._clock = clock
@@ -186,6 +187,7 @@ class Database:
             await self._patches.close()
         if self.options.scripts is None:
             self._scripts.close()
+        await self.cold_reads.close()
         await self.contents.stop()
         await self.tombstones.stop()
         if self._owns_store:
@@ -295,7 +297,10 @@ class Database:
     @property
     def change_vector(self) -> str:
         """The change vector of the database, which counts everything that is here; "" when nothing was ever written."""
-        return with_our_errors(lambda: self._store.change_vector)()
+        try:
+            return self._store.change_vector
+        except EngineError as error:
+            raise from_engine(error) from error
 
     def get(self, id: str, *, metadata_only: bool = False) -> StoredDocument | None:
         """The document of that id with its JSON, or None."""
@@ -317,11 +322,6 @@ class Database:
             return self._reader.load(list(ids), list(includes), metadata_only)
         except EngineError as error:
             raise from_engine(error) from error
-
-    @property
-    def answer(self) -> Callable[[bytes, str], bytes | None]:
-        """The native short cut of `load` for one id: (head, id) -> the HTTP message, None for a missing document."""
-        return self._reader.answer
 
     @with_our_errors
     def list_by_prefix(
@@ -547,11 +547,6 @@ class Database:
         except EngineError as error:
             raise from_engine(error) from error
         return future
-
-    @property
-    def puts(self) -> WriteStart:
-        """The native short cut of `put` for callers that need no future."""
-        return self._puts
 
     def delete(self, id: str, expected_change_vector: str | None = None) -> asyncio.Future[CommandResult]:
         """Delete a document; deleting a missing one succeeds unless a change vector is expected."""

@@ -22,6 +22,7 @@ from pynori.lazy import frozen
 from pynori.limits import LOOP_BODY_SIZE_BYTES_MAX
 
 if TYPE_CHECKING:
+    from pynori_core.bulk import ScriptSteps
     from pynori_core.documents import CommandResult, StoredDocument
 
 PATCHED = "Patched"
@@ -50,6 +51,12 @@ class PatchScript:
 
     def program(self, realm: str) -> Program:
         return Program("patch", (self.source, *self.functions), self.names, realm)
+
+    def steps(self) -> ScriptSteps | None:
+        """The native steps of a simple script over one document."""
+        from pynori.js.simple import steps_of
+
+        return None if self.paths else steps_of(self.program(""))
 
 
 @dataclass(slots=True)

@@ -7,6 +7,9 @@ Requests that wait while others are being written are prepared together. Each se
 all are written as one batch. A request that has to do with what is being written waits for that. So any number of
 patches of one document pass one commit, and none makes another fail. When a group fails, its requests go one by one,
 and each gets its own answer.
+
+Simple patches of sessions bypass all this, and are applied by the writer. They wait while a request is prepared again
+(`is_calm`), for a steady stream of them would change its document every time.
 """
 
 from __future__ import annotations
@@ -67,6 +70,8 @@ class Preparer:
         self._closed = False
         self._on_its_way: PreparedView | None = None  # what the group that is being written changes
         self.repeated = 0  # requests that were prepared again because a document had moved
+        self.is_calm = asyncio.Event()
+        self.is_calm.set()
 
     @property
     def long(self) -> int:
@@ -125,8 +130,7 @@ class Preparer:
             if len(group) == 1 and not isinstance(error, ConcurrencyError):
                 group[0].fail(error)
             elif isinstance(error, Conflict | BadRequest | OperationFailed):  # surely nothing was written
-                for request in group:
-                    await self._run_alone(request, error if len(group) == 1 else None)
+                await self._run_each(group, error)
             else:
                 for request in group:
                     request.fail(error)
@@ -204,6 +208,14 @@ class Preparer:
     def _is_on_its_way(self, view: PreparedView) -> bool:
         """Whether a view has read or changed what is being written now."""
         return self._on_its_way is not None and self._on_its_way.meets(view)
+
+    async def _run_each(self, group: list[PatchRequest], refusal: PynoriError) -> None:
+        self.is_calm.clear()
+        try:
+            for request in group:
+                await self._run_alone(request, refusal if len(group) == 1 else None)
+        finally:
+            self.is_calm.set()
 
     async def _run_alone(self, request: PatchRequest, refusal: PynoriError | None) -> None:
         """Prepare and write one request until it succeeds, or fails for a reason of its own.

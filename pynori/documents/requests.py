@@ -37,11 +37,11 @@ from pynori.documents.patch import (
 from pynori.documents.receipts import Receipt
 from pynori.documents.script_extensions import ordered
 from pynori.documents.script_reads import ScriptReads
-from pynori.documents.view import PreparedDatabase, PreparedView, can_be_stored, is_large_document, key
+from pynori.documents.view import PreparedDatabase, PreparedView, ViewedDocument, can_be_stored, is_large_document, key
 from pynori.errors import ConcurrencyError, from_engine
 from pynori.js.bridge import Input, Load, NewIds, ScriptOutcome, document_input
 from pynori.js.scripts import Scripts
-from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYTES_MAX
+from pynori.limits import GIL_STEP_ITEMS, IDENTITY_TRIES_MAX, LOOP_BODY_SIZE_BYTES_MAX, SCRIPT_SHORT_INPUT_SIZE_MAX
 from pynori.runtime.scheduling import gil
 from pynori.runtime.scheduling.jobs import Job
 
@@ -125,7 +125,9 @@ class Patcher:
         result.original = None if found is None else before
         is_large = len(before) > LOOP_BODY_SIZE_BYTES_MAX
         reads = ScriptReads(self._database, view)
-        if isinstance(script, PatchScript):
+        if isinstance(script, PatchScript) and found and found.id == command.id and (made := run_steps(script, found)):
+            result.document = made
+        elif isinstance(script, PatchScript):
             outcome = await self._call(script, before, command.id, view, reads.load, request.job)
             result.document = await gil.run(is_large, partial(bytes_of, outcome.document))
             result.output = outcome.output
@@ -170,6 +172,14 @@ class Patcher:
             return outcome
         self.long += 1
         return await self._scripts.call_in_child(program, input, load, self._value_of, job)
+
+
+def run_steps(script: PatchScript, found: ViewedDocument) -> bytes:
+    """What a simple script makes of a small, stored document; b"": that needs the script engine."""
+    if len(found.json) + len(script.arguments) > SCRIPT_SHORT_INPUT_SIZE_MAX or not found.last_modified:
+        return b""  # one that is not stored yet lacks its id in the metadata
+    steps = script.steps()
+    return b"" if steps is None else steps.run(found.json, script.arguments)
 
 
 def write_patched(

@@ -66,8 +66,8 @@ def test_strangers_take_no_room(node: Node, monkeypatch: pytest.MonkeyPatch) -> 
         ("POST /databases/own/queries", '{"Query": "from Notes where Place = \'own\'"}', {}),
     ],
 )
-def test_short_cuts_follow(node: Node, line: str, body: str, left: dict[str, str]) -> None:
-    """A request that the native half has been answering is refused as soon as its permission is gone."""
+def test_repeated_requests_follow(node: Node, line: str, body: str, left: dict[str, str]) -> None:
+    """A request that a connection has repeated is refused as soon as its permission is gone."""
     client = node.user(own="ReadWrite")
 
     def status() -> int:
@@ -77,12 +77,7 @@ def test_short_cuts_follow(node: Node, line: str, body: str, left: dict[str, str
             response.read()
             return response.status
 
-    def is_answered_natively() -> bool:
-        assert status() in (200, 201)
-        (own,) = [each for each in list(node.listener.connections) if each.caller.thumbprint == client.thumbprint]
-        return any(any(buckets) for buckets, _ in (*own.take_durations(), own.take_query_durations()))
-
-    wait_until(is_answered_natively)
+    assert {status() for _ in range(4)} <= {200, 201}
     node.edit(client, **left)
     assert status() == 403
 

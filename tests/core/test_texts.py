@@ -23,8 +23,9 @@ def databases(tmp_path):
 def is_hit(reader, id):
     """Read a document both ways and compare; whether the ring had it."""
     before, loaded = text_hits(), reader.load([id], [])
-    wanted = b'Content-Length: %d\r\nETag: "%s"\r\n\r\n%s' % (len(loaded.body), loaded.etag.encode(), loaded.body)
-    assert reader.answer(b"", id) == (wanted if loaded.found else None)
+    anew = reader.load([id], ["nothing"])  # includes need the row itself
+    assert (loaded.body, loaded.found) == (anew.body, anew.found)
+    assert not loaded.found or loaded.etag == reader.head(id).change_vector
     return text_hits() > before
 
 

@@ -67,7 +67,7 @@ def test_reads_leave_out_what_is_in_conflict(instances: list[Instance]) -> None:
     for id in (["users/1"], ["users/2", "users/1"]):
         with pytest.raises(ConflictError):
             reader.load(id, [])
-    for read in (reader.get, reader.head, lambda id: reader.answer(b"", id)):
+    for read in (reader.get, reader.head):
         with pytest.raises(ConflictError):
             read("users/1")
     assert b"users/1" not in reader.load(["orders/1"], ["User"]).body.split(b'"Includes":')[1]

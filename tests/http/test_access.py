@@ -25,7 +25,7 @@ def passed(request: Request) -> Response:
 
 
 # The whole table, with handlers that change nothing.
-TABLE = [replace(route, handler=passed, operation="", by_id=False) for route in ROUTES]
+TABLE = [replace(route, handler=passed, operation="") for route in ROUTES]
 
 
 def callers(route: Route) -> tuple[Caller, list[Caller]]:
@@ -78,8 +78,8 @@ def test_an_operator_needs_no_permission_of_a_database(run, open_door, monkeypat
     run(main())
 
 
-async def repeat(api: Any, method: str, body: bytes) -> tuple[list[int], int]:
-    """Statuses of the same request by id five times on one connection, and how often its native half answered."""
+async def repeat(api: Any, method: str, body: bytes) -> list[int]:
+    """Statuses of the same request by id five times on one connection."""
     reader, writer = await api.door.connect()
     statuses = []
     for _ in range(5):
@@ -91,16 +91,14 @@ async def repeat(api: Any, method: str, body: bytes) -> tuple[list[int], int]:
             received += await asyncio.wait_for(reader.read(65536), 5)
             found = api.door.parse_whole(received)
         statuses.append(found[0].status)
-    (connection,) = api.door.listener.connections
-    native = sum(sum(buckets) for buckets, _ in connection.take_durations())
     writer.close()
     while api.door.listener.connections:
         await asyncio.sleep(0)
-    return statuses, native
+    return statuses
 
 
-def test_short_cuts_serve_who_has_passed(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A connection that repeats itself is answered without Python only where its caller holds the permission."""
+def test_repeated_requests_need_their_permission(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
+    """A connection that repeats itself is answered only where its caller holds the permission."""
 
     async def main() -> None:
         async with open_api() as api:
@@ -111,15 +109,13 @@ def test_short_cuts_serve_who_has_passed(run, open_api, monkeypatch: pytest.Monk
                 (Permission.WRITE, "PUT", b'{"a":1}', 201),
             ):
                 monkeypatch.setattr(protocol, "ANYBODY", Caller(NOTHING, {"db": held}))
-                statuses, native = await repeat(api, method, body)
-                assert statuses == [status] * 5, (held, method)
-                assert (native > 0) == (status != 403), (held, method)
+                assert await repeat(api, method, body) == [status] * 5, (held, method)
 
     run(main())
 
 
 def test_a_read_lends_a_write_nothing(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
-    """A connection whose reads are answered without Python is refused its first write, before the document is read."""
+    """A connection whose reads are answered is refused its first write, before the document is read."""
 
     async def main() -> None:
         async with open_api() as api:

@@ -129,7 +129,7 @@ def test_listings_and_streams(run, open_api) -> None:
 
 
 @pytest.mark.parametrize("more", ["", 'Topology-Etag: "2"\r\nClient-Configuration-Etag: "None"\r\n'])
-def test_short_cuts_answer_as_the_whole_way_does(run, open_api, more: str) -> None:
+def test_repeated_reads_answer_as_single_ones(run, open_api, more: str) -> None:
     """The same requests, repeated on one connection or each on its own, get the same status, body and etag."""
 
     async def main() -> None:
@@ -192,7 +192,7 @@ def test_repeated_writes(run, open_api) -> None:
     run(main())
 
 
-def test_short_cuts_end_with_their_database(run, open_api) -> None:
+def test_a_connection_outlives_its_database(run, open_api) -> None:
     """A connection that keeps reading and writing meets the deletion of the database, and its successor."""
 
     async def main() -> None:

@@ -91,7 +91,7 @@ def test_what_keeps_a_database_loaded(on_disk: OnDisk) -> None:
 
 @pytest.mark.parametrize(("method", "status"), [("GET", b"200"), ("PUT", b"201")])
 def test_a_connection_that_repeats_itself(on_disk: OnDisk, method: str, status: bytes) -> None:
-    """Its short cut leads to a database that was unloaded since; it gets the loaded one."""
+    """Its database is unloaded between two requests; it gets the loaded one."""
 
     async def steps(api: Api) -> None:
         reader, writer = await api.door.connect()
@@ -101,7 +101,6 @@ def test_a_connection_that_repeats_itself(on_disk: OnDisk, method: str, status: 
             writer.write(f"{method} {DB}/docs?id=a HTTP/1.1\r\nHost: a\r\n{rest}".encode())
             assert (await reader.read(4_096)).split()[1] == status
             if number == 4:
-                assert "db" in api.door.listener.databases_in_use()
                 await unload(api)
         writer.close()
 

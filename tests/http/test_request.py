@@ -9,7 +9,7 @@ import pytest
 from pynori.config import Settings
 from pynori.errors import InvalidArgument
 from pynori.http.core.access import ANYBODY
-from pynori.http.core.request import Request, parse_query
+from pynori.http.core.request import Request
 
 
 def request(query: str = "", body: bytes = b"", **fields: str) -> Request:
@@ -35,17 +35,18 @@ def request(query: str = "", body: bytes = b"", **fields: str) -> Request:
         ("%69d=1", {"id": ["1"]}),
         ("a=%zz", {"a": ["%zz"]}),
         ("&&=x&", {}),
+        ("%C3%84+=%4&b=ü%", {"ä": ["%4"], "b": ["ü%"]}),
     ],
 )
 def test_query_strings(text: str, expected: dict[str, list[str]]) -> None:
     """Strange query strings are read as the clients mean them."""
-    assert parse_query(text) == expected
+    assert request(text).query == expected
 
 
 def test_values_that_are_no_text() -> None:
     """Bytes that are not UTF-8 are refused."""
     with pytest.raises(InvalidArgument, match="UTF-8"):
-        parse_query("id=%ff%fe")
+        request("id=%ff%fe").text("id")
 
 
 @pytest.mark.parametrize(

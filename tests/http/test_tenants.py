@@ -97,7 +97,7 @@ def test_only_an_operator_changes_limits(run, open_api) -> None:
 
 
 def test_connections(run, open_api) -> None:
-    """WebSockets count, and so does a connection that had a short cut before the limit came. Strangers do not."""
+    """WebSockets count, and so does a connection that was in use before the limit came. Strangers do not."""
 
     async def main() -> None:
         async with open_api() as api:
@@ -134,7 +134,7 @@ def test_connections(run, open_api) -> None:
 
 @pytest.mark.parametrize("repeated", [(), ("PUT", f"{DB}/docs?id=a", b"{}"), ("POST", f"{DB}/queries", QUERY)])
 def test_requests_under_way(run, open_api, repeated: tuple[Any, ...]) -> None:
-    """Uploads hold their places until they end or break off. Requests that have a short cut are refused like others."""
+    """Uploads hold their places until they end or break off. Repeated requests are refused like others."""
 
     async def main() -> None:
         async with open_api(limit_requests=2) as api:

@@ -272,7 +272,6 @@ def test_a_connection_answers_bodies_of_any_length_by_itself(desk):
             found = json.loads(gzip.decompress(answer.body) if age > 4000 else answer.body)
             assert [each["Age"] for each in found["Results"]] == [age]
             assert answer.fields["etag"] == f'"{found["ResultEtag"]}"'
-        assert sum(sum(each.take_query_durations()[0]) for each in door.listener.connections) == len(ages) - 2
         assert b'"Age"' not in (await ask(1, "&metadataOnly=true")).body
         for _ in range(4):
             assert (await ask(ages[-1], "", f"If-None-Match: {answer.fields['etag']}\r\n")).status == 304

@@ -435,13 +435,6 @@ class HeldDirectory(DataDirectory):
             super().release()
 
 
-class _NoShortCut:
-    """In place of the engine's PutStart, which clients over HTTP use."""
-
-    def __init__(self, writer: object, dispatcher: object) -> None:
-        pass
-
-
 def _stirred(plain: property) -> property:
     """A property of Database, before which its writer may have come further."""
     read = plain.fget
@@ -468,7 +461,6 @@ def simulated_engine() -> Iterator[None]:
         mock.patch("pynori.documents.database.DocumentStore", _Stores),
         mock.patch("pynori.documents.database.DocumentWriter", Writer),
         mock.patch("pynori.documents.database.Dispatcher", Dispatcher),
-        mock.patch("pynori.documents.database.PutStart", _NoShortCut),
         mock.patch("pynori.server.server.DataDirectory", HeldDirectory),
         mock.patch.object(Database, "last_etag", _stirred(Database.last_etag)),
         mock.patch.object(Database, "change_vector", _stirred(Database.change_vector)),

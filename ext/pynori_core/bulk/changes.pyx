@@ -5,6 +5,9 @@ from libc.stdlib cimport calloc, free
 from pynori_core.documents cimport VECTOR_ENTRIES_MAX, DocumentTables, Item, StoredDocument, item_vector
 from pynori_core.encoding cimport blittable_equal, blittable_get
 
+cdef enum Difference:
+    NOT_A_DOCUMENT, SAME, DIFFERENT
+
 cdef struct Change:
     const DocumentTables* tables
     const Item* item
@@ -46,25 +49,31 @@ cdef bint change_put(Batch batch, const Change* change, Builders* builders) noex
     cdef VectorEntry entries[VECTOR_ENTRIES_MAX]
     cdef char vector[VECTOR_TEXT_MAX]
     cdef CommandParts parts
-    cdef BlittableValue before, after
-    if spells(change.before, <const char*>change.after.data, change.after.size):
-        return True
-    if not parses(builders.document, change.after, JSON_DOCUMENT | JSON_FINITE, &after):
-        return False
-    if not surely_differs(change.item, &after):
-        if not (parses(builders.other, change.before, 0, &before)
-                and parses(builders.document, change.after, 0, &after)):
-            return False
-        if blittable_equal(&before, &after):
-            return True
-        if not parses(builders.document, change.after, JSON_DOCUMENT | JSON_FINITE, &after):
-            return False
+    cdef Difference difference = change_parse(change, builders)
+    if difference != DIFFERENT:
+        return difference == SAME
     memset(&parts, 0, sizeof(CommandParts))
     parts.kind = COMMAND_PUT
     parts.id, parts.id_size = change.item.id, change.item.header.id_size
     parts.expected = vector
     parts.expected_size = vector_format(entries, item_vector(change.tables, change.item, entries), vector)
     return batch_add(batch, &parts, builders.document)
+
+
+cdef Difference change_parse(const Change* change, Builders* builders) noexcept nogil:
+    """With DIFFERENT, `builders.document` has the new document."""
+    cdef BlittableValue before, after
+    if spells(change.before, <const char*>change.after.data, change.after.size):
+        return SAME
+    if not parses(builders.document, change.after, JSON_DOCUMENT | JSON_FINITE, &after):
+        return NOT_A_DOCUMENT
+    if surely_differs(change.item, &after):
+        return DIFFERENT
+    if not (parses(builders.other, change.before, 0, &before) and parses(builders.document, change.after, 0, &after)):
+        return NOT_A_DOCUMENT
+    if blittable_equal(&before, &after):
+        return SAME
+    return DIFFERENT if parses(builders.document, change.after, JSON_DOCUMENT | JSON_FINITE, &after) else NOT_A_DOCUMENT
 
 
 cdef bint parses(Builder* builder, Span text, uint32_t flags, BlittableValue* root) noexcept nogil:

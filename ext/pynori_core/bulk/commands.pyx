@@ -79,7 +79,8 @@ cdef void builders_return(Builders* builders) noexcept nogil:
         builder_return(builders.other)
 
 
-cdef void commands_read(CommandReader* reader, Batch batch) noexcept nogil:
+cdef bint commands_read(CommandReader* reader, Batch batch) noexcept nogil:
+    """False: it has stopped before a command."""
     cdef CommandParts parts
     cdef const uint8_t* before
     while True:
@@ -87,9 +88,9 @@ cdef void commands_read(CommandReader* reader, Batch batch) noexcept nogil:
         reader.here += 1
         if not (command_read(reader, &parts) and batch_add(batch, &parts, reader.builders.document)):
             reader.here = before
-            return
+            return False
         if next_byte(reader) != c',':
-            return
+            return True
 
 
 cdef bint command_read(CommandReader* reader, CommandParts* parts) noexcept nogil:
@@ -190,11 +191,8 @@ cdef bint batch_add(Batch batch, CommandParts* parts, const Builder* document) n
     """False where `Batch.put` or `Batch.delete` would raise. document: of a put."""
     cdef ErrorDetail error
     error_clear(&error)
-    if parts.kind == COMMAND_PUT:
-        if document.dated and command_dates(document, &error) != OK:
-            return False
-        command_collection(document, &parts.collection, &parts.collection_size)
-        parts.body, parts.body_size = document.data, document.size
+    if parts.kind == COMMAND_PUT and not put_body(parts, document):
+        return False
     if batch_room(<size_t>batch.count, batch.body_bytes, parts.body_size, &error) != OK:
         return False
     parts.from_index = batch.from_index
@@ -202,4 +200,15 @@ cdef bint batch_add(Batch batch, CommandParts* parts, const Builder* document) n
         return False
     batch.body_bytes += parts.body_size
     batch.count += 1
+    return True
+
+
+cdef bint put_body(CommandParts* parts, const Builder* document) noexcept nogil:
+    """False: a due date of the document is not valid."""
+    cdef ErrorDetail error
+    error_clear(&error)
+    if document.dated and command_dates(document, &error) != OK:
+        return False
+    command_collection(document, &parts.collection, &parts.collection_size)
+    parts.body, parts.body_size = document.data, document.size
     return True

@@ -6,6 +6,7 @@ and the caller hands that to the script engine. Steps have no loops.
 
 cimport cython
 from libc.math cimport ceil, copysign, fmod
+from libc.stdint cimport int16_t
 from libc.string cimport memchr
 
 from pynori_core.base cimport arena_init, arena_release, arena_reset
@@ -31,6 +32,11 @@ cdef struct Step:
     Span text                      # a name, escaped as in JSON, or the JSON of a constant
     const Step* operands[3]
 
+cdef packed struct StoredStep:         # a Step without addresses. The texts of all steps follow the last one.
+    uint8_t operation
+    int16_t operands[3]                # positions; -1: undefined
+    uint32_t text_size
+
 
 @cython.final
 cdef class ScriptSteps:
@@ -42,11 +48,14 @@ cdef class ScriptSteps:
     cdef Step steps[STEPS_MAX]
     cdef Step missing              # in the place of an operand: undefined
     cdef list texts                # keeps those of the steps alive
+    cdef bytes stored                  # for a command of the writer, which may outlive this object
     cdef bint is_projection
     cdef bint keeps_undefined
 
     def __cinit__(self, list steps not None, bint is_projection, bint keeps_undefined=False):
         cdef Py_ssize_t index, place, operand
+        cdef StoredStep stored
+        cdef list pieces = []
         cdef bytes text
         if not 0 < len(steps) <= STEPS_MAX:
             raise ValueError("a simple script has 1 to 512 steps")
@@ -62,6 +71,10 @@ cdef class ScriptSteps:
                 if operand >= index:
                     raise ValueError("an operand is an earlier step")
                 self.steps[index].operands[place] = &self.missing if operand < 0 else &self.steps[operand]
+                stored.operands[place] = <int16_t>max(operand, -1)
+            stored.operation, stored.text_size = <uint8_t>self.steps[index].operation, <uint32_t>len(text)
+            pieces.append((<const char*>&stored)[:sizeof(StoredStep)])
+        self.stored = b"".join(pieces + self.texts)
 
     def run(self, bytes lines not None, bytes arguments not None):
         """A line of JSON for each line, which is a document; an empty one where only the script engine can tell."""
@@ -95,7 +108,8 @@ cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, Outp
         end = <const uint8_t*>memchr(lines.data, c'\n', lines.size)
         line = lines if end == NULL else Span(lines.data, end - lines.data)
         if are_plain and taken_bytes < RUN_BYTES_MAX and is_plain_json(line):
-            line_run(run, root, line, arguments, output)
+            arena_reset(&run.arena)
+            document_run(run, root, line, arguments, output)
             taken_bytes += run.arena.taken_bytes
         if end == NULL:
             return
@@ -103,11 +117,28 @@ cdef void lines_run(Run* run, const Step* root, Span lines, Span arguments, Outp
         lines = Span(end + 1, lines.size - line.size - 1)
 
 
-cdef void line_run(Run* run, const Step* root, Span document, Span arguments, Output* output) noexcept nogil:
+cdef const Step* steps_restore(Run* run, const uint8_t* data, size_t count) noexcept nogil:
+    """The last step of `ScriptSteps.stored`, in the run's memory. NULL: there is none left."""
+    cdef const StoredStep* stored = <const StoredStep*>data
+    cdef const uint8_t* text = data + count * sizeof(StoredStep)
+    cdef Step* steps = <Step*>take(run, (count + 1) * sizeof(Step))
+    cdef size_t index, place
+    if steps == NULL:
+        return NULL
+    memset(steps, 0, sizeof(Step))     # the first one stands for undefined
+    for index in range(count):
+        steps[index + 1].operation = <Operation>stored[index].operation
+        steps[index + 1].text = Span(text, stored[index].text_size)
+        text += stored[index].text_size
+        for place in range(3):
+            steps[index + 1].operands[place] = &steps[stored[index].operands[place] + 1]
+    return &steps[count]
+
+
+cdef void document_run(Run* run, const Step* root, Span document, Span arguments, Output* output) noexcept nogil:
     cdef size_t start = output.size
     cdef Container scope = Container(Span(document.data, 0), NULL, 0, 0)
     cdef Value result
-    arena_reset(&run.arena)
     run.given_up = run.has_returned = False
     run.scope = Value(OBJECT, 0, Span(NULL, 0), &scope)
     member_add(run, &scope, Span(<const uint8_t*>b"this", 4), document)

@@ -3,12 +3,11 @@
 from pynori_core.base import EngineError
 
 cimport cython
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from cpython.bytes cimport PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_AsUTF8AndSize
 from libc.stddef cimport size_t
-from libc.stdint cimport SIZE_MAX, uint8_t
+from libc.stdint cimport uint8_t
 from libc.stdlib cimport free, malloc
-from libc.string cimport memcpy
 
 from pynori_core.base cimport (
     E_CONFLICT, E_INVALID, E_NOT_FOUND, E_TOO_LARGE, OK, OUTPUT_BYTES_MAX, ErrorDetail, Output, atomic_store64,
@@ -75,45 +74,6 @@ cdef class DocumentReader:
         """As get, without JSON."""
         return read_one(self.store, id, FORM_NONE)
 
-    def answer(self, bytes head not None, str id not None):
-        """The HTTP message that answers a load of one document without includes; None when it is not there.
-
-        head: status line and constant fields. Behind them come Content-Length, ETag, and the body of `load`.
-        """
-        cdef uint8_t key[ID_KEY_SIZE_MAX]
-        cdef size_t key_size
-        cdef char vector_text[VECTOR_TEXT_MAX]
-        cdef size_t vector_size = 0
-        cdef Snapshot snapshot
-        cdef Output* output
-        cdef int code
-        cdef DocumentStore store = self.store
-        cdef object exception = None
-        cdef bytes message = None
-        cdef Text text = text_of(id)
-        if text.size == 0 or text.size > ID_SIZE_MAX:
-            return None
-        store_enter_or_raise(store)
-        output = reader_take_output(self)
-        output_append(output, b'{"Results":[', 12)
-        code = snapshot_begin(store, &snapshot)
-        key_size = identifier_key(text.data, text.size, key)
-        if code == OK:
-            code = snapshot_write(&snapshot, key, key_size, SIZE_MAX, output, vector_text, &vector_size)
-        if code == OK:
-            output_append(output, b'],"Includes":{}}', 16)
-            code = output.failure
-        if code == OK:
-            message = message_of(head, vector_text, vector_size, output)
-        elif code != E_NOT_FOUND:
-            exception = snapshot_find_exception(&snapshot, code, key, key_size)
-        snapshot_end(&snapshot)
-        store_keep_output(store, output)
-        store_leave(store)
-        if exception is not None:
-            raise exception
-        return message
-
     def load(self, list ids not None, list includes not None, bint metadata_only=False):
         """Several documents, null for each missing one, and what they name under the include paths.
 
@@ -164,36 +124,6 @@ cdef inline Output* reader_take_output(DocumentReader reader) except NULL:
     if reader.size_bytes_max:
         output.limit_bytes = max(reader.size_bytes_max, output.capacity)
     return output
-
-
-cdef bytes message_of(bytes head, const char* etag, size_t etag_size, const Output* body):
-    """head, Content-Length, ETag, blank line, body."""
-    cdef char digits[20]
-    cdef size_t rest = body.size
-    cdef int first = 20
-    cdef char* here
-    while True:
-        first -= 1
-        digits[first] = c'0' + <char>(rest % 10)
-        rest //= 10
-        if rest == 0:
-            break
-    message = PyBytes_FromStringAndSize(
-        NULL, len(head) + 16 + (20 - first) + 9 + <Py_ssize_t>etag_size + 5 + <Py_ssize_t>body.size)
-    here = PyBytes_AS_STRING(message)
-    here = put(here, PyBytes_AS_STRING(head), <size_t>len(head))
-    here = put(here, b"Content-Length: ", 16)
-    here = put(here, &digits[first], 20 - first)
-    here = put(here, b'\r\nETag: "', 9)
-    here = put(here, etag, etag_size)
-    here = put(here, b'"\r\n\r\n', 5)
-    put(here, <const char*>body.data, body.size)
-    return message
-
-
-cdef inline char* put(char* target, const char* source, size_t size) noexcept nogil:
-    memcpy(target, source, size)
-    return target + size
 
 
 cdef StoredDocument read_one(DocumentStore store, str id, ItemForm form):
@@ -288,6 +218,7 @@ cdef int load_results(Snapshot* snapshot, list ids, const IncludePath* paths, Py
     cdef Text text
     cdef Py_ssize_t index
     cdef Py_ssize_t path
+    cdef bint needs_item = path_count != 0 or form != FORM_FULL   # else a kept text will do
     cdef int code
     if path_count:
         for index, id in enumerate(ids):
@@ -303,16 +234,19 @@ cdef int load_results(Snapshot* snapshot, list ids, const IncludePath* paths, Py
             output_byte(output, c',')
         if 0 < text.size <= ID_SIZE_MAX:
             key_size = identifier_key(text.data, text.size, key)
-            code = snapshot_find(snapshot, key, key_size, &item)
+            if needs_item:
+                code = snapshot_find(snapshot, key, key_size, &item)
+            else:
+                code = snapshot_write(snapshot, key, key_size, output.limit_bytes, output, vector_text, &vector_size)
         if code == E_CONFLICT:
             raise snapshot_find_exception(snapshot, code, key, key_size)
         if code == E_NOT_FOUND:
             output_append(output, b"null", 4)
             hash = hash64(b"null", 4, hash)
             continue
-        if code == OK and form == FORM_FULL and item.body_size > output.limit_bytes:
+        if code == OK and needs_item and form == FORM_FULL and item.body_size > output.limit_bytes:
             return E_TOO_LARGE
-        if code == OK:
+        if code == OK and needs_item:
             code = item_write(&snapshot.tables, &item, form, output, vector_text, &vector_size)
         if code != OK:
             return code
@@ -323,8 +257,17 @@ cdef int load_results(Snapshot* snapshot, list ids, const IncludePath* paths, Py
     if len(ids) == 1 and path_count == 0:
         loaded.etag = vector_text[:vector_size].decode("ascii")
     else:
-        loaded.etag = f"{hash:016x}"
+        loaded.etag = hash_text(hash)
     return found.failure if found.failure != OK else output.failure
+
+
+cdef str hash_text(uint64_t hash):
+    cdef const char* letters = b"0123456789abcdef"
+    cdef char text[16]
+    cdef int index
+    for index in range(16):
+        text[index] = letters[(hash >> (60 - 4 * index)) & 15]
+    return text[:16].decode("ascii")
 
 
 cdef void load_collect(IncludeSet* found, const Item* item, const IncludePath* path) noexcept:
@@ -372,7 +315,7 @@ cdef int load_includes(Snapshot* snapshot, Output* output, IncludeSet* found, Lo
         hash = hash64(vector_text, vector_size, hash)
     output_append(output, b"}}", 2)
     if any_included:
-        loaded.etag = f"{loaded.etag}{hash:016x}"
+        loaded.etag = loaded.etag + hash_text(hash)
     return output.failure
 
 

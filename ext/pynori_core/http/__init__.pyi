@@ -1,46 +1,103 @@
-from collections.abc import Callable
-from typing import Any
+import asyncio
+from collections.abc import Callable, Coroutine
+from typing import Any, final
 
-from pynori_core.base import WriteStart, WriteWaiter
-
-# ---- wire
+# ---- requests
 
 def now_us() -> float: ...
 
-class Moment:
-    now: float
-    read_head: bytes
-    write_head: bytes
-    draining: bool
+class RequestBase:
+    listener: Any
+    caller: Any
+    method: str
+    path: str
+    query_text: str
+    fields: dict[bytes, bytes]
+    route: Any
+    database_name: str
+    body: bytes
+    began_us: float
+    values: Any
+    stream: Any
+    claim: Any
+    audit_line: Any
+    keep_alive: bool
+    unread: bool
+    def __init__(
+        self, listener: Any, caller: Any, method: str, path: str, query_text: str, fields: dict[bytes, bytes],
+        route: Any, database_name: str, body: bytes,
+    ) -> None: ...  # fmt: skip
+    @property
+    def query(self) -> dict[str, list[str]]: ...
+    def text(self, key: str, default: str = "") -> str: ...
+    def texts(self, key: str) -> list[str]: ...
+    def has_cached(self, etag: str) -> bool: ...
 
-class Wire(WriteWaiter):
-    moment: Moment
+# ---- responses
+
+JSON: bytes
+
+@final
+class Response:
+    status: int
+    body: bytes
+    fields: bytes
+    content_type: bytes
+    close: bool
+    def __init__(
+        self, status: int = 200, body: bytes = b"", fields: bytes = b"", content_type: bytes = ..., close: bool = False
+    ) -> None: ...
+
+@final
+class Deferred:
+    future: asyncio.Future[Any]
+    render: Callable[[Any], Response]
+    recover: Callable[[BaseException], Coroutine[Any, Any, Response]] | None
+    def __init__(
+        self, future: asyncio.Future[Any], render: Callable[[Any], Response],
+        recover: Callable[[BaseException], Coroutine[Any, Any, Response]] | None = None,
+    ) -> None: ...  # fmt: skip
+
+def etag_field(etag: str) -> bytes: ...
+def tagged_response(request: RequestBase, body: bytes, etag: str) -> Response: ...
+
+# ---- wire
+
+@final
+class Shared:
+    now: float
+    draining: bool
+    watcher: Callable[[Any, int], None] | None
+    def __init__(
+        self, request_type: type[RequestBase], streamed: object, bounds_ms: tuple[float, ...],
+        compressed_size_bytes_min: int,
+    ) -> None: ...  # fmt: skip
+    @property
+    def heads(self) -> dict[int, bytes]: ...
+
+class Wire:
+    listener: Any
+    caller: Any
     transport: Any
     current: Any
+    deferred: Deferred | None
     queue: Any
     last_request: bool
     closing: bool
+    write_paused: bool
+    reading_paused: bool
     active_at: float
     requests: int
     in_head: bool
     in_body: bool
     target: bytes
     fields: dict[bytes, bytes]
-    head_size: int
-    known_size: int
-    known: dict[bytes, bytes]
-    def __init__(self, moment: Moment) -> None: ...
+    def __init__(self, listener: Any, shared: Shared) -> None: ...
+    @property
+    def shared(self) -> Shared: ...
     def data_received(self, data: bytes) -> None: ...
-    def remember(self, data: bytes, body_size: int) -> None: ...
-    def remember_read(self, prefix: bytes, answer: Callable[..., Any], state: Any, index: Any) -> None: ...
-    def remember_write(self, prefix: bytes, start: WriteStart, state: Any, index: Any) -> None: ...
-    def remember_query(
-        self,
-        prefix: bytes,
-        answer: Callable[[bytes], tuple[bytes, int] | None],
-        plain_size_bytes: int,
-        state: Any,
-        index: Any,
-    ) -> None: ...
-    def take_query_durations(self) -> tuple[list[int], float]: ...
-    def take_durations(self) -> tuple[tuple[list[int], float], tuple[list[int], float]]: ...
+    def release_held(self) -> None: ...
+    def start(self, request: RequestBase) -> None: ...
+    def respond(self, request: RequestBase, response: Response) -> None: ...
+    def freshness(self, request: RequestBase) -> bytes: ...
+    def count(self, request: RequestBase, status: int) -> None: ...

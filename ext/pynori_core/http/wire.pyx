@@ -1,233 +1,120 @@
-"""The native half of an HTTP connection: what happens on every request, before and after the part in Python."""
+"""The way of every request from its bytes to its handler, and of a finished response back to the socket.
 
-from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
-from cpython.unicode cimport PyUnicode_DecodeASCII, PyUnicode_DecodeUTF8
-from libc.stdio cimport snprintf
-from libc.string cimport memchr, memcmp, memcpy, memset
-from posix.time cimport CLOCK_MONOTONIC, clock_gettime, timespec
+A plain request (heads.pyx) that arrives alone is read here. Many clients send a head and its body one after the other,
+so the beginning of a small one is held back for a moment. All other bytes go to the parser of the Python half, whose
+callbacks for target and fields land here too.
+"""
 
-from pynori_core.base cimport Output, output_append, output_decimal
+from asyncio import CancelledError
 
-import re
+cdef extern from *:
+    """
+    #include <sys/resource.h>
+    static long pyn_disk_waits(void) {
+        struct rusage usage;
+        return getrusage(RUSAGE_THREAD, &usage) == 0 ? usage.ru_majflt + usage.ru_inblock : 0;
+    }
+    """
+    long disk_waits "pyn_disk_waits"() noexcept nogil       # grows when this thread reads from the disk
 
-cdef double* WIRE_BOUNDS_US = [
-    100.0, 250.0, 500.0, 1e3, 2.5e3, 5e3, 1e4, 2.5e4, 5e4, 1e5, 2.5e5, 5e5, 1e6, 2.5e6, 1e7
-]
-# {"Id":"...","ChangeVector":"..."} around the two values
-cdef const char* WRITTEN_MIDDLE = b'","ChangeVector":"'
-cdef const char* WRITTEN_END = b'"}'
 cdef enum:
-    WRITTEN_FIXED_BYTES = 7 + 18 + 2
-cdef bytes VERSION_END = b" HTTP/1.1"
-cdef bytes QUERY_HASH = b"?queryHash="
-cdef object CONTENT_LENGTH = re.compile(rb"\r\ncontent-length: ?([0-9]+)\r\n", re.IGNORECASE)
-cdef dict METHODS = {b"GET": "GET", b"PUT": "PUT", b"POST": "POST", b"DELETE": "DELETE", b"HEAD": "HEAD"}
+    HELD_BYTES_MAX = 65536             # of a request whose rest is awaited; no such body has to claim memory
+    HELD_READS_MAX = 4                 # each reads the request from its start again
+    JOINED_BYTES_MAX = 65536           # a larger body is handed over beside its head instead of copied behind it
+    DISK_WAIT_US_MIN = 60              # a handler that took less has not waited for the disk
+
 # Fields that must not come twice: two readers of such a request could understand it differently.
 cdef frozenset SINGLE_FIELDS = frozenset(
     (b"host", b"content-encoding", b"if-match", b"if-none-match", b"expect", b"origin")
 )
 
 
-cdef class Moment:
+@cython.final
+cdef class Shared:
     """What all connections of a listener share."""
 
-    def __cinit__(self):
-        self.read_head = b""
-        self.write_head = b""
+    cdef public double now             # seconds of the loop's clock, as of the listener's last tick
+    cdef public bint draining          # no connection is kept after its response
+    cdef readonly dict heads           # by status, of responses with JSON; the listener clears it when the date changes
+    cdef public object watcher         # gets each request that has its response, and the status; or None
+    cdef type request_type
+    cdef object streamed               # the `body` of a route that reads a stream
+    cdef tuple bounds_ms               # of the buckets of request counters
+    cdef Py_ssize_t compressed_size_bytes_min
+    cdef dict counters                 # by operation
+    cdef long disk_waits               # of the loop's thread, when they were last looked at
 
-
-cdef class Repeated:
-    """A way that requests of one connection have taken before."""
-
-    def __cinit__(self):
-        self.prefix = b""
+    def __init__(self, type request_type not None, streamed, tuple bounds_ms not None, compressed_size_bytes_min):
+        if not issubclass(request_type, RequestBase):
+            raise TypeError("the type of requests must derive from RequestBase")
+        self.request_type = request_type
+        self.streamed = streamed
+        self.bounds_ms = bounds_ms
+        self.compressed_size_bytes_min = compressed_size_bytes_min
+        self.heads = {}
+        self.counters = {}
+        self.disk_waits = disk_waits()
 
 
 cdef class Wire:
     """Base of a connection. The Python half defines what is called here on self and not defined here."""
 
-    def __init__(self, Moment moment not None):
-        self.moment = moment
-        self.active_at = moment.now
+    cdef readonly Shared shared
+    cdef public object listener
+    cdef public object caller
+    cdef public object transport       # None when the connection is gone
+    cdef public object current         # the request whose response is due, or None
+    cdef public Deferred deferred      # of that request
+    cdef public object queue           # later requests
+    cdef public bint last_request      # nothing more will be answered after what is under way
+    cdef public bint closing           # nothing more is parsed
+    cdef public bint write_paused
+    cdef public bint reading_paused
+    cdef public double active_at       # when something last arrived or was answered, in seconds
+    cdef public long requests          # taken in on this connection
+
+    cdef PlainReader reader
+    cdef bytes held                    # the beginning of a plain request, or None
+    cdef int held_reads
+
+    # The message that the parser is reading.
+    cdef public bint in_head           # its head has begun and is not complete
+    cdef public bint in_body           # its head is complete, its body is not
+    cdef public bytes target
+    cdef public dict fields            # lower-case names
+    cdef Py_ssize_t head_size          # bytes of target and fields so far
+    cdef int field_count
+
+    # What the last request found up to date: its database, its two etags, and the raft index.
+    cdef tuple fresh
+
+    def __init__(self, listener, Shared shared not None):
+        self.listener = listener
+        self.shared = shared
+        self.active_at = shared.now
+        self.reader = PlainReader.__new__(PlainReader)
         self.target = b""
         self.fields = {}
-        self.known_fields = self.known_rest = b""
-        self.known = {}
-        self.read = Repeated()
-        self.write = Repeated()
-        self.query = Repeated()
 
     # ---- bytes in
 
     def data_received(self, bytes data not None):
         """Called by the event loop with what has arrived."""
-        cdef const unsigned char* text
-        cdef const unsigned char* found
-        cdef Py_ssize_t line_end, body_at
-        self.active_at = self.moment.now
-        if self.known_size and self.current is None and not (self.in_head or self.in_body or self.closing):
-            text = <const unsigned char*>data
-            found = <const unsigned char*>memchr(text, c"\r", len(data))
-            if found != NULL:
-                line_end = found - text
-                body_at = known_head_end(self, text, line_end, len(data))
-                if body_at and (
-                    (body_at == len(data) and self.answer_read(text, line_end))
-                    or self.begin_write(data, line_end, body_at) or self.answer_query(data, line_end, body_at)
-                    or self.take_line(data, line_end, body_at)
-                ):
-                    return
-        self.parse(data)
-
-    cdef bint answer_read(self, const unsigned char* text, Py_ssize_t line_end):
-        """Answer the read of one document that is there; False leaves everything to the whole way."""
-        cdef str id = repeated_id(self.read, text, line_end)
-        cdef double began
-        if id is None:
-            return False
-        began = now_us()
-        try:
-            message = self.read.act(self.moment.read_head, id)
-            if message is None:
-                return False
-            self.transport.write(message)
-        except Exception:
-            return False  # the whole way meets the same error and answers it
-        self.requests += 1
-        count_duration(&self.reads, now_us() - began)
-        return True
-
-    cdef bint answer_query(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at):
-        """Answer a query that has a ready plan; False leaves everything to the whole way."""
-        cdef bytes body
-        cdef double began
-        if not is_repeated_query(self.query, data, line_end):
-            return False
-        began = now_us()
-        try:
-            body, etag = self.query.act(data[body_at:]) or (None, 0)
-        except Exception:
-            return False  # the whole way meets the same error and answers it
-        if body is None:
-            return False
-        if len(body) < self.plain_size_bytes:
-            self.transport.write(query_message(self.moment.read_head, etag, body))
+        self.active_at = self.shared.now
+        if self.held is None:
+            self.held_reads = 0
         else:
-            self.answer_compressed(body, etag)
-        self.requests += 1
-        count_duration(&self.queries, now_us() - began)
-        return True
+            data, self.held = self.held + data, None
+        if self.current is not None or self.in_head or self.in_body or self.closing or self.last_request:
+            self.parse(data)
+        elif self.write_paused or self.queue or not wire_take(self, data):
+            self.parse(data)
 
-    cdef bint begin_write(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at):
-        """Hand a document to its database; `written` answers. False leaves everything to the whole way."""
-        cdef const unsigned char* text = <const unsigned char*>data
-        cdef str id = repeated_id(self.write, text, line_end)
-        if id is None:
-            return False
-        self.write_began = now_us()
-        try:
-            self.write.start.begin(self, id, text + body_at, <size_t>(len(data) - body_at))
-        except Exception:
-            return False  # nothing was taken; the whole way meets the same error and answers it
-        self.current = True
-        self.requests += 1
-        return True
-
-    cdef int written(self, const uint8_t* id, size_t id_size, const char* vector, size_t vector_size) except -1:
-        """Answer the write under way."""
-        if self.transport is None:
-            return 0  # nobody is left to be told
-        if self.closing or self.moment.draining or not write_written(
-            self.transport, self.moment.write_head, id, <Py_ssize_t>id_size, vector, <Py_ssize_t>vector_size
-        ):
-            self.answer_write(
-                PyUnicode_DecodeUTF8(<const char*>id, <Py_ssize_t>id_size, NULL),
-                PyUnicode_DecodeASCII(vector, <Py_ssize_t>vector_size, NULL))
-        return self.write_ended()
-
-    cdef int refused(self, object error) except -1:
-        if self.transport is None:
-            return 0
-        self.answer_write_failure(error)
-        return self.write_ended()
-
-    cdef int write_ended(self) except -1:
-        """Go on with what has come while the write was under way."""
-        self.current = None
-        self.active_at = self.moment.now
-        count_duration(&self.writes, now_us() - self.write_began)
-        if self.queue or self.last_request:
-            self.advance()
-        return 0
-
-    cdef bint take_line(self, bytes data, Py_ssize_t line_end, Py_ssize_t body_at):
-        """Read a plain request line and hand the request over; False when the line is not that plain."""
-        cdef const unsigned char* text = <const unsigned char*>data
-        cdef const unsigned char* space = <const unsigned char*>memchr(text, c" ", line_end)
-        cdef Py_ssize_t begin
-        cdef Py_ssize_t end = line_end - len(VERSION_END)
-        cdef Py_ssize_t path_end
-        cdef Py_ssize_t position
-        if space == NULL or end > WIRE_TARGET_BYTES_MAX:
-            return False
-        begin = space - text + 1
-        if begin >= end or text[begin] != c"/" or memcmp(text + end, <const char*>VERSION_END, len(VERSION_END)) != 0:
-            return False
-        method = METHODS.get(data[:begin - 1])
-        if method is None:
-            return False
-        path_end = end
-        for position in range(begin, end):
-            if text[position] <= c" " or text[position] > c"~" or text[position] == c"#":
-                return False
-            if text[position] == c"?" and path_end == end:
-                path_end = position
-        path = PyUnicode_DecodeASCII(<const char*>text + begin, path_end - begin, NULL)
-        query = ""
-        if path_end + 1 < end:
-            query = PyUnicode_DecodeASCII(<const char*>text + path_end + 1, end - path_end - 1, NULL)
-        return self.take(method, path, query, data[body_at:] if body_at < len(data) else b"")
-
-    def remember(self, bytes data not None, Py_ssize_t body_size):
-        """Keep the field block of a request that came alone and whole in `data`. The caller has found it plain."""
-        cdef Py_ssize_t line_end = data.find(b"\r\n")
-        cdef Py_ssize_t head_end = data.find(b"\r\n\r\n") + 4
-        self.known_size = 0
-        self.read.prefix = self.write.prefix = self.query.prefix = b""
-        if line_end <= 0 or head_end - line_end > WIRE_KNOWN_BYTES_MAX or len(data) != head_end + body_size:
-            return
-        block = data[line_end:head_end]
-        length = CONTENT_LENGTH.search(block)
-        if length is None and b"content-length" in self.fields:
-            return
-        self.known_fields = block if length is None else block[:length.start(1)]
-        self.known_rest = b"" if length is None else block[length.end(1):]
-        self.known_size = len(self.known_fields) + len(self.known_rest)
-        self.known = self.fields
-
-    def remember_read(self, bytes prefix not None, answer, state, index):
-        """Answer requests whose line is prefix, id, version by answer(head, id), while state.raft_index is `index`."""
-        self.read.act = answer
-        remember_repeated(self.read, prefix, state, index)
-
-    def remember_write(self, bytes prefix not None, WriteStart start not None, state, index):
-        """Begin requests whose line is prefix, id, version by `start`, while state.raft_index is `index`."""
-        self.write.start = start
-        remember_repeated(self.write, prefix, state, index)
-
-    def remember_query(self, bytes prefix not None, answer, Py_ssize_t plain_size_bytes, state, index):
-        """Answer requests whose line is prefix, perhaps a hash, version by answer(body), in the same way."""
-        self.query.act = answer
-        self.plain_size_bytes = plain_size_bytes
-        remember_repeated(self.query, prefix, state, index)
-
-    def take_query_durations(self):
-        """As `take_durations`, of queries."""
-        return take_durations(&self.queries)
-
-    def take_durations(self):
-        """Of reads and of writes: counts per bucket, the last for everything beyond, and sum in ms. Both begin anew."""
-        return take_durations(&self.reads), take_durations(&self.writes)
+    def release_held(self):
+        """Give the parser what is held back, so that its deadlines and refusals apply."""
+        data, self.held = self.held, None
+        if data is not None:
+            self.parse(data)
 
     # ---- callbacks of the parser
 
@@ -242,7 +129,7 @@ cdef class Wire:
     def on_url(self, bytes part not None):
         self.target = self.target + part if self.target else part
         self.head_size += len(part)
-        if len(self.target) > WIRE_TARGET_BYTES_MAX:
+        if len(self.target) > TARGET_BYTES_MAX:
             self.refuse_head("REQUEST_LINE_SIZE_BYTES_MAX")
 
     def on_header(self, bytes name not None, bytes value not None):
@@ -250,158 +137,201 @@ cdef class Wire:
         name = name.lower()
         self.head_size += size
         self.field_count += 1
-        if size > WIRE_TARGET_BYTES_MAX:
+        if size > TARGET_BYTES_MAX:
             self.refuse_head("REQUEST_LINE_SIZE_BYTES_MAX")
-        if self.head_size > WIRE_HEAD_BYTES_MAX:
+        if self.head_size > HEAD_BYTES_MAX:
             self.refuse_head("REQUEST_HEAD_SIZE_BYTES_MAX")
-        if self.field_count > WIRE_FIELDS_MAX:
+        if self.field_count > FIELDS_MAX:
             self.refuse_head("REQUEST_HEADERS_MAX")
         if name in self.fields and name in SINGLE_FIELDS:
             self.refuse_twice(name)
         self.fields[name] = value.rstrip(b" \t")
 
+    # ---- requests to responses
 
-cdef inline bint is_plain(unsigned char byte) noexcept nogil:
-    """Characters that mean themselves in a query value: letters, digits and - . _ ~ /"""
-    return (
-        (byte >= c"a" and byte <= c"z") or (byte >= c"A" and byte <= c"Z") or (byte >= c"-" and byte <= c"9")
-        or byte == c"_" or byte == c"~"
-    )
+    def start(self, RequestBase request not None):
+        """Call the handler, and respond at once if it has a response at once."""
+        wire_start(self, request)
 
+    def on_deferred(self, future):
+        cdef RequestBase request = self.current
+        cdef Deferred deferred = self.deferred
+        self.deferred = None
+        if request is None or deferred is None or self.transport is None:
+            if not future.cancelled():
+                future.exception()  # nobody is left to be told
+            return
+        if deferred.recover is not None and not future.cancelled() and future.exception() is not None:
+            self.follow(request, deferred.recover(future.exception()))
+            return
+        try:
+            response = deferred.render(future.result())
+        except (Exception, CancelledError) as error:
+            response = self.failure(request, error)
+        self.current = None
+        wire_respond(self, request, response)
+        if self.queue or self.last_request or self.in_body or self.reading_paused:
+            self.advance()
 
-cpdef double now_us() noexcept nogil:
-    """Microseconds since some fixed moment."""
-    cdef timespec moment
-    clock_gettime(CLOCK_MONOTONIC, &moment)
-    return moment.tv_sec * 1e6 + moment.tv_nsec / 1e3
+    def respond(self, RequestBase request not None, Response response not None):
+        """Write one whole response."""
+        wire_respond(self, request, response)
 
+    def freshness(self, RequestBase request not None):
+        """Header lines that tell the client to ask for the topology or its configuration again."""
+        return wire_freshness(self, request)
 
-cdef inline void count_duration(WireDurations* durations, double duration) noexcept nogil:
-    cdef int bucket = 0
-    while bucket < WIRE_BUCKETS - 1 and duration > WIRE_BOUNDS_US[bucket]:
-        bucket += 1
-    durations.buckets[bucket] += 1
-    durations.sum += duration
-
-
-cdef tuple take_durations(WireDurations* durations):
-    cdef list counts = [durations.buckets[bucket] for bucket in range(WIRE_BUCKETS)]
-    cdef double sum_ms = durations.sum / 1000.0
-    memset(durations, 0, sizeof(durations[0]))
-    return counts, sum_ms
-
-
-cdef void remember_repeated(Repeated repeated, bytes prefix, state, index):
-    repeated.prefix = prefix
-    repeated.state = state
-    repeated.index = index
-
-
-cdef inline bint stands_at(const unsigned char* text, bytes wanted) noexcept:
-    return memcmp(text, <const char*>wanted, len(wanted)) == 0
+    def count(self, RequestBase request not None, int status):
+        """Count a request that has its response."""
+        wire_count(self, request, status)
 
 
-cdef Py_ssize_t known_head_end(Wire wire, const unsigned char* text, Py_ssize_t line_end, Py_ssize_t size) noexcept:
-    """Where the body begins, if these bytes are one whole request with the known field block; else 0."""
-    cdef Py_ssize_t first = line_end + len(wire.known_fields)
-    cdef Py_ssize_t position = first
-    cdef Py_ssize_t length = 0
-    if size < first or not stands_at(text + line_end, wire.known_fields):
-        return 0
-    if wire.known_rest:
-        while position < min(size, first + WIRE_LENGTH_DIGITS_MAX) and c"0" <= text[position] <= c"9":
-            length = length * 10 + text[position] - c"0"
-            position += 1
-        if position == first:
-            return 0
-    if size != position + len(wire.known_rest) + length or not stands_at(text + position, wire.known_rest):
-        return 0
-    return size - length
-
-
-cdef Py_ssize_t repeated_end(Repeated repeated, const unsigned char* text, Py_ssize_t line_end) except -1:
-    """Where the target ends, if the line begins with the known prefix and the way still holds; else 0."""
-    cdef Py_ssize_t end = line_end - len(VERSION_END)
-    if not 0 < len(repeated.prefix) <= end <= WIRE_TARGET_BYTES_MAX or not stands_at(text, repeated.prefix):
-        return 0
-    if repeated.state is not None and repeated.state.raft_index != repeated.index:
-        return 0
-    return end if stands_at(text + end, VERSION_END) else 0
-
-
-cdef str repeated_id(Repeated repeated, const unsigned char* text, Py_ssize_t line_end):
-    """The id behind a known prefix; None when the line is another, or its id is not plain but for %2F."""
-    cdef Py_ssize_t end = repeated_end(repeated, text, line_end)
-    cdef Py_ssize_t position = len(repeated.prefix)
-    cdef Py_ssize_t size = 0
-    cdef char id[WIRE_ID_BYTES_MAX]
-    if not position < end <= position + WIRE_ID_BYTES_MAX:
-        return None
-    while position < end:
-        if is_plain(text[position]):
-            id[size] = text[position]
-            position += 1
-        elif memcmp(text + position, b"%2F", 3) == 0:
-            id[size] = c"/"
-            position += 3
-        else:
-            return None
-        size += 1
-    return PyUnicode_DecodeASCII(id, size, NULL)
-
-
-cdef bint is_repeated_query(Repeated repeated, const unsigned char* text, Py_ssize_t line_end) except -1:
-    """Whether the line is the known prefix, alone or with the hash by which clients tell their queries apart."""
-    cdef Py_ssize_t end = repeated_end(repeated, text, line_end)
-    cdef Py_ssize_t begin = len(repeated.prefix)
-    cdef Py_ssize_t position
-    if end < begin + len(QUERY_HASH):
-        return 0 < end == begin
-    for position in range(begin + len(QUERY_HASH), end):
-        if not is_plain(text[position]) and text[position] not in b"+=":
-            return False
-    return stands_at(text + begin, QUERY_HASH)
-
-
-cdef bytes query_message(bytes head, unsigned long long etag, bytes body):
-    cdef uint8_t room[80]
-    cdef Output fields = Output(&room[0], 0, sizeof(room), sizeof(room), 0, False)  # they fit, so it never grows
-    cdef bytes message
-    output_append(&fields, b"Content-Length: ", 16)
-    output_decimal(&fields, len(body))
-    output_append(&fields, b'\r\nETag: "', 9)
-    output_decimal(&fields, etag)
-    output_append(&fields, b'"\r\n\r\n', 5)
-    message = PyBytes_FromStringAndSize(NULL, len(head) + fields.size + len(body))
-    append(append(append(message, head, len(head)), <const char*>room, fields.size), body, len(body))
-    return message
-
-
-cdef bint write_written(object transport, bytes head, const uint8_t* id, Py_ssize_t id_size, const char* vector,
-                        Py_ssize_t vector_size) except -1:
-    """Write a 201 with the result of a write; False when the id needs more care than copying."""
-    cdef Py_ssize_t body_size = id_size + vector_size + WRITTEN_FIXED_BYTES
-    cdef char[64] length
-    cdef int length_size
-    cdef Py_ssize_t position
-    cdef bytes out
-    cdef char* here
-    for position in range(id_size):
-        if not is_plain(id[position]):
-            return False
-    length_size = snprintf(length, sizeof(length), "Content-Length: %zd\r\n\r\n{\"Id\":\"", body_size)
-    out = PyBytes_FromStringAndSize(NULL, len(head) + length_size - 7 + body_size)
-    here = PyBytes_AS_STRING(out)
-    here = append(here, <const char*>head, len(head))
-    here = append(here, length, length_size)
-    here = append(here, <const char*>id, id_size)
-    here = append(here, WRITTEN_MIDDLE, 18)
-    here = append(here, vector, vector_size)
-    append(here, WRITTEN_END, 2)
-    transport.write(out)
+cdef bint wire_take(Wire wire, bytes data) except -1:
+    """Start a plain request, or hold its beginning back. False: these bytes are for the parser."""
+    cdef RequestBase request = RequestBase.__new__(wire.shared.request_type)
+    cdef int arrival
+    if not wire.reader.read_head(data, request):
+        return False
+    try:
+        route, request.database_name = wire.listener.find(request.method, request.path)
+    except Exception:
+        return False  # the parser's way meets the same error, and responds to it
+    if route.multipart is not None and b"content-type" in request.fields:
+        route = route.for_fields(request.fields)
+    if route.body is wire.shared.streamed:
+        return False
+    arrival = wire.reader.read_body(data, request)
+    if arrival == INCOMPLETE:
+        return wire_hold(wire, data)
+    if arrival == NOT_PLAIN or (request.body and len(request.body) > route.body_size_bytes_max):
+        return False
+    request.listener, request.caller, request.route = wire.listener, wire.caller, route
+    if b"content-encoding" in request.fields and not wire.decompress(request):
+        return False
+    wire.requests += 1
+    wire_start(wire, request)
     return True
 
 
-cdef inline char* append(char* here, const char* text, Py_ssize_t size) noexcept nogil:
-    memcpy(here, text, size)
-    return here + size
+cdef bint wire_hold(Wire wire, bytes data) except -1:
+    if max(len(data), wire.reader.length) > HELD_BYTES_MAX or wire.held_reads == HELD_READS_MAX:
+        return False
+    if wire.shared.draining or wire.listener.gates:  # a gate counts a request from its head on
+        return False
+    wire.held = data
+    wire.held_reads += 1
+    return True
+
+
+cdef int wire_start(Wire wire, RequestBase request) except -1:
+    try:
+        if wire.listener.gates:
+            wire.pass_gate(request)
+        if b"known-raft-index" in request.fields:
+            reply = wire.listener.wait_for_state(request)
+        else:
+            reply = request.route.call(request)
+    except Exception as error:
+        reply = wire.failure(request, error)
+    if type(reply) is Response:
+        duration_us = wire_respond(wire, request, <Response>reply)
+        if duration_us >= DISK_WAIT_US_MIN and disk_waits() != wire.shared.disk_waits:
+            wire.shared.disk_waits = disk_waits()
+            wire.listener.note_disk_wait(request)
+    elif type(reply) is Deferred:
+        wire.current = request
+        wire.deferred = <Deferred>reply
+        wire.deferred.future.add_done_callback(wire.on_deferred)
+    else:
+        wire.follow(request, reply)
+    return 0
+
+
+cdef double wire_respond(Wire wire, RequestBase request, Response response) except -1:
+    """Returns how long the request has taken, in microseconds."""
+    cdef bytes body = response.body
+    cdef bytes fields = response.fields
+    cdef bytes lines
+    cdef bint close = response.close or not request.keep_alive or wire.shared.draining or request.unread
+    cdef double duration_us
+    if request.claim is not None:
+        request.release()
+    if wire.transport is None or wire.closing:
+        return 0
+    lines = wire_freshness(wire, request)
+    if lines:
+        fields += lines
+    if len(body) >= wire.shared.compressed_size_bytes_min:
+        body, lines = wire.compressed(request, body)
+        fields += lines
+    if close or (request.stream is not None and not request.stream.ended):
+        close = True
+        fields += b"Connection: close\r\n"
+    wire_write(wire, request, response, fields, body)
+    wire.active_at = wire.shared.now
+    duration_us = wire_count(wire, request, response.status)
+    if close:
+        wire.close(linger=True)
+    return duration_us
+
+
+cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fields, bytes body) except -1:
+    cdef int status = response.status
+    cdef bint is_bare = status == 204 or status == 304
+    cdef bint is_kept = is_bare or response.content_type is JSON_TYPE
+    cdef bytes head = wire.shared.heads.get(status) if is_kept else None
+    if head is None:
+        head = wire.listener.bare_head(status) if is_bare else wire.listener.head(status, response.content_type)
+        if is_kept:
+            wire.shared.heads[status] = head
+    if is_bare:
+        wire.transport.write(message_of(head, -1, fields, b""))
+    elif request.method == "HEAD":
+        # A handler of HEAD itself does not know how long the body of a GET is.
+        wire.transport.write(message_of(head, -1 if request.route.method == "HEAD" else len(body), fields, b""))
+    elif len(body) <= JOINED_BYTES_MAX:
+        wire.transport.write(message_of(head, len(body), fields, body))
+    else:
+        wire.transport.writelines((message_of(head, len(body), fields, b""), body))
+    return 0
+
+
+cdef bytes wire_freshness(Wire wire, RequestBase request):
+    cdef tuple known = wire.fresh
+    cdef bytes lines
+    topology = request.fields.get(b"topology-etag")
+    configuration = request.fields.get(b"client-configuration-etag")
+    if (topology is None and configuration is None) or not request.database_name:
+        return b""
+    raft_index = wire.listener.server.state.raft_index
+    if known is not None and known[0] == request.database_name and known[1] == topology \
+            and known[2] == configuration and known[3] == raft_index:
+        return b""
+    lines = wire.listener.freshness(request)
+    if not lines:
+        wire.fresh = (request.database_name, topology, configuration, raft_index)
+    return lines
+
+
+cdef double wire_count(Wire wire, RequestBase request, int status) except -1:
+    """Returns the duration in microseconds. A document that is not there is a result, not a failure."""
+    cdef double duration_ms = (now_us() - request.began_us) / 1000
+    cdef tuple bounds = wire.shared.bounds_ms
+    cdef Py_ssize_t bucket = 0
+    if wire.shared.watcher is not None:
+        wire.shared.watcher(request, status)
+    operation = request.route.operation
+    if not operation:
+        return 0
+    counters = wire.shared.counters.get(operation)
+    if counters is None:
+        counters = wire.shared.counters[operation] = wire.listener.server.metrics.requests(operation)
+    while bucket < len(bounds) and duration_ms > <double>bounds[bucket]:
+        bucket += 1
+    if status >= 400 and status != 404:
+        counters.failed[bucket] += 1
+        counters.failed_sum_ms += duration_ms
+    else:
+        counters.succeeded[bucket] += 1
+        counters.succeeded_sum_ms += duration_ms
+    return duration_ms * 1000

@@ -2,7 +2,7 @@ import asyncio
 from collections.abc import Callable
 from typing import Any, final
 
-from pynori_core.base import EngineError, WriteStart
+from pynori_core.base import EngineError
 from pynori_core.documents import Applied, Batch, CommandResult, DocumentStore
 
 # ---- huge_documents
@@ -43,7 +43,3 @@ class DocumentWriter:
     def execute_frame(self, batch: Batch) -> Applied: ...
     def execute_all(self, batches: list[Batch], waiting_max: int = 64) -> int: ...
     def counters(self) -> dict[str, int]: ...
-
-@final
-class PutStart(WriteStart):
-    def __init__(self, writer: DocumentWriter, dispatcher: Dispatcher) -> None: ...

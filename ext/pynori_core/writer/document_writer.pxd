@@ -5,10 +5,8 @@ opening a database costs the loop nothing.
 """
 
 cimport cython
-from libc.stddef cimport size_t
-from libc.stdint cimport uint8_t, uint32_t
+from libc.stdint cimport uint32_t
 
-from pynori_core.base cimport WriteStart, WriteWaiter
 from pynori_core.documents cimport Batch, DocumentStore
 
 
@@ -20,7 +18,6 @@ cdef class Dispatcher:
     cdef int users                     # databases
     cdef tuple listeners               # called after each wake-up
     cdef int finish(self, UserTxn* user) except -1
-    cdef int tell(self, WriteWaiter waiter, UserTxn* user) except -1
 
 
 @cython.final
@@ -33,10 +30,3 @@ cdef class DocumentWriter:
     cdef UserTxn* hand_over(self, Batch batch) except NULL
     cdef object execute_for(self, Batch batch, UserAnswer answer)
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer) except -1
-
-
-# Single puts of one database, whose waiters are told in the dispatcher's loop.
-@cython.final
-cdef class PutStart(WriteStart):
-    cdef DocumentWriter writer
-    cdef Dispatcher dispatcher

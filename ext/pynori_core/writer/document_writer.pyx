@@ -1,8 +1,7 @@
 """Hand batches to the merger, wait for them without the GIL, or let an event loop resolve their futures."""
 
 cimport cython
-from libc.stddef cimport size_t
-from libc.stdint cimport int64_t, uint8_t, uint32_t, uint64_t
+from libc.stdint cimport int64_t, uint32_t, uint64_t
 from cpython.ref cimport Py_DECREF, Py_INCREF
 from libc.string cimport memset
 
@@ -15,8 +14,8 @@ from pynori_core.base cimport (
     atomic_store64, compare_swap_pointer, error_clear, error_exception, error_set, output_init, sleep_us,
 )
 from pynori_core.documents cimport (
-    STORE_FORKED, VECTOR_TEXT_MAX, ResultHeader, VectorEntry, applied_results, command_exception, command_results,
-    store_enter_or_raise, store_leave, tag_parse, timestamp_now, vector_format,
+    STORE_FORKED, applied_results, command_exception, command_results, store_enter_or_raise, store_leave, tag_parse,
+    timestamp_now,
 )
 
 cdef extern from *:
@@ -164,8 +163,6 @@ cdef class Dispatcher:
 
     cdef int finish(self, UserTxn* user) except -1:
         future = <object>user.owner
-        if isinstance(future, WriteWaiter):
-            return self.tell(<WriteWaiter>future, user)
         if future.done():
             return 0  # cancelled by its owner; what was committed stays
         if user.failure.code != OK:
@@ -178,17 +175,6 @@ cdef class Dispatcher:
         cdef list results = command_results(&user.results)
         future.set_result(results[0] if user.answer == ANSWER_SINGLE else results)
         return 0
-
-    cdef int tell(self, WriteWaiter waiter, UserTxn* user) except -1:
-        """The outcome of a transaction of one command, from its record."""
-        cdef char vector[VECTOR_TEXT_MAX]
-        cdef const ResultHeader* header = <const ResultHeader*>user.results.data
-        cdef const uint8_t* id = user.results.data + sizeof(ResultHeader)
-        if user.failure.code != OK:
-            return waiter.refused(self.make_exception(
-                command_exception(&user.failure, user.commands, user.commands_size)))
-        return waiter.written(id, header.id_size, vector, vector_format(
-            <const VectorEntry*>(id + header.id_size + header.collection_size), header.vector_count, vector))
 
 
 # ---- the writer
@@ -272,7 +258,7 @@ cdef class DocumentWriter:
         self.submit_for(batch, future, dispatcher, ANSWER_APPLIED)
 
     cdef int submit_for(self, Batch batch, object owner, Dispatcher dispatcher, UserAnswer answer) except -1:
-        """Queue a batch for a future or a WriteWaiter."""
+        """Queue a batch for a future."""
         cdef UserTxn* user
         cdef Merger* merger = self.enter()
         cdef int code
@@ -397,20 +383,6 @@ cdef class DocumentWriter:
         merger_counters(self.enter(), &counters)
         atomic_add32(&self.inside, <uint32_t>-1)
         return counters
-
-
-@cython.final
-cdef class PutStart(WriteStart):
-    """Puts documents for those who wait without a future."""
-
-    def __cinit__(self, DocumentWriter writer not None, Dispatcher dispatcher not None):
-        self.writer = writer
-        self.dispatcher = dispatcher
-
-    cdef int begin(self, WriteWaiter waiter, str id, const uint8_t* body, size_t body_size) except -1:
-        cdef Batch batch = Batch.__new__(Batch)
-        batch.put_text(id, body, body_size, None, None, NULL)
-        return self.writer.submit_for(batch, waiter, self.dispatcher, ANSWER_SINGLE)
 
 
 cdef UserTxn* run_all(Merger* merger, Sink* sink, UserTxn* waiting, int waiting_max) noexcept nogil:

@@ -6,66 +6,14 @@ from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
     E_COLLECTION_MISMATCH, E_CONCURRENCY, E_CONFLICT, E_INVALID, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, error_set,
-    likely, max64, output_append, output_clear, unlikely,
+    likely, max64, output_append, unlikely,
 )
 from pynori_core.documents cimport (
-    COMMAND_CHECK, COMMAND_DELETE, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PURGE, COMMAND_PUT,
-    COMMAND_RECEIPT, COMMAND_RESOLVE, COMMAND_VERSION, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER,
-    EXPECT_NONE, INDEX_ID, ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader,
-    VectorEntry, command_decode, departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind,
-    tables_set, vector_compare,
+    COMMAND_PURGE, COVER_SIMPLE_VECTOR, DATABASE_ID_SIZE, EXPECT_ANY, EXPECT_NEVER, EXPECT_NONE, INDEX_ID,
+    ITEM_TOMBSTONE, VECTOR_ENTRIES_MAX, VECTOR_EQUAL, Command, Item, PurgeOrder, ResultHeader, VectorEntry,
+    departures_purge, identifier_key, item_decode, item_vector, position_write, sole_kind, tables_set, vector_compare,
 )
 from pynori_core.trees cimport Value, set_next, table_index_delete, tree_get64
-
-
-cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Output* results,
-                        CommandFailure* failure) noexcept nogil:
-    cdef size_t position = 0
-    cdef uint32_t index = 0
-    cdef Command command
-    cdef uint64_t etag = writer.state.last_etag
-    cdef int code
-    output_clear(&writer.former)
-    output_clear(&writer.deferred)
-    while position < size:
-        command_decode(commands + position, &command)
-        if command.header.kind == COMMAND_PUT:
-            code = put(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_DELETE:
-            code = delete(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_CHECK:
-            code = check(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_POSITION:
-            code = note_position(writer, &command, results)
-        elif command.header.kind == COMMAND_VERSION:
-            code = version_apply(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_KNOWN:
-            code = known_merge(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_RESOLVE:
-            code = version_resolve(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_EXTEND:
-            code = extension_execute(writer, &command, results, failure)
-        elif command.header.kind == COMMAND_RECEIPT:
-            code = receipts_execute(writer, &command, results, failure)
-        else:
-            code = purge(writer, &command, results)
-        if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
-            code = owners_settle(writer, etag)
-        if code == OK:
-            code = results.failure
-        if unlikely(code != OK):
-            failure.code = code
-            failure.command = index
-            if failure.detail.code == OK:
-                failure.detail = writer_txn(writer).error
-            if code == E_TOO_LARGE:
-                error_set(&failure.detail, code, b"a document with its extensions' names is limited to 64 MB "
-                          b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
-            error_set(&failure.detail, code, b"command %u of the batch failed", index)
-            return code
-        position += command.header.size
-        index += 1
-    return OK
 
 
 # ---- refusals

@@ -1,16 +1,19 @@
-"""Reads and answers a batch of plain puts and deletes natively, without a Python object for any command.
+"""Reads and answers what sessions save natively: puts, deletes, simple patches and counter increments.
 
-Every other body, and every wrong one, is left to the table of `commands.py`.
+The writer applies such patches itself. Every other body, and every wrong one, is left to the table of `commands.py`.
 """
 
 from __future__ import annotations
 
 import re
+from functools import lru_cache
 
-from pynori_core.bulk import add_commands, write_results
+from pynori_core.bulk import Save, ScriptSteps, add_commands, write_results
 
 from pynori.documents.database import Batch, CommandResult
+from pynori.documents.patch import PatchScript
 from pynori.http.core.response import Response
+from pynori.limits import SCRIPT_SHORT_SOURCE_SIZE_MAX, SIMPLE_SCRIPTS_MAX
 from pynori.runtime.scheduling.gil import in_steps
 
 _SPACE = rb"[ \t\r\n]*"
@@ -18,8 +21,26 @@ OPENING = re.compile(rb' \{ "Commands" : (?=\[)'.replace(b" ", _SPACE))
 _CLOSING = re.compile(rb'\] (?:, "TransactionMode" : (?:null|"SingleNode") )?\} '.replace(b" ", _SPACE))
 
 
+def read_save(body: bytes) -> Save | None:
+    """The commands of a short body; None unless the native reader knows them all."""
+    opening = OPENING.match(body)
+    if opening is None:
+        return None
+    save = Save(_steps_of)
+    return save if _CLOSING.fullmatch(body, save.read(body, opening.end())) else None
+
+
+def _steps_of(source: bytes) -> ScriptSteps | None:
+    return _short_steps_of(source) if len(source) <= SCRIPT_SHORT_SOURCE_SIZE_MAX else None
+
+
+@lru_cache(SIMPLE_SCRIPTS_MAX)
+def _short_steps_of(source: bytes) -> ScriptSteps | None:
+    return None if source.isspace() else PatchScript(source.decode()).steps()
+
+
 def plain_batch(body: bytes) -> Batch | None:
-    """The commands of a body; None unless all are plain."""
+    """The commands of a body of any size; None unless all are plain puts and deletes."""
     opening = OPENING.match(body)
     if opening is None:
         return None

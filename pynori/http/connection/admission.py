@@ -37,7 +37,6 @@ class Admission:
         gate = gates.get(request.database_name.lower())
         if self._gate is not None and self._gate is not gate:
             self._gate.leave(client, transport)
-            client.forget_short_cuts()
         self._gate = gate
         if gate is None:
             return

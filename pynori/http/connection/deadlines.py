@@ -33,6 +33,7 @@ class ListenerLimits:
 
 def check_time(connection: Connection, limits: ListenerLimits, now: float) -> None:
     """End what takes longer than its limit; now: seconds of the loop's clock."""
+    connection.release_held()
     silent = now - connection.active_at > limits.idle_timeout_ms / 1_000
     if connection.closing:
         if silent or (connection.close_deadline and now > connection.close_deadline):

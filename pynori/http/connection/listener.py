@@ -21,7 +21,7 @@ from typing import TYPE_CHECKING
 from weakref import WeakSet
 
 from prometheus_client.core import CounterMetricFamily, Metric
-from pynori_core.http import Moment, now_us
+from pynori_core.http import Shared
 
 from pynori.config import Settings
 from pynori.errors import BadRequest, Overloaded, PynoriError
@@ -30,14 +30,15 @@ from pynori.http.connection.protocol import Connection
 from pynori.http.connection.subscription_workers import worker_protocol
 from pynori.http.core.access import ANYBODY, Permission
 from pynori.http.core.audit import address_of
-from pynori.http.core.request import Request
+from pynori.http.core.request import Body, Request
 from pynori.http.core.response import JSON, SERVER_VERSION, Answer, Reply, settle, status_line
 from pynori.http.core.router import Router
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.routes import ROUTES
-from pynori.limits import BUDGET_PARTS, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
+from pynori.limits import BUDGET_PARTS, COMPRESSED_SIZE_BYTES_MIN, DATABASES_MAX, SHUTDOWN_RESPONSE_MS
 from pynori.runtime.clock import SystemClock
+from pynori.runtime.metrics import DURATION_BOUNDS_MS
 from pynori.runtime.net import sockets
 from pynori.runtime.net.address import Address
 from pynori.runtime.net.tls import Handshakes
@@ -85,7 +86,7 @@ class Listener:
         self.stored_waits = StoredWaits()
         self.linger_s = limits.linger_ms / 1_000
         self.loop = asyncio.get_running_loop()
-        self.moment = Moment()  # as of the last tick: exact enough for deadlines
+        self.shared = Shared(Request, Body.STREAM, DURATION_BOUNDS_MS, COMPRESSED_SIZE_BYTES_MIN)
         self.connections: set[Connection] = set()
         self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
@@ -128,8 +129,9 @@ class Listener:
         """
         if self._sockets is not None:
             self._sockets.close()
-        self.moment.draining = True
+        self.shared.draining = True
         for connection in list(self.connections):
+            connection.release_held()
             if connection.idle:
                 connection.close(linger=False)
         deadline, last_s = self.loop.time() + grace_seconds, SHUTDOWN_RESPONSE_MS / 1_000
@@ -173,9 +175,9 @@ class Listener:
     def opened(self, connection: Connection) -> None:
         transport = connection.transport
         assert transport is not None
-        if self.moment.draining or len(self.connections) >= self.limits.connections_max:
+        if self.shared.draining or len(self.connections) >= self.limits.connections_max:
             self.refused += 1
-            transport.write(OVERLOADED if self.moment.draining else self._too_many())
+            transport.write(OVERLOADED if self.shared.draining else self._too_many())
             connection.closing = True
             transport.close()
             return
@@ -211,29 +213,22 @@ class Listener:
     def lost(self, connection: Connection) -> None:
         if connection in self.connections:
             self.connections.discard(connection)
-            self._count_native(connection)
             self._requests_ended += connection.requests
         if not self.connections and self._empty is not None and not self._empty.done():
             self._empty.set_result(None)
 
     def databases_in_use(self) -> Iterator[str]:
-        """Those of the requests under way, and of what the native halves have answered since the tick before last."""
-        lately = self.moment.now - 2 * self.limits.tick_s
-        for connection in self.connections:
-            if isinstance(connection.current, Request):
-                yield connection.current.database_name
-            if connection.native_database and connection.active_at > lately:
-                yield connection.native_database
+        """Those of the requests under way."""
+        return (each.current.database_name for each in self.connections if each.current is not None)
 
-    def forget_short_cuts(self) -> None:
-        for connection in self.connections:
-            connection.forget_short_cuts()
+    def note_disk_wait(self, request: Request) -> None:
+        if opened := self.server.databases.look_up(request.database_name.lower())[0]:
+            opened.database.cold_reads.begin()
 
     def _tick(self) -> None:
-        self.moment.now = now = self.loop.time()
+        self.shared.now = now = self.loop.time()
         self._heads.clear()
-        self.moment.read_head = self.head(200, JSON)
-        self.moment.write_head = self.head(201, JSON)
+        self.shared.heads.clear()
         for connection in list(self.connections):
             check_time(connection, self.limits, now)
         if self.gates:
@@ -252,25 +247,9 @@ class Listener:
 
     # ---------------------------------------------------------------- metrics
 
-    def count(self, request: Request, status: int) -> None:
-        """Count an answered request. A document that is not there is an answer, not a failure."""
-        duration_ms = (now_us() - request.began_us) / 1_000
-        self.server.metrics.requests(request.route.operation).observe(duration_ms, status >= 400 and status != 404)
-
     def _handshake_families(self) -> Iterator[Metric]:
         assert self.handshakes is not None
         yield CounterMetricFamily("pynori_tls_handshakes_failed", "TLS handshakes that failed.", self.handshakes.failed)
-
-    def count_all(self) -> None:
-        """Bring the counters up to date with what the native halves of the connections have answered."""
-        for connection in self.connections:
-            self._count_native(connection)
-
-    def _count_native(self, connection: Connection) -> None:
-        durations = (*connection.take_durations(), connection.take_query_durations())
-        for operation, (buckets, sum_ms) in zip(("get", "put", "query"), durations, strict=True):
-            if any(buckets):
-                self.server.metrics.requests(operation).add(buckets, sum_ms)
 
     # ---------------------------------------------------------------- what every answer carries
 
@@ -293,8 +272,6 @@ class Listener:
 
     def freshness(self, request: Request) -> bytes:
         """Header lines that tell a client that it knows an older topology or configuration than the present one."""
-        if not request.database_name:
-            return b""
         topology_etag, configuration_etag = self._etags_of(request.database_name)
         lines = b""
         if older(request.etag(b"topology-etag"), topology_etag):
@@ -339,7 +316,6 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener = Listener(server, Router(ROUTES), replace(limits, budget_bytes=size_bytes))
     listener.unloaded = server.databases.unloaded
     listener.gates = server.databases.tenants.gates.by_name
-    server.databases.tenants.gates.listeners.append(listener.forget_short_cuts)
     listener.audit = server.audit
     listener.workers = set()
     await listener.start(address)

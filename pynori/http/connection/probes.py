@@ -22,10 +22,6 @@ class _ProbeListener(Listener):
         router = Router([route for route in ROUTES if route.path in paths], is_whole_api=False)
         bounds = ListenerLimits(limits.PROBE_CONNECTIONS_MAX, idle_timeout_ms=limits.HEADER_TIMEOUT_MS)
         super().__init__(main.server, router, bounds)
-        self._main = main
-
-    def count_all(self) -> None:
-        self._main.count_all()
 
 
 async def listen_for_probes(main: Listener, address: Address) -> Listener:

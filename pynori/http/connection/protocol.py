@@ -2,8 +2,8 @@
 
 Heads and framing are read by httptools (llhttp in its strict mode); limits, bodies, order, back-pressure and closing
 are ours. Requests run one after the other, so pipelined ones see what the earlier ones did. A handler that answers at
-once costs no task; see response.py. The native half, `pynori_core.http`, collects heads. Clients that repeat
-themselves take the ways of fast_path.py.
+once costs no task; see response.py. The native half, `pynori_core.http`, reads plain requests without the parser,
+calls the handlers and writes whole responses.
 
 Invariants:
 - `current` is the request whose answer is due; `queue` holds later ones, in order. current None => queue empty, unless
@@ -16,22 +16,20 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import deque
-from collections.abc import AsyncIterator, Iterator
-from typing import Any, NoReturn, Protocol
+from collections.abc import AsyncIterator, Iterator, Mapping
+from typing import NoReturn, Protocol
 
 import httptools
-from pynori_core.http import Moment
+from pynori_core.http import Shared, Wire
 
 from pynori.errors import BadRequest, OperationCanceled, OutcomeNotKnown, Overloaded, PynoriError
 from pynori.http.connection.admission import Admission
-from pynori.http.connection.fast_path import ShortCutListener, ShortCuts
 from pynori.http.core.access import ANYBODY, Caller, Permission
-from pynori.http.core.body import ZSTD, BodyBroken, BodyStream, BufferedBody
+from pynori.http.core.body import GZIP, ZSTD, BodyBroken, BodyStream, BufferedBody
 from pynori.http.core.compression import answer_coding, coding_fields, compress, compress_chunks
 from pynori.http.core.head import (
     BODY_FIELDS,
     body_coding,
-    can_be_repeated,
     check_head,
     head_too_large,
     is_passed_over,
@@ -39,15 +37,14 @@ from pynori.http.core.head import (
     without_offer,
 )
 from pynori.http.core.intake import hand_over, may_read_on
-from pynori.http.core.request import Body, Request, answering
-from pynori.http.core.response import PACKED, Answer, Deferred, Reply, Response, StreamResponse, Upgrade, field, settle
+from pynori.http.core.request import Body, Request, RequestListener, answering
+from pynori.http.core.response import PACKED, Answer, Reply, Response, StreamResponse, Upgrade, field, settle
 from pynori.http.core.shapes import as_pynori_error, error_response
 from pynori.http.core.stream import close_chunks, gather
 from pynori.limits import (
     BODY_SHARED_PAUSE_MS,
     BUDGET_FREE_SIZE_BYTES,
     COMPRESSED_SIZE_BYTES_MAX,
-    COMPRESSED_SIZE_BYTES_MIN,
     LEFT_CLIENT_WAIT_MS,
     PIPELINED_REQUESTS_MAX,
     REQUEST_HEAD_SIZE_BYTES_MAX,
@@ -55,22 +52,21 @@ from pynori.limits import (
 )
 from pynori.runtime.net.sockets import peer_has_gone
 from pynori.runtime.scheduling.fair_pool import work_for
+from pynori.runtime.scheduling.gates import Gate
 
-# Requests with these need a look at the state of the cluster before or after their handler.
-STATE_FIELDS = frozenset((b"topology-etag", b"client-configuration-etag", b"known-raft-index"))
 LONG_READS = frozenset(("query", "stream", "multi_get"))  # operations of routes
 RESET = b"RESET "
 STAND_IN = b"PATCH "  # as long, so that positions stay true
-JOINED_BODY_SIZE_BYTES_MAX = 64 * 1024  # larger bodies are handed over beside their head instead of copied behind it
 
 log = logging.getLogger("pynori.http")
 
 
-class ConnectionListener(ShortCutListener, Protocol):
+class ConnectionListener(RequestListener, Protocol):
     """The listener, as its connections know it."""
 
     loop: asyncio.AbstractEventLoop
-    moment: Moment
+    shared: Shared
+    gates: Mapping[str, Gate]  # of the databases that limit connections or requests, by lower-case name
     linger_s: float  # how long a closed connection waits for its peer to close too
 
     def opened(self, connection: Connection) -> None:
@@ -94,18 +90,20 @@ class ConnectionListener(ShortCutListener, Protocol):
     def bare_head(self, status: int) -> bytes:
         """The same for an answer without a body."""
 
-    def count(self, request: Request, status: int) -> None:
-        """Count an answered request."""
+    def freshness(self, request: Request) -> bytes:
+        """Fields that tell the client to ask for the topology or its configuration again."""
+
+    def note_disk_wait(self, request: Request) -> None:
+        """The event loop has waited for the disk, probably in the handler of this request."""
 
 
-class Connection(ShortCuts, asyncio.Protocol):
+class Connection(Wire, asyncio.Protocol):
     """The protocol object of one accepted socket."""
 
     listener: ConnectionListener
 
     def __init__(self, listener: ConnectionListener) -> None:
-        super().__init__(listener.moment)
-        self.listener = listener
+        super().__init__(listener, listener.shared)
         self.caller: Caller = ANYBODY  # after the first request, only `change_caller` sets it
 
         # The message that is being parsed.
@@ -122,13 +120,10 @@ class Connection(ShortCuts, asyncio.Protocol):
         self.admission = Admission()
         self.queue = deque[Request]()
         self.task: asyncio.Task[None] | None = None
-        self.deferred: Deferred | None = None
         self.is_streaming = False  # the head of the current response is out
 
         # Flow and end.
-        self.write_paused = False
         self.drained: asyncio.Future[None] | None = None
-        self.reading_paused = False
         self.paused_at = 0.0
         self.peer_done = False  # the peer sends no more
         self.upgrading: Upgrade | None = None  # agreed to; the parser has not come to the end of the request
@@ -165,10 +160,8 @@ class Connection(ShortCuts, asyncio.Protocol):
             # The parser knows the methods of the standards alone; this one begins a message or is refused.
             data = STAND_IN + data[len(RESET) :]
             self.is_reset = True
-            between = False
         if self.in_head:
             self.head_fed += len(data)
-        before = self.requests
         try:
             self.parser.feed_data(data)
         except httptools.HttpParserUpgrade as upgrade:
@@ -191,19 +184,13 @@ class Connection(ShortCuts, asyncio.Protocol):
                 self.give_way()
         elif self.in_head and self.head_fed > REQUEST_HEAD_SIZE_BYTES_MAX:
             self.reject(head_too_large("REQUEST_HEAD_SIZE_BYTES_MAX"))
-        elif between and self.requests == before + 1 and not (self.in_head or self.in_body or self.last_request):
-            fields = self.fields
-            if can_be_repeated(fields) and self.parser.get_http_version() == "1.1":
-                self.remember(data, int(fields.get(b"content-length", b"0")))
-                self.native_database = ""
-                self.known_state_fields = not STATE_FIELDS.isdisjoint(fields)
         return b""
 
     # ---------------------------------------------------------------- callbacks of the parser; see also Wire
 
     def head_begun(self) -> None:
         self.head_fed = 0
-        self.window_at = self.moment.now
+        self.window_at = self.shared.now
 
     def on_headers_complete(self) -> None:
         self.in_head = False
@@ -214,7 +201,7 @@ class Connection(ShortCuts, asyncio.Protocol):
             return
         self.in_body = True
         self.requests += 1
-        self.window_at = self.moment.now
+        self.window_at = self.shared.now
         self.window_size = 0
         version = self.parser.get_http_version()
         request = self.make_request(version)
@@ -253,7 +240,6 @@ class Connection(ShortCuts, asyncio.Protocol):
             route = route.for_fields(self.fields)
         request = Request(self.listener, self.caller, method, path, query, self.fields, route, database_name, b"")
         request.keep_alive = self.parser.should_keep_alive() and version == "1.1"
-        request.state_fields = not STATE_FIELDS.isdisjoint(self.fields)
         return request
 
     def on_body(self, data: bytes) -> None:
@@ -283,6 +269,16 @@ class Connection(ShortCuts, asyncio.Protocol):
             self.buffer = None
         self.submit(request)
 
+    def decompress(self, request: Request) -> bool:
+        """Decode the body of a plain request. False: its coding or size is left to the parser's way."""
+        coding = request.fields[b"content-encoding"]
+        if coding not in (GZIP, ZSTD) or not 0 < len(request.body) <= BUDGET_FREE_SIZE_BYTES:
+            return False
+        buffer = BufferedBody(request.route.body_size_bytes_max, coding == GZIP, coding == ZSTD)
+        buffer.push(request.body)
+        hand_over(request, buffer)
+        return True
+
     def refuse_head(self, limit: str) -> None:
         self.stop(head_too_large(limit))
 
@@ -298,7 +294,6 @@ class Connection(ShortCuts, asyncio.Protocol):
         """Refuse the bytes that came: answer with the error, after the earlier answers, and close."""
         request, self.request = self.request, None
         self.in_head = self.in_body = False
-        self.known_size = 0
         if request is not None and request.stream is not None:
             # Its handler is at work or next in line; it meets the error where it reads, and answers it.
             request.stream.fail(error)
@@ -327,54 +322,27 @@ class Connection(ShortCuts, asyncio.Protocol):
     def change_caller(self, caller: Caller) -> bool:
         """Go on with other permissions. False: a request under way has lost some, so the connection must end."""
         before, self.caller = self.caller, caller
-        self.forget_short_cuts()
         under_way = [each for each in (self.current, self.upgraded) if isinstance(each, Request)]
         for request in (*under_way, self.request, *self.queue):
             if request is not None:
                 request.caller = caller
         return all(caller.held(each.database_name) >= before.held(each.database_name) for each in under_way)
 
-    def start(self, request: Request) -> None:
-        """Call the handler; answer at once when it has an answer at once."""
-        reply: Reply
-        try:
-            if self.listener.gates:
-                self.pass_gate(request)
-            reply = self.listener.wait_for_state(request) if request.state_fields else request.route.call(request)
-        except Exception as error:
-            reply = error_response(error, request.url)
-        if isinstance(reply, Response):
-            self.respond(request, reply)
-            return
+    def follow(self, request: Request, reply: Reply) -> None:
+        """Go on with a reply that is neither a Response nor a Deferred."""
         if isinstance(reply, Upgrade):
             self.upgrade(request, reply)
-            return
-        self.current = request
-        if isinstance(reply, Deferred):
-            self.deferred = reply
-            reply.future.add_done_callback(self.on_deferred)
         else:
+            self.current = request
             self.task = self.listener.loop.create_task(self.run(request, reply))
+
+    def failure(self, request: Request, error: BaseException) -> Response:
+        return error_response(error, request.url)
 
     def pass_gate(self, request: Request) -> None:
         """Raises: Overloaded at a limit of the request's database."""
         if self.transport is not None:
             self.admission.enter(self.listener.gates, self, self.transport, request)
-
-    def on_deferred(self, future: asyncio.Future[Any]) -> None:
-        request, deferred = self.current, self.deferred
-        self.deferred = None
-        if request is None or deferred is None or self.transport is None:
-            if not future.cancelled():
-                future.exception()  # nobody is left to be told
-            return
-        try:
-            response = deferred.render(future.result())
-        except (Exception, asyncio.CancelledError) as error:
-            response = error_response(error, request.url)
-        self.current = None
-        self.respond(request, response)
-        self.advance()
 
     async def run(self, request: Request, reply: Reply) -> None:
         """The task of a request whose handler has to wait, or whose answer is a stream."""
@@ -409,46 +377,11 @@ class Connection(ShortCuts, asyncio.Protocol):
             self.send_continue()
             self.update_reading()
 
-    def respond(self, request: Request, response: Response) -> None:
-        """Write one whole answer."""
-        if request.claim is not None:
-            request.release()
-        transport = self.transport
-        if transport is None or self.closing:
-            return
-        listener = self.listener
-        status = response.status
-        body = response.body
-        fields = response.fields
-        if request.state_fields:
-            fields += listener.freshness(request)
-        if COMPRESSED_SIZE_BYTES_MIN <= len(body) <= COMPRESSED_SIZE_BYTES_MAX and (coding := answer_coding(request)):
-            body = compress(body, coding)
-            fields += coding_fields(coding)
-        close = response.close or not request.keep_alive or self.moment.draining
-        unread = request.unread or (request.stream is not None and not request.stream.ended)
-        if close or unread:
-            close = True
-            fields += b"Connection: close\r\n"
-        if status in (204, 304):
-            transport.write(listener.bare_head(status) + fields + b"\r\n")
-        else:
-            head = listener.head(status, response.content_type)
-            if request.route.method == "HEAD":
-                head = b"%b%b\r\n" % (head, fields)  # its handler does not know how long the body of a GET is
-            else:
-                head = b"%bContent-Length: %d\r\n%b\r\n" % (head, len(body), fields)
-            if request.method == "HEAD":
-                transport.write(head)
-            elif len(body) <= JOINED_BODY_SIZE_BYTES_MAX:
-                transport.write(head + body)
-            else:
-                transport.writelines((head, body))
-        self.active_at = self.moment.now
-        if request.route.operation:
-            listener.count(request, status)
-        if close:
-            self.close(linger=True)
+    def compressed(self, request: Request, body: bytes) -> tuple[bytes, bytes]:
+        """A body of at least COMPRESSED_SIZE_BYTES_MIN as it is sent, and the header lines that say how."""
+        if len(body) <= COMPRESSED_SIZE_BYTES_MAX and (coding := answer_coding(request)):
+            return compress(body, coding), coding_fields(coding)
+        return body, b""
 
     async def send_stream(self, request: Request, response: StreamResponse) -> None:
         """Write an answer that is made while it is sent."""
@@ -458,10 +391,8 @@ class Connection(ShortCuts, asyncio.Protocol):
             return
         listener = self.listener
         chunked = request.keep_alive and response.size_bytes is None
-        close = not request.keep_alive or self.moment.draining or request.unread
-        fields = response.fields
-        if request.state_fields:
-            fields += listener.freshness(request)
+        close = not request.keep_alive or self.shared.draining or request.unread
+        fields = response.fields + self.freshness(request)
         coding = b""
         if response.size_bytes is not None:
             fields += b"Content-Length: %d\r\n" % response.size_bytes
@@ -479,9 +410,8 @@ class Connection(ShortCuts, asyncio.Protocol):
         if self.transport is not None:
             if chunked and request.method != "HEAD":
                 self.transport.write(b"0\r\n\r\n")
-            self.active_at = self.moment.now
-            if request.route.operation:
-                listener.count(request, response.status)
+            self.active_at = self.shared.now
+            self.count(request, response.status)
             if close:
                 self.close(linger=True)
 
@@ -564,7 +494,7 @@ class Connection(ShortCuts, asyncio.Protocol):
 
     def resume_writing(self) -> None:
         self.write_paused = False
-        self.active_at = self.moment.now
+        self.active_at = self.shared.now
         if self.drained is not None and not self.drained.done():
             self.drained.set_result(None)
         self.advance()
@@ -580,7 +510,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         """Read on after the other connections. The event loop would take up to 8 MB from this one in a row."""
         if self.transport is not None and not (self.reading_paused or self.closing or self.transport.is_closing()):
             self.reading_paused = True
-            self.paused_at = self.moment.now
+            self.paused_at = self.shared.now
             self.transport.pause_reading()
             pause_ms = BODY_SHARED_PAUSE_MS if self.listener.server.turns.is_shared else 0
             self.listener.loop.call_later(pause_ms / 1_000, self.update_reading)
@@ -592,7 +522,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         stream = self.request.stream if self.request is not None else None
         pause = self.write_paused or len(self.queue) >= PIPELINED_REQUESTS_MAX or (stream is not None and stream.full)
         if not pause and self.request is not None and self.buffer is not None:
-            is_next = not self.queue and not isinstance(self.current, Request)  # a native write claims nothing
+            is_next = not self.queue and self.current is None
             try:
                 pause = not may_read_on(self.request, self.buffer, is_next, self.update_reading)
             except Overloaded as error:
@@ -600,11 +530,11 @@ class Connection(ShortCuts, asyncio.Protocol):
                 return
         if pause and not self.reading_paused:
             self.reading_paused = True
-            self.paused_at = self.moment.now
+            self.paused_at = self.shared.now
             self.transport.pause_reading()
         elif not pause and self.reading_paused:
             self.reading_paused = False
-            self.window_at = self.moment.now
+            self.window_at = self.shared.now
             self.window_size = 0
             self.transport.resume_reading()
 
@@ -623,7 +553,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         """Whether a request that may change something is running, and has no response yet."""
         current = self.current
         if self.closing or self.is_streaming or not isinstance(current, Request):
-            return current is True and not self.closing
+            return False
         return current.route.permission > Permission.READ or current.route.is_audited
 
     def end_upload(self) -> None:
@@ -635,7 +565,7 @@ class Connection(ShortCuts, asyncio.Protocol):
     def give_up(self) -> None:
         """Begin no further request, for the server stops. A write is told that its outcome is unknown."""
         if self.is_writing:
-            request = self.current if isinstance(self.current, Request) else self.written_request()
+            request = self.current
             error = OutcomeNotKnown(
                 "the node is stopping, and the write may or may not be stored. Read before you repeat it."
             )
@@ -661,7 +591,7 @@ class Connection(ShortCuts, asyncio.Protocol):
         self.closing = True
         self.drop_requests()
         if linger and not self.peer_done and transport.can_write_eof():
-            self.close_deadline = self.moment.now + self.listener.linger_s
+            self.close_deadline = self.shared.now + self.listener.linger_s
             if self.reading_paused:
                 self.reading_paused = False
                 transport.resume_reading()
@@ -675,6 +605,7 @@ class Connection(ShortCuts, asyncio.Protocol):
 
     def eof_received(self) -> bool:
         """The peer sends no more. Answers that are due still go out."""
+        self.release_held()
         stream = self.request.stream if self.request is not None else None
         self.peer_done = True
         if self.closing:

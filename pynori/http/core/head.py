@@ -16,8 +16,6 @@ from pynori.runtime.net.channel import UPGRADE
 WEBSOCKET = "websocket"
 HOST = re.compile(rb"[A-Za-z0-9._~%!$&'()*+,;=\[\]:-]+")
 BODY_FIELDS = frozenset((b"content-length", b"transfer-encoding"))
-# Fields that make a head one of a kind: its bytes are not worth remembering, or must be looked at each time.
-UNUSUAL_FIELDS = frozenset((b"transfer-encoding", b"content-encoding", b"expect", b"upgrade", b"origin"))
 
 
 def check_head(request: Request, version: str) -> None:
@@ -75,13 +73,6 @@ def without_offer(method: bytes, target: bytes, version: str, fields: dict[bytes
     """The same head without its field Upgrade."""
     lines = b"".join(b"%b: %b\r\n" % (name, value) for name, value in fields.items() if name != b"upgrade")
     return b"%b %b HTTP/%b\r\n%b\r\n" % (method, target, version.encode("ascii"), lines)
-
-
-def can_be_repeated(fields: dict[bytes, bytes]) -> bool:
-    """Whether a head with these fields says nothing but what the same bytes would say again."""
-    if not UNUSUAL_FIELDS.isdisjoint(fields):
-        return False
-    return fields.get(b"connection", b"keep-alive").lower() == b"keep-alive"
 
 
 def head_too_large(name: str) -> LimitExceeded:

@@ -7,7 +7,7 @@ A request for a database that is unloaded waits until it is loaded. A body that 
 or the single quotes that RavenDB takes, is made strict JSON and given to the handler again.
 
 Query strings arrive in strange forms from the official clients (a leading `&`, a second `?`, keys without a value, keys
-repeated, keys in any case, keys with a stray blank): `parse_query` takes them all and never fails on form, only on
+repeated, keys in any case, keys with a stray blank): `Request.query` takes them all and never fails on form, only on
 bytes that are not UTF-8. Names of header fields are lower-case bytes, as the protocol hands them over.
 
 A browser sends its client certificate whichever page asks. It also says who asks, in `Sec-Fetch-Site` and in `Origin`,
@@ -26,12 +26,12 @@ from hashlib import sha256
 from types import CoroutineType
 from typing import Any, NoReturn, Protocol, TypeVar
 from unicodedata import normalize
-from urllib.parse import unquote_to_bytes
+from urllib.parse import quote, unquote_to_bytes
 
 import msgspec
 from pynori_core.base import let_go
 from pynori_core.encoding import strict_json
-from pynori_core.http import now_us
+from pynori_core.http import RequestBase
 
 from pynori.errors import (
     BadRequest,
@@ -76,7 +76,6 @@ def _plain(origin: bytes) -> bytes:
 
 
 Form = TypeVar("Form")
-Query = dict[str, list[str]]
 Handler = Callable[["Request"], Reply]
 
 REQUEST_ID = "raft-request-id"  # query key: under this id of the client's a change is made once
@@ -103,27 +102,6 @@ def one_spelling(database_name: str) -> str:
     return database_name if database_name.isascii() else normalize("NFC", database_name)
 
 
-def parse_query(text: str) -> Query:
-    """The query string (without its first `?`) as lower-case keys with their values in order."""
-    query: Query = {}
-    for pair in text.split("&"):
-        key, _, value = pair.partition("=")
-        if "+" in value:
-            value = value.replace("+", " ")
-        if "%" in value:
-            value = decode_percent(value)
-        if "%" in key:
-            key = decode_percent(key)
-        key = key.strip("? +").lower()
-        if not key:
-            continue
-        if key in query:
-            query[key].append(value)
-        else:
-            query[key] = [value]
-    return query
-
-
 class Body(Enum):
     """How the request's body reaches the handler."""
 
@@ -143,7 +121,6 @@ class Route:
     body: Body = Body.NONE
     body_size_bytes_max: int = UNREAD_BODY_SIZE_BYTES_MAX
     operation: str = ""  # under which its requests are counted; "": not at all
-    by_id: bool = False  # `?id=X` alone reads or writes one document: the native half of a connection may run it
     multipart: Handler | None = None  # takes the place of `handler` for a body in parts, which it reads as a stream
     is_audited: bool = False  # its requests go into the audit log; true by itself for what an administrator changes
     reads_values: bool = False  # its handler asks for `Request.json`, so a thread reads a long body beforehand
@@ -235,18 +212,14 @@ class Route:
         request.require(self.permission)
 
 
-def whole(
-    method: str, path: str, handler: Handler, permission: Permission, operation: str = "", by_id: bool = False
-) -> Route:
+def whole(method: str, path: str, handler: Handler, permission: Permission, operation: str = "") -> Route:
     """A route whose body is read as a whole, and becomes JSON values."""
-    return replace(raw(method, path, handler, permission, operation, by_id), reads_values=True)
+    return replace(raw(method, path, handler, permission, operation), reads_values=True)
 
 
-def raw(
-    method: str, path: str, handler: Handler, permission: Permission, operation: str = "", by_id: bool = False
-) -> Route:
+def raw(method: str, path: str, handler: Handler, permission: Permission, operation: str = "") -> Route:
     """A route whose body is read as a whole, and whose handler has its own way to decode it."""
-    return Route(method, path, handler, permission, Body.WHOLE, REQUEST_BODY_SIZE_BYTES_MAX, operation, by_id)
+    return Route(method, path, handler, permission, Body.WHOLE, REQUEST_BODY_SIZE_BYTES_MAX, operation)
 
 
 def audited(route: Route) -> Route:
@@ -280,74 +253,22 @@ class RequestListener(Protocol):
     def freeze(self) -> None:
         """Hear no more requests."""
 
-    def count_all(self) -> None:
-        """Bring the counters of requests up to date."""
 
-
-class Request:
+class Request(RequestBase):
     """A request with its whole body, or with a stream of it where the route asks for one."""
 
-    __slots__ = (
-        "_query",
-        "audit_line",
-        "began_us",
-        "body",
-        "caller",
-        "claim",
-        "database_name",
-        "fields",
-        "keep_alive",
-        "listener",
-        "method",
-        "path",
-        "query_text",
-        "route",
-        "state_fields",
-        "stream",
-        "unread",
-        "values",
-    )
+    __slots__ = ()
 
-    def __init__(
-        self,
-        listener: RequestListener,
-        caller: Caller,
-        method: str,
-        path: str,
-        query_text: str,
-        fields: dict[bytes, bytes],
-        route: Route,
-        database_name: str,
-        body: bytes,
-    ) -> None:
-        self.listener = listener
-        self.caller = caller
-        self.method = method
-        self.path = path  # as sent, still percent-encoded; for error bodies
-        self.query_text = query_text
-        self.fields = fields
-        self.route = route
-        self.database_name = database_name  # decoded; "" where the route names none
-        self.body = body
-        self.began_us = now_us()
-        self.values: Any = None  # of a long body that a thread has read
-        self.stream: BodyStream | None = None  # the body of a route with Body.STREAM
-        self.claim: Claim | None = None  # of a large body
-        self.keep_alive = True
-        self.state_fields = False  # it carries fields that concern the cluster's state
-        self.unread = False  # a part of it will never be read
-        self.audit_line: AuditLine | None = None
-        self._query: Query | None = None
+    listener: RequestListener
+    caller: Caller
+    route: Route
+    stream: BodyStream | None
+    claim: Claim | None
+    audit_line: AuditLine | None
 
     @property
     def server(self) -> Server:
         return self.listener.server
-
-    @property
-    def query(self) -> Query:
-        if self._query is None:
-            self._query = parse_query(self.query_text)
-        return self._query
 
     @property
     def url(self) -> str:
@@ -425,10 +346,9 @@ class Request:
             server.turns.note(found.database.id)
         return found
 
-    def text(self, key: str, default: str = "") -> str:
-        """The first value of a query key; `key` in lower case."""
-        values = self.query.get(key)
-        return values[0] if values else default
+    def refuse_escapes(self, decoded: bytes) -> NoReturn:
+        """Raises: InvalidArgument for a part of the query string."""
+        raise InvalidArgument(f"a percent-encoded string must be UTF-8, got '{quote(decoded)}'") from None
 
     def required(self, key: str) -> str:
         """The first value of a query key that must be there and not empty."""
@@ -440,9 +360,6 @@ class Request:
     def named_database(self, key: str = "name") -> str:
         """The name of a database in a query key that must be there."""
         return one_spelling(self.required(key))
-
-    def texts(self, key: str) -> list[str]:
-        return self.query.get(key, [])
 
     def number(self, key: str, default: int, minimum: int = 0, maximum: int = 2**63 - 1) -> int:
         """A query key as an integer within bounds; missing or empty gives the default."""
@@ -486,9 +403,9 @@ class Request:
             return text.split('"')[1::2]
         return [] if (etag := self.etag(name)) is None else [etag]
 
-    def has_cached(self, etag: str) -> bool:
-        """Whether `If-None-Match` asks for a 304 in place of a response with this etag."""
-        return b"if-none-match" in self.fields and not {etag, ANY_ETAG}.isdisjoint(self.etags(b"if-none-match"))
+    def lists_etag(self, etag: str) -> bool:
+        """`has_cached` for an `If-None-Match` that is not one quoted etag."""
+        return not {etag, ANY_ETAG}.isdisjoint(self.etags(b"if-none-match"))
 
     async def make_strict(self) -> bool:
         """Rewrite NaN, infinity and single quotes in the body as strict JSON. False: it has none."""

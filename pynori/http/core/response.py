@@ -13,29 +13,20 @@ from http import HTTPStatus
 from typing import Any
 
 import msgspec
+from pynori_core.http import JSON as JSON
+from pynori_core.http import Deferred as Deferred
+from pynori_core.http import Response as Response
+from pynori_core.http import etag_field as etag_field
+from pynori_core.http import tagged_response as tagged_response
+
+from pynori.errors import PynoriError
 
 SERVER_VERSION = "7.2.0"
-JSON = b"application/json; charset=utf-8"
 TEXT = b"text/plain; charset=utf-8"
 PACKED = b"application/octet-stream"  # a stream of this type is not compressed again
 JSON_LINES = b"application/x-ndjson; charset=utf-8"
 
 encode_json: Callable[[Any], bytes] = msgspec.json.Encoder().encode
-
-
-class Response:
-    """Status, body and further header fields (each a whole line with its line end)."""
-
-    __slots__ = ("body", "close", "content_type", "fields", "status")
-
-    def __init__(
-        self, status: int = 200, body: bytes = b"", fields: bytes = b"", content_type: bytes = JSON, close: bool = False
-    ) -> None:
-        self.status = status
-        self.body = body
-        self.fields = fields
-        self.content_type = content_type
-        self.close = close  # close the connection after this answer, and say so
 
 
 class StreamResponse:
@@ -69,16 +60,6 @@ class Upgrade:
         self.fields = fields
 
 
-class Deferred:
-    """A response that `render` makes of the future's result. A failed future becomes the error's response."""
-
-    __slots__ = ("future", "render")
-
-    def __init__(self, future: asyncio.Future[Any], render: Callable[[Any], Response]) -> None:
-        self.future = future
-        self.render = render
-
-
 Answer = Response | StreamResponse | Upgrade
 Reply = Answer | Deferred | Coroutine[Any, Any, Answer]
 
@@ -88,8 +69,18 @@ async def settle(reply: Reply) -> Answer:
     if isinstance(reply, Response | StreamResponse | Upgrade):
         return reply
     if isinstance(reply, Deferred):
-        return reply.render(await reply.future)
+        return await rendered(reply)
     return await reply
+
+
+async def rendered(deferred: Deferred) -> Response:
+    try:
+        result = await deferred.future
+    except PynoriError as error:
+        if deferred.recover is None:
+            raise
+        return await deferred.recover(error)
+    return deferred.render(result)
 
 
 async def as_async(chunks: Iterator[bytes] | AsyncIterator[bytes]) -> AsyncIterator[bytes]:
@@ -125,11 +116,6 @@ def field(name: str, value: str) -> bytes:
 def field_value(text: str) -> str:
     """Characters that could end the line or that no header may carry are percent-encoded."""
     return "".join(c if " " <= c <= "~" else "".join(f"%{b:02X}" for b in c.encode("utf-8")) for c in text)
-
-
-def etag_field(etag: str) -> bytes:
-    """The ETag line: always in double quotes. Change vectors and hashes are ASCII without quotes."""
-    return b'ETag: "%b"\r\n' % etag.encode("ascii")
 
 
 def status_line(status: int) -> bytes:

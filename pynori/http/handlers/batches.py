@@ -13,6 +13,7 @@ from typing import Any
 
 import msgspec
 from pynori_core.base import JsonError, let_go
+from pynori_core.bulk import Save
 from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Batch, Database
@@ -23,10 +24,13 @@ from pynori.documents.view import key
 from pynori.documents.wire import QUERY_KEY, UNIQUE_KEY, UNIQUE_PREFIX, unique_mark
 from pynori.errors import (
     BadRequest,
+    Conflict,
     InvalidArgument,
     InvalidJson,
     LimitExceeded,
+    OperationFailed,
     PreconditionFailed,
+    PynoriError,
     TimeoutExpired,
     Unavailable,
     with_our_errors,
@@ -34,7 +38,7 @@ from pynori.errors import (
 from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment, with_final_vectors
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
-from pynori.http.batch.fast_path import OPENING, plain_answer, plain_batch
+from pynori.http.batch.fast_path import OPENING, plain_answer, plain_batch, read_save
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.core.intake import claim_of
@@ -88,9 +92,38 @@ def post_body(request: Request, database: Database, receipt: Receipt | None) -> 
         check_unique_fields(request, database)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return post_in_turn(request, database, receipt)
-    if (plain := plain_batch(request.body)) is not None:
+    if receipt is None:
+        if (save := read_save(request.body)) is not None:
+            return post_save(request, database, save)
+    elif (plain := plain_batch(request.body)) is not None:
         return post_planned(request, lambda: submit_plain(database, plain, receipt))
     return run(request, database, parse(request.body), receipt)
+
+
+def post_save(request: Request, database: Database, save: Save) -> Reply:
+    """A batch that was read natively."""
+
+    def submit() -> Deferred:
+        recover = partial(post_declined, request, database) if save.has_patches else None
+        return Deferred(database.submit(save.batch), lambda results: Response(201, save.answer(results)), recover)
+
+    async def submit_later() -> Answer:
+        await database.patches.is_calm.wait()
+        return await settle(post_planned(request, submit))
+
+    if save.has_patches:
+        if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
+            return run(request, database, parse(request.body), None)
+        if not database.patches.is_calm.is_set():
+            return submit_later()
+    return post_planned(request, submit)
+
+
+async def post_declined(request: Request, database: Database, error: BaseException) -> Response:
+    """The writer has declined a patch, or has refused the batch in words that are not about patches."""
+    if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
+        raise error
+    return await post_waiting(Waits.of(request), execute(database, parse(request.body).commands))
 
 
 def check_unique_fields(request: Request, database: Database) -> None:
@@ -166,7 +199,7 @@ def repeated(database: Database, batch: CommandList, results: Sequence[Any]) -> 
 
 
 def post_planned(request: Request, submit: Callable[[], Deferred]) -> Reply:
-    if WAIT_FOR_INDEXES in request.query or WAIT_FOR_REPLICAS in request.query:
+    if request.query_text and (WAIT_FOR_INDEXES in request.query or WAIT_FOR_REPLICAS in request.query):
         return post_waiting(Waits.of(request), submit())
     return submit()
 
@@ -236,7 +269,12 @@ async def post_identities(
 
 async def post_waiting(waits: Waits, deferred: Deferred) -> Response:
     """Write the batch, then wait for the replicas and indexes that the request names."""
-    results = await deferred.future
+    try:
+        results = await deferred.future
+    except PynoriError as error:
+        if deferred.recover is None:
+            raise
+        return await deferred.recover(error)
     await waits.run(results)
     if len(results) <= GIL_STEP_ITEMS and sum(map(patched_size_bytes, results)) <= LOOP_BODY_SIZE_BYTES_MAX:
         return deferred.render(results)

@@ -9,13 +9,15 @@ from contextlib import closing
 from typing import Any
 
 import msgspec
+from pynori_core.base import EngineError
+from pynori_core.bulk import write_counters
 from pynori_core.documents import DocumentSnapshot
 
 from pynori.documents.counters import check_included, counter_details, included_counters
 from pynori.documents.database import Batch, CommandResult, Database
 from pynori.documents.kinds import Kind
 from pynori.documents.view import key
-from pynori.errors import LimitExceeded, with_our_errors
+from pynori.errors import LimitExceeded, from_engine, with_our_errors
 from pynori.http.batch.counter_commands import DocumentOperations
 from pynori.http.core.request import Request
 from pynori.http.core.response import Deferred, Reply, Response, json_response
@@ -32,8 +34,15 @@ class CounterBatch(msgspec.Struct, rename="pascal"):
 
 def get(request: Request) -> Response:
     """Return the named counters of a document, or all."""
-    with closing(request.open_database().database.snapshot()) as snapshot:
-        details = counter_details(snapshot, request.required("docid"), request.texts("counter"), request.flag("full"))
+    database, id, names = request.open_database().database, request.required("docid"), request.texts("counter")
+    with_shares = request.flag("full")
+    if names and not with_shares:
+        try:
+            return Response(200, write_counters(database.store, id, names))
+        except EngineError as error:
+            raise from_engine(error) from error
+    with closing(database.snapshot()) as snapshot:
+        details = counter_details(snapshot, id, names, with_shares)
     return json_response({"Counters": details})
 
 

@@ -36,6 +36,8 @@ from pynori.http.core.response import (
     encode_json,
     etag_field,
     json_response,
+    settle,
+    tagged_response,
 )
 from pynori.http.core.shapes import humane_size
 from pynori.http.core.stream import PAGE_SIZE_MAX, read_ahead
@@ -62,6 +64,7 @@ LOAD_INCLUDES: dict[str, LoadInclude] = {
     "counter": counters.included,
     **dict.fromkeys(("timeseries", "timeseriestime", "timeseriescount"), series_includes),
 }
+INCLUDE_KEYS = frozenset(LOAD_INCLUDES)
 
 
 def get(request: Request) -> Reply:
@@ -81,35 +84,40 @@ def post(request: Request) -> Reply:
     return load(request, request.open_database().database, [id or "" for id in ids])  # no document has the id ""
 
 
-def load(request: Request, database: Database, ids: Sequence[str]) -> Reply:
+def load(request: Request, database: Database, ids: list[str], is_fetched: bool = False) -> Reply:
     query = request.query
-    includes = query.get("include", ())
+    includes = request.texts("include")
     if len(ids) > DOCUMENTS_PER_REQUEST_MAX:
         raise LimitExceeded(f"the request names more ids than DOCUMENTS_PER_REQUEST_MAX ({DOCUMENTS_PER_REQUEST_MAX})")
     if len(includes) > INCLUDES_MAX:
         raise LimitExceeded(f"the request names more include paths than INCLUDES_MAX ({INCLUDES_MAX})")
     metadata_only = request.flag("metadataonly") if "metadataonly" in query else False
     if len(ids) > LOOP_ITEMS_MAX:
-        return load_large(request, database, list(ids))
+        return load_large(request, database, ids)
+    if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch(ids, includes)):
+        return after(fetch, partial(load, request, database, ids, True))
     try:
-        loaded = database.bounded.load(list(ids), list(includes), metadata_only)
+        loaded = database.bounded.load(ids, includes, metadata_only)
     except TooLarge:
-        return load_large(request, database, list(ids))
+        return load_large(request, database, ids)
     except EngineError as error:
         raise from_engine(error) from error
     if not loaded.found and len(ids) == 1:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
     if includes_extensions(request):
-        return load_large(request, database, list(ids))  # documents and what they carry come from one snapshot
+        return load_large(request, database, ids)  # documents and what they carry come from one snapshot
     if "cmpxchg" in query:
         if len(loaded.body) > LOOP_BODY_SIZE_BYTES_MAX:
-            return load_large(request, database, list(ids))
+            return load_large(request, database, ids)
         # No ETag: what is included moves without the documents.
         find = compare_exchange.finder(request.server.state, request.database_name)
         return Response(200, with_values(loaded.body, query["cmpxchg"], find))
-    if request.has_cached(loaded.etag):
-        return Response(304, fields=etag_field(loaded.etag))
-    return Response(200, loaded.body, etag_field(loaded.etag))
+    return tagged_response(request, loaded.body, loaded.etag)
+
+
+async def after(fetch: asyncio.Future[None], read: Callable[[], Reply]) -> Answer:
+    await fetch
+    return await settle(read())
 
 
 async def load_large(request: Request, database: Database, ids: list[str]) -> Answer:
@@ -139,7 +147,7 @@ def outline(request: Request, snapshot: DocumentSnapshot, ids: list[str]) -> tup
 
 
 def includes_extensions(request: Request) -> bool:
-    return not LOAD_INCLUDES.keys().isdisjoint(request.query)
+    return not INCLUDE_KEYS.isdisjoint(request.query)
 
 
 @with_our_errors
@@ -212,30 +220,36 @@ def list_documents(request: Request, database: Database) -> Reply:
     page_size = request.number("pagesize", PAGE_SIZE_MAX)
     metadata_only = request.flag("metadataonly")
     fields = etag_field(etag) if etag else b""
-    page: dict[str, Any] = {"start": start}
     if "startswith" not in request.query:
         return listing(
             request, database, fields,
-            lambda reader: reader.list_recent(**page, page_size=page_size, metadata_only=metadata_only),
-            lambda snapshot: snapshot.recent(**page, count=page_size), metadata_only, start > LOOP_ITEMS_MAX,
+            lambda reader: reader.list_recent(start=start, page_size=page_size, metadata_only=metadata_only),
+            lambda snapshot: snapshot.recent(start=start, count=page_size), metadata_only, start > LOOP_ITEMS_MAX,
         )  # fmt: skip
-    prefix = request.text("startswith")
-    page |= {name: request.text(name.replace("_", "")) for name in ("matches", "exclude", "start_after")}
+    prefix, start_after = request.text("startswith"), request.text("startafter")
+    matches, exclude = request.text("matches"), request.text("exclude")
     return listing(
         request, database, fields,
-        lambda reader: reader.list_by_prefix(prefix, **page, page_size=page_size, metadata_only=metadata_only),
-        lambda snapshot: snapshot.by_prefix(prefix, **page, count=page_size), metadata_only,
-        start > LOOP_ITEMS_MAX or bool(page["matches"] or page["exclude"]),
+        lambda reader: reader.list_by_prefix(
+            prefix, matches=matches, exclude=exclude, start_after=start_after, start=start, page_size=page_size,
+            metadata_only=metadata_only,
+        ),
+        lambda snapshot: snapshot.by_prefix(
+            prefix, matches=matches, exclude=exclude, start_after=start_after, start=start, count=page_size
+        ),
+        metadata_only, start > LOOP_ITEMS_MAX or bool(matches or exclude),
     )  # fmt: skip
 
 
-def head(request: Request) -> Response:
+def head(request: Request, is_fetched: bool = False) -> Reply:
     """Tell whether a document exists, and return its etag."""
-    database = request.open_database().database
-    found = database.head(request.required("id"))
+    database, id = request.open_database().database, request.required("id")
+    if database.cold_reads.are_likely and not is_fetched and (fetch := database.cold_reads.fetch([id], [])):
+        return after(fetch, partial(head, request, True))
+    found = database.head(id)
     if found is None:
         return Response(304 if NOT_FOUND_ETAG in request.etags(IF_NONE_MATCH) else 404)
-    return Response(304 if request.has_cached(found.change_vector) else 200, fields=etag_field(found.change_vector))
+    return tagged_response(request, b"", found.change_vector)
 
 
 def put(request: Request) -> Reply:
@@ -300,11 +314,7 @@ async def put_identity(request: Request, database: Database, name: str, expected
 
 
 def put_answer(result: CommandResult) -> Response:
-    return written(result.id, result.change_vector)
-
-
-def written(id: str, change_vector: str) -> Response:
-    return Response(201, encode_json({"Id": id, "ChangeVector": change_vector}))
+    return Response(201, encode_json({"Id": result.id, "ChangeVector": result.change_vector}))
 
 
 def delete(request: Request) -> Reply:

@@ -68,10 +68,11 @@ def listing(
 ) -> Reply:  # fmt: skip
     """The answer that `whole` makes; when that is too large, the same documents as `scan` finds them.
 
-    skips_many: even a short answer may take long, so a thread makes it.
+    skips_many: even a short answer may take long, so a thread makes it. So it does while reads wait for the disk.
     """
-    answer = partial(_listing, request, database, fields, whole, scan, metadata_only)
-    return asyncio.to_thread(answer) if skips_many else answer()
+    if skips_many or database.cold_reads.are_likely:
+        return asyncio.to_thread(_listing, request, database, fields, whole, scan, metadata_only)
+    return _listing(request, database, fields, whole, scan, metadata_only)
 
 
 def _listing(

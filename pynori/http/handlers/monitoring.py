@@ -38,7 +38,6 @@ def full(request: Request) -> Response:
 
 def metrics(request: Request) -> Response:
     """Return the metrics in Prometheus' text format."""
-    request.listener.count_all()
     content = request.server.metrics.render()
     request.server.monitor.scrapes.append(request.server.clock.monotonic_ms())
     return Response(200, content, content_type=METRICS)

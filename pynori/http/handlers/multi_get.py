@@ -1,74 +1,132 @@
 """Several requests in one: they run in order, and each has its own status in the answer.
 
-A large answer is streamed: the next request runs when the client has read the answers before it.
+Inner requests that have their responses at once cost no task. A large answer is streamed: the next request runs when
+the client has read the answers before it.
 """
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Awaitable
 from typing import Any
 
 import msgspec
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
+from pynori.http.core.body_values import check_values
 from pynori.http.core.intake import read_values
 from pynori.http.core.request import Body, Request
-from pynori.http.core.response import JSON, Response, StreamResponse, Upgrade, encode_json, settle
+from pynori.http.core.response import JSON, Answer, Reply, Response, StreamResponse, Upgrade, encode_json, settle
 from pynori.http.core.shapes import error_response
 from pynori.http.core.stream import as_async, close_chunks, read_ahead
 from pynori.http.handlers import documents
-from pynori.limits import MULTI_GET_REQUESTS_MAX, MULTI_GET_STREAM_SIZE_BYTES_MAX, WHOLE_ANSWER_SIZE_BYTES_MAX
+from pynori.limits import (
+    LOOP_BODY_SIZE_BYTES_MAX,
+    MULTI_GET_REQUESTS_MAX,
+    MULTI_GET_STREAM_SIZE_BYTES_MAX,
+    STREAM_CHUNK_SIZE_BYTES,
+    WHOLE_ANSWER_SIZE_BYTES_MAX,
+)
 
 # What is not there is told in the form of a load: the Node client parses the result of a lazy load whatever its status.
 MISSING = b'{"Results":[null],"Includes":{}}'
+OPENING = b'{"Results":['
+NO_REQUESTS = "the body must have 'Requests', a list of objects"
+NULL = msgspec.Raw(b"null")
 
 
-class WrittenRequest(msgspec.Struct, rename="pascal"):
-    content: msgspec.Raw = msgspec.Raw(b"null")
+class Entry(msgspec.Struct, rename="pascal", gc=False):
+    """An inner request. What is wrong with its fields is its own failure."""
+
+    url: Any = None
+    query: Any = None
+    method: Any = None
+    headers: Any = None
+    content: msgspec.Raw = NULL  # as the client has written it, with all digits of its numbers
 
 
-class Written(msgspec.Struct, rename="pascal"):
-    """The bodies of the inner requests as the client has written them, with all digits of their numbers."""
+class Entries(msgspec.Struct, rename="pascal", gc=False):
+    """The body of a multi-get."""
 
-    requests: list[WrittenRequest]
+    requests: list[Entry]
 
 
-async def post(request: Request) -> Response | StreamResponse:
+decode_entries = msgspec.json.Decoder(Entries).decode
+
+
+def post(request: Request) -> Reply:
     """Run several requests to the database in one."""
-    inner = request.json_object().get("Requests")
-    if not isinstance(inner, list) or not all(isinstance(entry, dict) for entry in inner):
-        raise InvalidArgument("the body must have 'Requests', a list of objects")
-    if len(inner) > MULTI_GET_REQUESTS_MAX:
-        raise LimitExceeded(f"the multi-get has more requests than MULTI_GET_REQUESTS_MAX ({MULTI_GET_REQUESTS_MAX})")
-    if any(isinstance(entry.get("Content"), dict) for entry in inner):
-        for entry, written in zip(inner, request.decoded(Written).requests, strict=True):
-            if isinstance(entry.get("Content"), dict):
-                entry["Content"] = written.content
-    return await read_ahead(StreamResponse(pieces(request, inner)), WHOLE_ANSWER_SIZE_BYTES_MAX)
-
-
-async def pieces(outer: Request, entries: list[dict[str, Any]]) -> AsyncIterator[bytes]:
-    yield (head := b'{"Results":[')
-    size = len(head)
+    entries = entries_of(request)
+    made, size = [OPENING], 0
     for place, entry in enumerate(entries):
+        if size > STREAM_CHUNK_SIZE_BYTES:
+            return rest_of(request, made, entries[place:], finish(request, entry, None))
+        inner, reply = begin(request, entry)
+        if type(reply) is not Response:
+            return rest_of(request, made, entries[place:], finish(request, entry, (inner, reply)))
+        made.append(whole_result(reply, place))
+        size += len(made[-1])
+    made.append(b"]}")
+    return Response(200, b"".join(made))
+
+
+def entries_of(request: Request) -> list[Entry]:
+    """Raises: InvalidArgument, LimitExceeded."""
+    if request.values is not None:  # a long body is refused by the values that a thread has made, if it can be
+        check_entries(request.json_object().get("Requests"))
+    check_values(request.body)
+    try:
+        entries = decode_entries(request.body).requests
+    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+        request.json_object()  # says so if it is not JSON
+        raise InvalidArgument(NO_REQUESTS) from None
+    check_entries(entries)
+    return entries
+
+
+def check_entries(entries: object) -> None:
+    if not isinstance(entries, list):
+        raise InvalidArgument(NO_REQUESTS)
+    if len(entries) > MULTI_GET_REQUESTS_MAX:
+        raise LimitExceeded(f"the multi-get has more requests than MULTI_GET_REQUESTS_MAX ({MULTI_GET_REQUESTS_MAX})")
+
+
+def whole_result(answer: Response, place: int) -> bytes:
+    body = answer.body if answer.content_type == JSON and answer.status != 304 else b""
+    return b'%b{"Result":%b%b' % (b"," if place else b"", body or b"null", result_end(answer))
+
+
+def result_end(answer: Response | StreamResponse) -> bytes:
+    return b',"StatusCode":%d,"Headers":%b}' % (answer.status, fields_json(answer.fields))
+
+
+async def rest_of(
+    outer: Request, made: list[bytes], entries: list[Entry], first: Awaitable[Response | StreamResponse]
+) -> Response | StreamResponse:
+    """made: the opening and the results so far. first: the answer to the first of the entries that are left."""
+    return await read_ahead(StreamResponse(pieces(outer, made, entries, await first)), WHOLE_ANSWER_SIZE_BYTES_MAX)
+
+
+async def pieces(
+    outer: Request, made: list[bytes], entries: list[Entry], answer: Response | StreamResponse
+) -> AsyncIterator[bytes]:
+    before, size = b"".join(made), 0
+    for place, entry in enumerate(entries, len(made) - 1):
         try:
-            answer = await run(outer, entry)
+            answer = answer if before else await finish(outer, entry, None)
         except IndexDoesNotExist as error:
             if size <= WHOLE_ANSWER_SIZE_BYTES_MAX:
                 raise
-            answer = error_response(error, str(entry.get("Url")))  # the status of the whole is out
-        start = b',{"Result":' if place else b'{"Result":'
-        end = b',"StatusCode":%d,"Headers":%b}' % (answer.status, encode_json(fields_of(answer)))
-        is_json = answer.content_type == JSON and answer.status != 304
+            answer = error_response(error, str(entry.url))  # the status of the whole is out
         if isinstance(answer, Response):
-            whole = b"".join((start, answer.body if is_json and answer.body else b"null", end))
+            whole, before = before + whole_result(answer, place), b""
             size += len(whole)
             yield whole
             continue
+        start, end, before = before + (b',{"Result":' if place else b'{"Result":'), result_end(answer), b""
         size += len(start) + len(end)
         try:
             yield start
-            async for piece in as_async(answer.chunks if is_json else iter([b"null"])):
+            async for piece in as_async(answer.chunks if answer.content_type == JSON else iter([b"null"])):
                 size += len(piece)
                 yield piece
             yield end
@@ -77,24 +135,44 @@ async def pieces(outer: Request, entries: list[dict[str, Any]]) -> AsyncIterator
     yield b"]}"
 
 
-async def run(outer: Request, entry: dict[str, Any]) -> Response | StreamResponse:
-    """Run one inner request. Its failure is its own answer."""
-    url = entry.get("Url")
+def begin(outer: Request, entry: Entry) -> tuple[Request, Reply]:
+    """Call the handler of one inner request. Its failure is its own answer."""
+    inner = outer
     try:
         inner = inner_request(outer, entry)
-        await read_values(inner)
-        answer = await settle(inner.route.call(inner))
-        if isinstance(answer, StreamResponse):
-            return await collect(answer)
-        if isinstance(answer, Upgrade):
-            raise InvalidArgument(f"a multi-get cannot contain {url}")
+        reply = call_long(inner) if len(inner.body) > LOOP_BODY_SIZE_BYTES_MAX else inner.route.call(inner)
     except IndexDoesNotExist:
         raise  # clients expect it of the whole
     except Exception as error:
-        return error_response(error, str(url))
-    if answer.status == 404 and inner.route.handler in (documents.get, documents.post):
-        return Response(404, MISSING)
-    return answer
+        return inner, error_response(error, str(entry.url))
+    return inner, as_load(inner, reply) if type(reply) is Response and reply.status == 404 else reply
+
+
+async def call_long(inner: Request) -> Answer:
+    await read_values(inner)
+    return await settle(inner.route.call(inner))
+
+
+def as_load(inner: Request, missing: Response) -> Response:
+    return Response(404, MISSING) if inner.route.handler in (documents.get, documents.post) else missing
+
+
+async def finish(outer: Request, entry: Entry, begun: tuple[Request, Reply] | None) -> Response | StreamResponse:
+    """Wait for the answer to one inner request."""
+    inner, reply = begun or begin(outer, entry)
+    if isinstance(reply, Response):
+        return reply
+    try:
+        answer = await settle(reply)
+        if isinstance(answer, StreamResponse):
+            return await collect(answer)
+        if isinstance(answer, Upgrade):
+            raise InvalidArgument(f"a multi-get cannot contain {entry.url}")
+    except IndexDoesNotExist:
+        raise
+    except Exception as error:
+        return error_response(error, str(entry.url))
+    return as_load(inner, answer) if answer.status == 404 else answer
 
 
 async def collect(stream: StreamResponse) -> Response | StreamResponse:
@@ -102,29 +180,33 @@ async def collect(stream: StreamResponse) -> Response | StreamResponse:
     return await read_ahead(stream, MULTI_GET_STREAM_SIZE_BYTES_MAX)
 
 
-def inner_request(outer: Request, entry: dict[str, Any]) -> Request:
-    path = entry.get("Url")
-    method = entry.get("Method") or "GET"
-    fields = entry.get("Headers") or {}
+def inner_request(outer: Request, entry: Entry) -> Request:
+    path, method, fields = entry.url, entry.method or "GET", entry.headers or {}
     if not isinstance(path, str) or not isinstance(method, str) or not isinstance(fields, dict):
         raise InvalidArgument("a request in a multi-get must have a 'Url', and may have a 'Method' and 'Headers'")
     route, database_name = outer.listener.find(method.upper(), path)
     if route.handler is post or route.body is Body.STREAM or route.operation == "attachment":
         raise InvalidArgument(f"a multi-get cannot contain {method} {path}")
-    if database_name.lower() != outer.database_name.lower():
+    if database_name != outer.database_name and database_name.lower() != outer.database_name.lower():
         raise InvalidArgument("all requests of a multi-get must be for the database of its URL")
-    content = entry.get("Content")
-    body = content.encode("utf-8") if isinstance(content, str) else b"" if content is None else encode_json(content)
-    query = str(entry.get("Query") or "").removeprefix("?")
-    given = {str(name).lower(): str(value) for name, value in fields.items() if value is not None}
-    if documents.NOT_FOUND_ETAG in given.get("if-none-match", ""):
-        # A client that knows a document as missing has no body in its cache that a 304 could stand for.
-        del given["if-none-match"]
-    lowered = {name.encode("utf-8"): value.encode("utf-8") for name, value in given.items()}
+    body = bytes(entry.content)
+    if body == b"null" or body.startswith(b'"'):
+        body = b"" if body == b"null" else msgspec.json.decode(body).encode()
+    query = str(entry.query or "").removeprefix("?")
+    lowered = lowered_fields(fields) if fields else {}
     return Request(outer.listener, outer.caller, method.upper(), path, query, lowered, route, database_name, body)
 
 
-def fields_of(response: Response | StreamResponse) -> dict[str, str]:
+def lowered_fields(fields: dict[str, Any]) -> dict[bytes, bytes]:
+    given = {name.lower().encode(): str(value).encode() for name, value in fields.items() if value is not None}
+    if documents.NOT_FOUND_ETAG.encode() in given.get(b"if-none-match", b""):
+        # A client that knows a document as missing has no body in its cache that a 304 could stand for.
+        del given[b"if-none-match"]
+    return given
+
+
+def fields_json(fields: bytes) -> bytes:
     """The header lines of a response as an object."""
-    lines = response.fields.decode("latin-1").split("\r\n")
-    return dict(line.split(": ", 1) for line in lines if line)
+    if fields.startswith(b'ETag: "') and fields.count(b"\r\n") == 1:
+        return b'{"ETag":"\\"%b\\""}' % fields[7:-3]
+    return encode_json(dict(line.split(": ", 1) for line in fields.decode("latin-1").split("\r\n") if line))

@@ -1,7 +1,7 @@
 """The client's side of an HTTP/1.1 connection that blocks: one request, then its answer.
 
 httptools reads the answers. `http.client` takes longer for a head than a server for a small query. It also sends a body
-apart from its head, and a request that arrives in two pieces misses the server's short cuts.
+apart from its head, and a request that arrives in two pieces costs the server two reads.
 
 Every failure is an OSError, after which the caller closes the connection.
 """

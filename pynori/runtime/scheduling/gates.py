@@ -24,9 +24,6 @@ class Client(Protocol):
     def is_at_work(self) -> bool:
         """Whether a request is arriving, running or being answered."""
 
-    def forget_short_cuts(self) -> None:
-        """Let the next request pass the gate."""
-
 
 class Gate:
     """That of one database."""
@@ -37,7 +34,6 @@ class Gate:
         self.connections: set[asyncio.BaseTransport] = set()  # also those that have left HTTP for a WebSocket
         self.busy: set[Client] = set()
         self.refusals = Counter[str]()  # by setting
-        self._short_cuts: set[Client] = set()  # may read without passing the gate, while it has a free place
 
     def connect(self, transport: asyncio.BaseTransport) -> None:
         """Count a connection. Raises: Overloaded."""
@@ -55,19 +51,7 @@ class Gate:
             return
         if client not in self.busy and not self._has_place():
             raise self._refusal(REQUESTS, f"({self.requests_max}) requests in progress. Retry the request later")
-        self.busy.discard(client)
-        if self._short_cuts and not self._has_place(2):
-            self._end_short_cuts()
         self.busy.add(client)
-
-    def allows_short_cut(self, client: Client, writes: bool) -> bool:
-        """Whether a connection may answer by itself. A read ends at once; a write would need a place until it ends."""
-        if not self.requests_max:
-            return True
-        if writes or not self._has_place():
-            return False
-        self._short_cuts.add(client)
-        return True
 
     def leave(self, client: Client, transport: asyncio.BaseTransport) -> None:
         """A connection has turned to another database."""
@@ -78,22 +62,17 @@ class Gate:
         """Bring the counts up to date, and keep no connection that has ended."""
         self._drop_closed()
         self._drop_idle()
-        self._end_short_cuts()
 
-    def _has_place(self, count: int = 1) -> bool:
-        if len(self.busy) + count > self.requests_max:
+    def _has_place(self) -> bool:
+        if len(self.busy) >= self.requests_max:
             self._drop_idle()
-        return len(self.busy) + count <= self.requests_max
+        return len(self.busy) < self.requests_max
 
     def _drop_closed(self) -> None:
         self.connections = {each for each in self.connections if not each.is_closing()}
 
     def _drop_idle(self) -> None:
         self.busy = {each for each in self.busy if each.is_at_work}
-
-    def _end_short_cuts(self) -> None:
-        while self._short_cuts:
-            self._short_cuts.pop().forget_short_cuts()
 
     def _refusal(self, limit: str, text: str) -> Overloaded:
         self.refusals[limit] += 1
@@ -105,7 +84,6 @@ class Gates:
 
     def __init__(self) -> None:
         self.by_name: dict[str, Gate] = {}  # by lower-case name; only of databases with one of the two limits
-        self.listeners: list[Callable[[], None]] = []  # called when limits have changed
 
     def keep(self, exists: Callable[[str], bool]) -> None:
         """Drop the gates of deleted databases."""
@@ -114,10 +92,6 @@ class Gates:
 
     def follow(self, name: str, connections_max: int, requests_max: int) -> None:
         gate = self.by_name.pop(name.lower(), None) or Gate(name)
-        before, now = (gate.connections_max, gate.requests_max), (connections_max, requests_max)
-        gate.connections_max, gate.requests_max = now
-        if any(now):
+        gate.connections_max, gate.requests_max = connections_max, requests_max
+        if connections_max or requests_max:
             self.by_name[name.lower()] = gate
-        if now != before:
-            for listener in self.listeners:
-                listener()

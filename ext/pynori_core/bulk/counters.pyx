@@ -1,0 +1,72 @@
+"""Counters as clients read them: `Counter.detail` of `pynori/documents/counters.py`, without the shares."""
+
+from libc.stdint cimport INT64_MAX, INT64_MIN
+
+from pynori_core.base cimport E_NOT_FOUND
+from pynori_core.documents cimport (
+    ID_KEY_SIZE_MAX, ID_SIZE_MAX, ITEM_COUNTER, CounterRow, DocumentStore, Snapshot, counter_decode, extension_find,
+    identifier_key, snapshot_begin, snapshot_end, snapshot_exception, store_enter_or_raise, store_leave,
+)
+
+cdef extern from *:
+    ctypedef long long Int128 "__int128"
+
+cdef enum:
+    COUNTER_NAME_BYTES_MAX = 512       # NAME_SIZE_BYTES_MAX
+
+
+def write_counters(DocumentStore store not None, str id not None, list names not None):
+    """The response with the named counters of a document, null for each that is missing."""
+    cdef bytes id_text = id.encode()
+    cdef bytes name
+    cdef Snapshot snapshot
+    cdef Output output
+    cdef int code
+    store_enter_or_raise(store)
+    output_init(&output, 0)
+    code = snapshot_begin(store, &snapshot)
+    try:
+        word_write(&output, '{"Counters":[')
+        for index, each in enumerate(names):
+            name = (<str?>each).encode()
+            if index:
+                output_byte(&output, c',')
+            code = code or counter_find(&snapshot, Span(id_text, len(id_text)), Span(name, len(name)), &output)
+        if code != OK:
+            raise snapshot_exception(&snapshot, code)
+        word_write(&output, "]}")
+        return output_bytes(&output)
+    finally:
+        snapshot_end(&snapshot)
+        store_leave(store)
+        output_release(&output)
+
+
+cdef int counter_find(Snapshot* snapshot, Span id, Span name, Output* output) noexcept nogil:
+    cdef uint8_t key[ID_KEY_SIZE_MAX]
+    cdef uint8_t name_key[ID_KEY_SIZE_MAX]
+    cdef CounterRow row
+    cdef Item item
+    cdef int code = E_NOT_FOUND
+    if id.size <= ID_SIZE_MAX and memchr(id.data, 0, id.size) == NULL and 0 < name.size <= COUNTER_NAME_BYTES_MAX:
+        code = extension_find(&snapshot.tables, ITEM_COUNTER, key, identifier_key(id.data, id.size, key), name_key,
+                              identifier_key(name.data, name.size, name_key), &item)
+    if code == OK and counter_decode(item.body, item.body_size, &row):
+        counter_write(output, id, name, &row)
+    else:
+        word_write(output, "null")
+    return OK if code == E_NOT_FOUND else code
+
+
+cdef void counter_write(Output* output, Span id, Span name, const CounterRow* row) noexcept nogil:
+    cdef uint8_t digits[NUMBER_TEXT_MAX]
+    cdef Int128 total = 0
+    cdef size_t index
+    for index in range(row.count):
+        total += row.shares[index].value
+    total = INT64_MAX if total > INT64_MAX else INT64_MIN if total < INT64_MIN else total
+    field_write(output, '{"DocumentId":', id.data, id.size)
+    field_write(output, ',"CounterName":', name.data, name.size)
+    word_write(output, ',"TotalValue":')
+    output_append(output, digits, put_integer(<int64_t>total, digits))
+    word_write(output, ',"CounterValues":null}')

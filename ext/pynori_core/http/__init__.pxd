@@ -1,3 +1,0 @@
-"""The native half of an HTTP connection."""
-
-include "wire.pxd"

@@ -1,0 +1,205 @@
+"""Reads plain requests, which are nearly all that clients send, without the callbacks of a general parser.
+
+A request is plain if it is HTTP/1.1 in its strictest spelling: a common method, a path, printable ASCII, no field twice,
+a valid Host, one way to end the body, and no field that changes how the connection goes on. The reader refuses nothing.
+Whatever is not plain is left to llhttp and `check_head`, which accept every plain request with the same result.
+"""
+
+from cpython.unicode cimport PyUnicode_DecodeASCII
+
+cdef enum:
+    TARGET_BYTES_MAX = 8192            # of the request target, and of one field
+    HEAD_BYTES_MAX = 32768             # of target and fields together
+    FIELDS_MAX = 100
+    LINES_KEPT = 24                    # of the last head of a connection
+    LENGTH_DIGITS_MAX = 7
+    CHUNK_DIGITS_MAX = 5
+    CHUNKED = -1                       # in the place of a length
+
+cdef enum FieldRole:
+    ORDINARY, HOST, LENGTH, CODING, UNUSUAL
+
+cdef enum Arrival:
+    NOT_PLAIN, INCOMPLETE, COMPLETE
+
+cdef tuple METHODS = ("GET", "POST", "PUT", "HEAD", "DELETE", "PATCH")
+cdef frozenset UNUSUAL_FIELDS = frozenset((b"expect", b"upgrade", b"origin", b"proxy-connection"))
+
+
+@cython.final
+@cython.internal
+@cython.no_gc
+@cython.freelist(8)
+cdef class FieldLine:
+    cdef bytes text                    # with its line end
+    cdef bytes name
+    cdef bytes value
+    cdef FieldRole role
+
+
+@cython.final
+@cython.internal
+cdef class PlainReader:
+    """Of one connection. A line that the last head had at the same position is not read again."""
+
+    cdef list lines
+    cdef str path                      # of the last request
+    cdef Py_ssize_t body_offset        # of the last request
+    cdef Py_ssize_t length             # of its body, or CHUNKED
+
+    def __cinit__(self):
+        self.lines = []
+        self.path = ""
+
+    cdef bint read_head(self, bytes data, RequestBase request) except -1:
+        """Give the request its method, path, query string and fields. False: the head is not plain and complete."""
+        cdef const char* text = data
+        cdef const char* end = text + min(len(data), <Py_ssize_t>HEAD_BYTES_MAX // 2)
+        cdef const char* here = self.read_line(text, end, request)
+        cdef dict fields = {}
+        cdef Py_ssize_t count = 0
+        cdef int roles = 0
+        cdef FieldLine line
+        if here == NULL:
+            return False
+        self.length = 0
+        while end - here >= 2 and here[0] != c"\r":
+            line = self.field_line(count, here, end)
+            if line is None or line.role == UNUSUAL or count == FIELDS_MAX:
+                return False
+            if line.role == LENGTH or line.role == CODING:
+                self.length = int(line.value) if line.role == LENGTH else CHUNKED
+            roles |= 1 << line.role
+            fields[line.name] = line.value
+            here += len(line.text)
+            count += 1
+        if end - here < 2 or here[1] != c"\n" or len(fields) != count:
+            return False
+        self.body_offset = here + 2 - text
+        request.fields = fields
+        return roles & (1 << HOST) != 0 and not (roles & (1 << LENGTH) and roles & (1 << CODING))
+
+    cdef const char* read_line(self, const char* text, const char* end, RequestBase request) except? NULL:
+        """Behind the request line; NULL: it is not plain."""
+        cdef const char* target = first_of(text, end, c" ") + 1
+        cdef const char* here = target
+        cdef const char* path_end
+        while here < end and c" " < here[0] <= c"~" and here[0] != c"#":
+            here += 1
+        if end - here < 11 or here - target > TARGET_BYTES_MAX or target[0] != c"/":
+            return NULL
+        if memcmp(here, b" HTTP/1.1\r\n", 11) != 0:
+            return NULL
+        for method in METHODS:
+            if spells(<str>method, text, target - 1 - text):
+                request.method = <str>method
+                break
+        else:
+            return NULL
+        path_end = first_of(target, here, c"?")
+        if not spells(self.path, target, path_end - target):
+            self.path = PyUnicode_DecodeASCII(target, path_end - target, NULL)
+        request.path = self.path
+        request.query_text = PyUnicode_DecodeASCII(path_end + 1, here - path_end - 1, NULL) if path_end < here else ""
+        return here + 11
+
+    cdef FieldLine field_line(self, Py_ssize_t position, const char* text, const char* end):
+        cdef FieldLine line
+        if position < len(self.lines):
+            line = <FieldLine>self.lines[position]
+            if len(line.text) <= end - text and memcmp(text, <const char*>line.text, len(line.text)) == 0:
+                return line
+        line = field_read(text, end)
+        if line is not None and position < len(self.lines):
+            self.lines[position] = line
+        elif line is not None and position < LINES_KEPT:
+            self.lines.append(line)
+        return line
+
+    cdef int read_body(self, bytes data, RequestBase request) except -1:
+        """Give the request its body, if `data` ends with it. Returns an Arrival."""
+        cdef Py_ssize_t size = len(data) - self.body_offset
+        if self.length == CHUNKED:
+            return chunks_read(<const char*>data + self.body_offset, <const char*>data + len(data), request)
+        if size != self.length:
+            return INCOMPLETE if size < self.length else NOT_PLAIN
+        request.body = data[self.body_offset:] if size else b""
+        return COMPLETE
+
+
+cdef inline bint spells(str wanted, const char* text, Py_ssize_t size) except -1:
+    """wanted: ASCII."""
+    return len(wanted) == size and memcmp(PyUnicode_AsUTF8AndSize(wanted, NULL), text, size) == 0
+
+
+cdef FieldLine field_read(const char* text, const char* end):
+    """None: the line is not plain and complete."""
+    cdef const char* name_end = text
+    cdef const char* value
+    cdef const char* here
+    cdef FieldLine line
+    cdef Py_ssize_t index
+    while name_end < end and (is_letter_or_digit(name_end[0]) or name_end[0] == c"-"):
+        name_end += 1
+    if name_end == text or end - name_end < 4 or name_end[0] != c":":
+        return None
+    value = here = name_end + 1 + (name_end[1] == c" ")
+    while here < end and c" " <= here[0] <= c"~":
+        here += 1
+    if end - here < 2 or here[0] != c"\r" or here[1] != c"\n" or here - text + 4 > TARGET_BYTES_MAX:
+        return None
+    if here > value and (value[0] == c" " or (here - 1)[0] == c" "):
+        return None
+    line = FieldLine.__new__(FieldLine)
+    line.text = text[:here + 2 - text]
+    line.value = value[:here - value]
+    line.name = PyBytes_FromStringAndSize(NULL, name_end - text)
+    for index in range(name_end - text):
+        PyBytes_AS_STRING(line.name)[index] = lower_case(text[index])
+    line.role = field_role(line.name, line.value)
+    return line
+
+
+cdef FieldRole field_role(bytes name, bytes value) except *:
+    cdef char byte
+    if name == b"content-length":
+        return LENGTH if value.isdigit() and len(value) <= LENGTH_DIGITS_MAX else UNUSUAL
+    if name == b"host":
+        for byte in value:
+            if not is_letter_or_digit(byte) and byte not in b".-_:[]":
+                return UNUSUAL
+        return HOST if value else UNUSUAL
+    if name == b"transfer-encoding":
+        return CODING if value == b"chunked" else UNUSUAL
+    if name == b"connection":
+        return ORDINARY if value.lower() == b"keep-alive" else UNUSUAL
+    return UNUSUAL if name in UNUSUAL_FIELDS else ORDINARY
+
+
+cdef inline bint is_letter_or_digit(char byte) noexcept nogil:
+    return c"a" <= lower_case(byte) <= c"z" or c"0" <= byte <= c"9"
+
+
+cdef int chunks_read(const char* here, const char* end, RequestBase request) except -1:
+    """Chunks without extensions and trailers. Returns an Arrival."""
+    cdef list chunks = []
+    cdef const char* start
+    cdef Py_ssize_t size
+    while True:
+        start, size = here, 0
+        while here < end and here - start < CHUNK_DIGITS_MAX and hex_value(here[0]) >= 0:
+            size = 16 * size + hex_value(here[0])
+            here += 1
+        if here == end:
+            return INCOMPLETE
+        if here == start or end - here < 2 or memcmp(here, b"\r\n", 2) != 0:
+            return NOT_PLAIN
+        if end - here < size + 4:
+            return INCOMPLETE if size else NOT_PLAIN
+        if memcmp(here + 2 + size, b"\r\n", 2) != 0:
+            return NOT_PLAIN
+        if size == 0:
+            request.body = b"".join(chunks)
+            return COMPLETE if here + 4 == end else NOT_PLAIN
+        chunks.append(here[2:2 + size])
+        here += size + 4

@@ -1,0 +1,88 @@
+"""A finished response, one that waits for a future, and the bytes of either on the wire."""
+
+cimport cython
+from libc.stdint cimport uint8_t
+
+from pynori_core.base cimport Output, output_append, output_decimal
+
+cdef bytes JSON_TYPE = b"application/json; charset=utf-8"
+JSON = JSON_TYPE
+
+
+@cython.final
+@cython.no_gc
+@cython.freelist(8)
+cdef class Response:
+    """Status, body and further header fields (each a whole line with its line end)."""
+
+    cdef public int status
+    cdef public bytes body
+    cdef public bytes fields
+    cdef public bytes content_type
+    cdef public bint close             # close the connection after this response, and say so
+
+    def __init__(self, int status=200, bytes body not None=b"", bytes fields not None=b"",
+                 bytes content_type not None=JSON_TYPE, bint close=False):
+        self.status = status
+        self.body = body
+        self.fields = fields
+        self.content_type = content_type
+        self.close = close
+
+
+@cython.final
+cdef class Deferred:
+    """A response that `render` makes of the future's result. A failed future becomes the error's response.
+
+    recover: a coroutine function that gets the error of a failed future instead, and gives the response.
+    """
+
+    cdef public object future
+    cdef public object render
+    cdef public object recover
+
+    def __init__(self, future, render, recover=None):
+        self.future = future
+        self.render = render
+        self.recover = recover
+
+
+cpdef bytes etag_field(str etag):
+    """The ETag line: always in double quotes. Change vectors and hashes are ASCII without quotes."""
+    cdef Py_ssize_t size
+    cdef const char* text = PyUnicode_AsUTF8AndSize(etag, &size)
+    cdef bytes line = PyBytes_FromStringAndSize(NULL, size + 10)
+    append(append(append(PyBytes_AS_STRING(line), b'ETag: "', 7), text, size), b'"\r\n', 3)
+    return line
+
+
+def tagged_response(RequestBase request not None, bytes body not None, str etag not None):
+    """A 200 with this body and etag, or a 304 if the client has it."""
+    cdef Response response = Response.__new__(Response)
+    cdef bint is_cached = b"if-none-match" in request.fields and request.has_cached(etag)
+    response.status = 304 if is_cached else 200
+    response.body = b"" if is_cached else body
+    response.fields = etag_field(etag)
+    response.content_type = JSON_TYPE
+    return response
+
+
+cdef bytes message_of(bytes head, Py_ssize_t length, bytes fields, bytes body):
+    """length: for Content-Length; negative: the message has none."""
+    cdef uint8_t room[48]
+    cdef Output line = Output(&room[0], 0, sizeof(room), sizeof(room), 0, False)  # it fits, so it never grows
+    cdef bytes message
+    cdef char* here
+    if length >= 0:
+        output_append(&line, b"Content-Length: ", 16)
+        output_decimal(&line, length)
+        output_append(&line, b"\r\n", 2)
+    message = PyBytes_FromStringAndSize(NULL, len(head) + line.size + len(fields) + 2 + len(body))
+    here = append(append(PyBytes_AS_STRING(message), head, len(head)), <const char*>room, line.size)
+    append(append(append(here, fields, len(fields)), b"\r\n", 2), body, len(body))
+    return message
+
+
+cdef inline char* append(char* here, const char* text, Py_ssize_t size) noexcept nogil:
+    memcpy(here, text, size)
+    return here + size

@@ -1,0 +1,61 @@
+"""Executes the commands of one batch in order, each by its kind."""
+
+from libc.stdint cimport uint32_t, uint64_t
+
+from pynori_core.base cimport E_TOO_LARGE, OK, error_set, output_clear, unlikely
+from pynori_core.documents cimport (
+    COMMAND_CHECK, COMMAND_DELETE, COMMAND_EXTEND, COMMAND_KNOWN, COMMAND_POSITION, COMMAND_PUT, COMMAND_RECEIPT,
+    COMMAND_RESOLVE, COMMAND_VERSION, Command, command_decode,
+)
+
+
+cdef int writes_execute(Writer* writer, const uint8_t* commands, size_t size, Output* results,
+                        CommandFailure* failure) noexcept nogil:
+    cdef size_t position = 0
+    cdef uint32_t index = 0
+    cdef Command command
+    cdef uint64_t etag = writer.state.last_etag
+    cdef int code
+    output_clear(&writer.former)
+    output_clear(&writer.deferred)
+    while position < size:
+        command_decode(commands + position, &command)
+        if command.header.kind == COMMAND_PUT:
+            code = put(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_DELETE:
+            code = delete(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_CHECK:
+            code = check(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_PATCH:
+            code = patch(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_POSITION:
+            code = note_position(writer, &command, results)
+        elif command.header.kind == COMMAND_VERSION:
+            code = version_apply(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_KNOWN:
+            code = known_merge(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_RESOLVE:
+            code = version_resolve(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_EXTEND:
+            code = extension_execute(writer, &command, results, failure)
+        elif command.header.kind == COMMAND_RECEIPT:
+            code = receipts_execute(writer, &command, results, failure)
+        else:
+            code = purge(writer, &command, results)
+        if unlikely(writer.deferred.size != 0) and code == OK and position + command.header.size == size:
+            code = owners_settle(writer, etag)
+        if code == OK:
+            code = results.failure
+        if unlikely(code != OK):
+            failure.code = code
+            failure.command = index
+            if failure.detail.code == OK:
+                failure.detail = writer_txn(writer).error
+            if code == E_TOO_LARGE:
+                error_set(&failure.detail, code, b"a document with its extensions' names is limited to 64 MB "
+                          b"(DOCUMENT_SIZE_BYTES_MAX), and a change vector 255 entries (VECTOR_ENTRIES_MAX)")
+            error_set(&failure.detail, code, b"command %u of the batch failed", index)
+            return code
+        position += command.header.size
+        index += 1
+    return OK

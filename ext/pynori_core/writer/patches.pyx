@@ -1,0 +1,82 @@
+"""A patch in the writer: it reads the document as the transaction has it, so no other write can come between.
+
+The writer knows only the common case. It declines a document that is missing, large, in conflict or written by the same
+batch, and whatever the patch's own function declines. That refuses the batch, and its owner prepares it the general way.
+"""
+
+from libc.string cimport memcpy
+
+from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_init, output_release
+from pynori_core.documents cimport (
+    COMMAND_CHECK, FORM_FULL, Command, CommandFailure, Item, ResultHeader, command_decode, item_vector, item_write,
+)
+from pynori_core.storage cimport PAGE_SIZE, Env
+
+cdef extern from "pynori_patch.h":
+    enum:
+        COMMAND_PATCH "PYN_COMMAND_PATCH"
+        PATCH_DECLINED "PYN_PATCH_DECLINED"
+        PATCH_CHANGED "PYN_PATCH_CHANGED"
+    ctypedef struct PatchOrder "pyn_patch_order":
+        int (*apply)(const void* command, const void* tables, const void* item, void* records) noexcept nogil
+        unsigned int returns_document
+
+# A short command may stand for a large document, so the bounds of a merged transaction do not hold for patches.
+cdef enum:
+    PATCHED_BYTES_MAX = 65536          # of a stored document
+    PATCH_RESULTS_BYTES_MAX = 524288   # of the results of a batch before a patch
+    PATCH_TXN_BYTES_MAX = 33554432     # of the pages that the transaction has changed before a patch
+
+
+cdef int patch(Writer* writer, const Command* command, Output* results, CommandFailure* failure) noexcept nogil:
+    cdef size_t start = results.size
+    cdef PatchOrder order
+    cdef Subject subject
+    cdef Item item
+    cdef int code = subject_start(writer, command, &subject)
+    if code == OK and subject.exists:
+        code = subject_row(writer, &subject, &item)
+    if code != OK:
+        return code
+    if not subject.exists or item.header.user_txn == writer.user_txn or item.body_size > PATCHED_BYTES_MAX:
+        return patch_decline(failure)
+    if start > PATCH_RESULTS_BYTES_MAX \
+            or (<Env*>writer_txn(writer).env).writer.touched_pages * PAGE_SIZE > PATCH_TXN_BYTES_MAX:
+        return patch_decline(failure)
+    memcpy(&order, command.body, sizeof(PatchOrder))
+    code = patch_apply(writer, command, &order, &subject, &item, results, failure)
+    if code == OK and order.returns_document:
+        code = subject_start(writer, command, &subject) or subject_row(writer, &subject, &item)
+        code = code or item_write(&writer.tables, &item, FORM_FULL, results, NULL, NULL)
+        (<ResultHeader*>(results.data + start)).size = <uint32_t>(results.size - start)
+    return code
+
+
+cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* order, Subject* subject,
+                     const Item* item, Output* results, CommandFailure* failure) noexcept nogil:
+    """The result is that of a put. For a document that stays as it is, it is a check with what is stored."""
+    cdef size_t start = results.size
+    cdef Output records
+    cdef Command made
+    cdef int outcome, code
+    output_init(&records, 0)
+    outcome = order.apply(command, &writer.tables, item, &records)
+    if outcome == PATCH_CHANGED:
+        command_decode(records.data, &made)
+        code = put(writer, &made, results, failure)
+    elif outcome == PATCH_DECLINED:
+        code = patch_decline(failure)
+    else:
+        subject.id, subject.id_size = item.id, item.header.id_size
+        subject.etag, subject.last_modified, subject.flags = item.etag, item.header.last_modified, item.header.flags
+        code = result_append(writer, command, subject, item.header.collection,
+                             item_vector(&writer.tables, item, writer.vector), results)
+        if code == OK:
+            (<ResultHeader*>(results.data + start)).kind = COMMAND_CHECK
+    output_release(&records)
+    return code
+
+
+cdef int patch_decline(CommandFailure* failure) noexcept nogil:
+    error_set(&failure.detail, E_INVALID, b"the patch has to be prepared outside the writer")
+    return E_INVALID

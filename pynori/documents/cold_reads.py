@@ -1,0 +1,71 @@
+"""Keeps reads that wait for the disk off the event loop, once a database is known to be larger than its memory.
+
+A read on the loop cannot tell beforehand that it will wait. So the first one does, and whoever notices calls `begin`.
+From then on a load has its documents fetched by threads (`bulk/fetching.pyx`) before it runs, unless they are known to
+be in memory. That ends when no fetch has needed the disk for a while.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING
+
+from pynori.errors import with_our_errors
+from pynori.limits import COLD_READS_MS
+
+if TYPE_CHECKING:
+    from pynori_core.bulk import Fetcher
+    from pynori_core.documents import DocumentStore
+
+
+class ColdReads:
+    """Of one database. Belongs to its event loop."""
+
+    __slots__ = ("_fetcher", "_is_closed", "_loop", "_store", "are_likely")
+
+    def __init__(self, store: DocumentStore) -> None:
+        self._store = store
+        self._loop = asyncio.get_running_loop()
+        self._fetcher: Fetcher | None = None
+        self._is_closed = False
+        self.are_likely = False
+
+    def begin(self) -> None:
+        """A read has waited for the disk."""
+        from pynori_core.bulk import Fetcher
+
+        if self._is_closed or self.are_likely:
+            return
+        if self._fetcher is None:
+            try:
+                self._fetcher = Fetcher(self._store)
+            except OSError:
+                return  # without a free descriptor the loop goes on reading by itself
+            self._loop.add_reader(self._fetcher.descriptor, self._fetcher.finish)
+        self._fetcher.has_waited = True
+        self._review()
+
+    def _review(self) -> None:
+        fetcher = self._fetcher
+        self.are_likely = fetcher is not None and fetcher.has_waited
+        if fetcher is not None and self.are_likely:
+            fetcher.has_waited = False
+            self._loop.call_later(COLD_READS_MS / 1_000, self._review)
+
+    @with_our_errors
+    def fetch(self, ids: list[str], includes: list[str]) -> asyncio.Future[None] | None:
+        """What to wait for before these documents are read on the loop; None: they can be read now."""
+        fetcher = self._fetcher
+        if fetcher is None or (not includes and fetcher.are_resident(ids)):
+            return None
+        future: asyncio.Future[None] = self._loop.create_future()
+        fetcher.begin(ids, includes, future)
+        return future
+
+    async def close(self) -> None:
+        """Finish the fetches under way, and end the threads."""
+        fetcher, self._fetcher, self._is_closed = self._fetcher, None, True
+        if fetcher is not None:
+            await self._loop.run_in_executor(None, fetcher.close)
+            self._loop.remove_reader(fetcher.descriptor)
+            fetcher.finish()

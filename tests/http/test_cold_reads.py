@@ -1,0 +1,63 @@
+"""While reads wait for the disk, threads fetch their pages first, and the responses stay the same."""
+
+import asyncio
+from pathlib import Path
+
+import pytest
+
+from pynori.documents import cold_reads
+from pynori.documents.database import Database, DatabaseOptions
+from pynori.errors import DatabaseClosed
+from tests.waiting import until
+
+READS = [
+    "id=a",
+    "id=a&id=none&id=B",
+    "id=a&include=next",
+    "id=none",
+    "id=a&include=(",
+    "startsWith=",
+    "id=" + "x" * 600,
+]
+
+
+def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def read_all(api) -> list:
+        calls = [(method, f"/databases/db/docs?{each}") for each in READS for method in ("GET", "HEAD")]
+        lazy = {"Requests": [{"Url": "/databases/db/docs", "Query": each} for each in READS]}
+        answers = await asyncio.gather(
+            *(api.call(*each) for each in [*calls, ("POST", "/databases/db/multi_get", lazy)])
+        )
+        return [(each.status, each.body, each.fields.get("etag")) for each in answers]
+
+    async def main() -> None:
+        async with open_api() as api:
+            for id in "ab":
+                await api.json("PUT", f"/databases/db/docs?id={id}", {"next": "b", "pad": "x" * 20_000}, 201)
+            cold = api.server.databases.find("db").database.cold_reads
+            monkeypatch.setattr(cold_reads, "COLD_READS_MS", 200)
+            cold.begin()
+            fetched = await read_all(api)
+            await until(lambda: not cold.are_likely)
+            assert fetched == await read_all(api)
+
+    run(main())
+
+
+def test_fetches_end_with_their_database(run, tmp_path: Path) -> None:
+    """More fetches than threads are under way at the close. A document that was read is known to be in memory."""
+
+    async def main() -> None:
+        database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
+        await asyncio.gather(*(database.put(f"a/{n}", b"{}") for n in range(300)))
+        await asyncio.to_thread(database.checkpoint)
+        database.cold_reads.begin()
+        await database.cold_reads.fetch(["a/0"], [])
+        assert database.cold_reads.fetch(["a/0"], []) is None
+        fetches = [database.cold_reads.fetch([f"a/{n}"], ["next"]) for n in range(300)]
+        await database.close()
+        assert all(each.done() for each in fetches)
+        with pytest.raises(DatabaseClosed):
+            database.get("a/1")
+
+    run(main())
