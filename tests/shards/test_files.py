@@ -2,6 +2,7 @@
 
 import asyncio
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from pynori_core.base import Busy
@@ -11,7 +12,8 @@ from pynori.runtime.rand import SystemRand
 from pynori.security.keys import Key
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
-from pynori.shards.types import Placement, Put
+from pynori.shards.types import HostOptions, Placement, Put
+from tests.waiting import until
 
 
 class Alone:
@@ -98,5 +100,46 @@ def test_a_key_that_is_not_in_memory_is_read_in_a_thread(tmp_path: Path) -> None
 
             node.disk.peek = busy
             assert (await call(node.keys.get, b"k")).value == b"v" and len(asked) == 1
+
+    asyncio.run(run())
+
+
+def test_a_snapshot_replaces_real_stores(tmp_path: Path) -> None:
+    """A replica that has missed the truncated log gets the state, loses what was deleted, and keeps both."""
+
+    async def run() -> None:
+        loop, hosts, disks = asyncio.get_running_loop(), {}, {}
+        placement = Placement([(1, 2, 3)], [(1, 2, 3)], frozenset({1, 2, 3}))
+
+        def start(node_id: int) -> None:
+            def arrive(target: int, frame: bytes) -> None:
+                if target in hosts:
+                    hosts[target].receive(node_id, frame)
+
+            network = SimpleNamespace(send=lambda target, frame: loop.call_soon(arrive, target, frame))
+            disks[node_id] = disk = LsmDisk.open(tmp_path / str(node_id))
+            options = HostOptions(log_size_bytes=10_000)
+            hosts[node_id] = Host(node_id, placement, disk, network, loop, SystemRand(), lambda: 0, options)
+
+        async def stop(node_id: int) -> None:
+            hosts.pop(node_id).close()
+            await disks[node_id].close()
+
+        for node_id in (1, 2, 3):
+            start(node_id)
+        await call(hosts[1].keys.put, b"deleted", b"v")
+        await until(lambda: any(each.applied > 1 for each in hosts[3].status()))
+        await stop(3)
+        await call(hosts[1].keys.delete, b"deleted")
+        await call(hosts[1].keys.put_many, [Put(b"k%04d" % each, bytes(1_000)) for each in range(1_000)])
+        await until(lambda: all(host.engine.group(0).before > 900 for host in hosts.values()))
+        start(3)
+        await until(lambda: hosts[3].counters()["snapshots_received"])
+        for node_id in (1, 2, 3):
+            await stop(node_id)
+        start(3)
+        page = await call(hosts[3].keys.scan, b"", stale=True, limit=2_000)
+        assert [key for key, _ in page.items] == [b"k%04d" % each for each in range(1_000)]
+        await stop(3)
 
     asyncio.run(run())
