@@ -209,7 +209,7 @@ def _thumbprints(text: str) -> tuple[str, ...]:
 def _seeds(text: str) -> tuple[str, ...]:
     """Each as HOST:PORT. Whether it has TLS follows from this node's settings."""
     parts = text.replace(",", " ").replace(";", " ").split()
-    addresses = [Address.parse(with_scheme(each.removeprefix("tcp://")), port=0, exact=True) for each in parts]
+    addresses = [Address.parse(with_scheme(each.rpartition("://")[2]), port=0, exact=True) for each in parts]
     if not all(each.port for each in addresses):
         raise ValueError(text)
     return tuple(dict.fromkeys(each.host_and_port for each in addresses))

@@ -61,6 +61,7 @@ class Control:
         self._sessions: dict[int, dict[int, int]] = {}
         self._dropped: dict[Peer, None] = {}  # whose entries were dropped
         self._unloaded: set[int] = set()
+        self._early: dict[int, dict[tuple[Peer, type], bytes]] = {}  # messages that came before their shard's founders
         self._must_sync_again = False
         node.disk.listen(self._synced)
         if self.doubts.is_stored:
@@ -188,6 +189,8 @@ class Control:
                 self.routing.take_redirect(peer, shard, message)
             case messages.Failure():
                 self.routing.take_failure(peer, message)
+            case messages.Wake() | messages.Ballot() if self._is_unknown(shard):
+                self._early.setdefault(shard, {})[peer, type(message)] = data
             case messages.Wake():
                 self.elections.take_wake(peer, shard, message)
             case messages.Ballot():
@@ -220,6 +223,15 @@ class Control:
                 self.watches.take_poll(peer, message)
             case messages.Changed():
                 self.watches.changed(message.shards)
+
+    def _is_unknown(self, shard: int) -> bool:
+        return not self.node.placement.founders[shard] and shard not in self.replicas.records
+
+    def take_early(self) -> None:
+        """Other nodes may have heard of the founders a moment earlier, and should not have to ask again."""
+        for shard in [each for each in self._early if not self._is_unknown(each)]:
+            for (peer, _), data in self._early.pop(shard).items():
+                self.take(peer, shard, data)
 
     def _take_hint(self, peer: Peer, shard: int, hint: messages.Hint) -> None:
         group = self.node.groups.get(shard)

@@ -85,6 +85,7 @@ class Host:
         for shard, search in node.searches.items():
             if not earlier.founders[shard]:
                 search.at, search.steps = 0.0, 0
+        self._control.take_early()
         node.on_search()
 
     def refuse_writes(self, reason: str) -> None:

@@ -79,8 +79,7 @@ class HostOptions:
     log_entries_min: int = limits.SHARD_LOG_ENTRIES_MIN
 
 
-@dataclass(frozen=True, slots=True)
-class ShardStatus:
+class ShardStatus(NamedTuple):
     """A replica on this node. is_open: it was touched since the start."""
 
     shard: int

@@ -1,5 +1,6 @@
 """The key-value service on whole nodes under faults is linearizable, and in order again afterwards."""
 
+import contextlib
 import subprocess
 import sys
 from collections import Counter
@@ -7,7 +8,8 @@ from collections import Counter
 import pytest
 
 from tests.kv_service import scale
-from tests.kv_service.world import run
+from tests.kv_service.clients import Request
+from tests.kv_service.world import Plan, made, run
 from tests.planting import ROOT
 
 SEEDS_PER_PART = 4
@@ -26,6 +28,21 @@ def test_histories_are_linearizable(part: int) -> None:
 def test_a_seed_gives_the_same_history() -> None:
     first, second = run(1), run(1, is_traced=True)
     assert first.digest == second.digest and len(second.lines) > 500
+
+
+def test_the_first_use_of_a_shard_waits_for_no_timer() -> None:
+    """Its nodes hear of it at different moments. In virtual time, a retry would take 150 ms or more."""
+    with made(1, Plan(3, 3, 1_024)) as world, contextlib.closing(world):
+        world.network.late_share = 0
+        world.set_up()
+
+        async def put_all() -> None:
+            for number in range(40):
+                began = world.time.now
+                assert await world._send(Request("put", b"%d" % number, b""), world.nodes[number % 3])
+                assert world.time.now - began < 0.14
+
+        world._finish("the puts", [world.start(put_all())])
 
 
 HUNT = """

@@ -7,7 +7,6 @@ moves at a limited rate, first those of shards that have lost a replica. The sha
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Collection
 
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
@@ -33,15 +32,7 @@ class Coordinator:
         self._clock = clock
         self._table = ShardTable(state)
         self._failed_since_ms: dict[int, float] = {}  # as this node has seen it
-        self._misplaced: set[int] | None = None  # None: it must be found out again
         self._allowance = 0.0  # of moves to begin
-        self._table.listeners.add(self._changed)
-
-    def _changed(self, shards: Collection[int], is_general: bool) -> None:
-        if is_general:
-            self._misplaced = None
-        elif self._misplaced is not None:
-            self._misplaced.update(shards)
 
     async def run(self) -> None:
         while True:
@@ -54,8 +45,6 @@ class Coordinator:
                     await self._round(self._state.driver.term)
                 except PynoriError as error:
                     log.info("shards", f"the cluster did not accept a decision about shards: {error.message}")
-            else:
-                self._misplaced = None
 
     async def _round(self, term: int) -> None:
         await self._tell_states(term)
@@ -100,18 +89,9 @@ class Coordinator:
         log.info("shards", f"the shards are placed on {len(zones)} nodes; {len(table.misplaced())} have to move")
 
     async def _move(self, term: int) -> None:
-        table = self._table
-        self._misplaced = {
-            shard
-            for shard in (table.started if self._misplaced is None else self._misplaced & table.started.keys())
-            if shard in table.moving or set(table.started[shard]["replicas"]) != set(table.planned(shard))
-        }
         each_round = self._settings.rebalance_shards_per_second * limits.SHARD_LOOK_MS / 1_000
         self._allowance = min(self._allowance + each_round, max(1.0, each_round))
-        if not self._misplaced:
-            return
-        moves = choose_moves(table, self._misplaced, int(self._allowance))
-        if moves:
+        if moves := choose_moves(self._table, int(self._allowance)):
             self._allowance = max(0.0, self._allowance - len(moves))
             await self._state.driver.propose("shards.move", {"moves": moves, "term": term})
 
@@ -123,12 +103,13 @@ class Coordinator:
                 return
 
 
-def choose_moves(table: ShardTable, misplaced: Collection[int], count: int) -> list[tuple[int, int, list[int]]]:
+def choose_moves(table: ShardTable, count: int) -> list[tuple[int, int, list[int]]]:
     """New goals for the steps that wait for a node in vain, and the next steps of at most `count` other shards."""
+    misplaced = table.misplaced()
     holders = {node for shard in misplaced for node in table.started[shard]["holders"]}
     down = frozenset(filter(table.is_down, holders | table.nodes.keys()))
     redirected, waiting, running = [], [], 0
-    for shard in sorted(misplaced):
+    for shard in misplaced:
         entry, planned = table.started[shard], table.planned(shard)
         replicas, goal = entry["replicas"], entry["goal"]
         if 2 * len(down.intersection(replicas)) >= len(replicas) and goal is None:

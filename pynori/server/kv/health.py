@@ -9,7 +9,6 @@ from typing import Any
 from pynori import limits
 from pynori.cluster.model import shard_table
 from pynori.runtime.problems import Problem, Severity
-from pynori.security.key_ring import is_encrypted
 from pynori.server.kv.hosting import Hosting, Surroundings
 from pynori.server.kv.placement import zones_missing
 from pynori.shards.types import ShardStatus
@@ -31,7 +30,7 @@ def shards_health(around: Surroundings, hosting: Hosting | None, first: dict[str
             "id": each.shard, "status": status_of(each), "is_leader": each.is_leader, "term": each.term,
             "commit_index": each.commit, "applied_index": each.applied,
         }
-        for each in ([] if hosting is None else hosting.host.status())
+        for each in ([] if hosting is None else hosting.statuses())
     ]  # fmt: skip
     if not shards or shards[0]["id"] != 0:
         shards.insert(0, first)
@@ -85,14 +84,14 @@ def placement(around: Surroundings) -> dict[str, Any]:
 
 
 def problems(around: Surroundings, hosting: Hosting | None) -> list[Problem]:
-    return [*(_of_replicas(around, hosting) if hosting else ()), *_of_placement(around)]
+    return [*(_of_replicas(hosting) if hosting else ()), *_of_placement(around)]
 
 
-def _of_replicas(around: Surroundings, hosting: Hosting) -> Iterator[Problem]:
+def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if failure := hosting.host.failure or hosting.disk.lsm.failure():
         text = f"the shards of this node cannot be written: {failure}"
         yield Problem("shards-files", text, "Free disk space, or repair the disk.", severity=Severity.CRITICAL)
-    shards = hosting.host.status()
+    shards = hosting.statuses()
     if halted := [each for each in shards if each.failure]:
         text = f"{_named([each.shard for each in halted])} cannot be used on this node: {halted[0].failure}"
         yield Problem("shards-damaged", text, REPAIR)
@@ -102,10 +101,6 @@ def _of_replicas(around: Surroundings, hosting: Hosting) -> Iterator[Problem]:
     if doubted := [each.shard for each in shards if each.is_in_doubt]:
         text = f"this node's files may be an old copy, so it does not vote in {_named(doubted)} until it has caught up"
         yield Problem("shards-old-copy", text, "Start the other nodes. If one is lost: pynori cluster resume-voting")
-    if around.key is not None and hosting.folder is not None and not is_encrypted(hosting.folder):
-        text = "the shards of this node are not encrypted, because they are older than its master key"
-        advice = "Remove the node from the cluster, and add it again with an empty data directory."
-        yield Problem("shards-encryption", text, advice, severity=Severity.HINT)
 
 
 def _of_placement(around: Surroundings) -> Iterator[Problem]:

@@ -25,7 +25,6 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.folders import sync_directory
 from pynori.runtime.rand import Rand
-from pynori.security.key_ring import is_encrypted
 from pynori.security.keys import Key
 from pynori.server.kv.reports import Reports
 from pynori.server.kv.table import ShardTable
@@ -33,7 +32,7 @@ from pynori.server.kv.views import Views
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
 from pynori.shards.links import Links
-from pynori.shards.types import HostOptions, Placement
+from pynori.shards.types import HostOptions, Placement, ShardStatus
 
 _OLD_COPY = "old-copy"
 
@@ -49,7 +48,7 @@ class Surroundings:
     clock: Clock
     rand: Rand
     directory: Path | None  # of all the node's shards; None: they are in memory
-    key: Key | None  # for new files
+    key: Key | None
 
     @property
     def shard_count(self) -> int:
@@ -75,6 +74,7 @@ class Hosting:
         self._alive: dict[int, bool] = {}
         self._was_used = not self.is_outdated and around.table.layout is not None
         self._knows_rollback = False
+        self._statuses: list[ShardStatus] | None = None
         options = HostOptions(
             election_ms=settings.election_timeout_ms,
             snapshot_bytes_per_s=settings.rebalance_megabytes_per_second * limits.MIB,
@@ -107,6 +107,16 @@ class Hosting:
     @property
     def is_outdated(self) -> bool:
         return self.node_id != self._around.state.driver.node_id or self.shard_count != self._around.shard_count
+
+    def statuses(self) -> list[ShardStatus]:
+        """As of this turn of the event loop, in which a health check or a scrape asks several times."""
+        if self._statuses is None:
+            self._statuses = self.host.status()
+            asyncio.get_running_loop().call_soon(self._forget_statuses)
+        return self._statuses
+
+    def _forget_statuses(self) -> None:
+        self._statuses = None
 
     async def close(self) -> None:
         await self.reports.stop()
@@ -187,7 +197,7 @@ class Hosting:
 
 def has_former_files(directory: Path, node_id: int) -> bool:
     """Whether a node has shards from the time before it got this raft id. Blocks."""
-    return any(each.is_dir() and not each.name.startswith(f"{node_id:014x}-") for each in directory.glob("*-*"))
+    return any(each.is_dir() and not each.name.startswith((".", f"{node_id:014x}-")) for each in directory.glob("*"))
 
 
 def note_old_copy(directory: Path) -> None:
@@ -208,7 +218,7 @@ def _open_files(around: Surroundings, folder: Path | None, is_member: bool) -> t
         note_old_copy(folder.parent)
     folder.parent.mkdir(exist_ok=True)
     sync_directory(folder.parent.parent)
-    disk = LsmDisk.open(folder, around.key if is_new or is_encrypted(folder) else None, **options)
+    disk = LsmDisk.open(folder, around.key, **options)
     if is_member and (high_water.read() or 0) > disk.round_number:
         note_old_copy(folder.parent)
     disk.on_durable = high_water.note

@@ -50,7 +50,7 @@ def families(around: Surroundings, hosting: Hosting | None) -> Iterator[Metric]:
     yield from _plain(CounterMetricFamily, _LSM_COUNTERS, statistics)
     yield from _plain(GaugeMetricFamily, _HOST_GAUGES, counters)
     yield from _plain(CounterMetricFamily, _HOST_COUNTERS, counters)
-    shards = [] if hosting is None else hosting.host.status()
+    shards = [] if hosting is None else hosting.statuses()
     roles = Counter("idle" if not each.is_open else "leader" if each.is_leader else "follower" for each in shards)
     replicas = GaugeMetricFamily("kv_shard_replicas", "Replicas of shards on this node, by role.", labels=["role"])
     for role in ("leader", "follower", "idle"):

@@ -23,6 +23,8 @@ class ShardTable:
         self.plan: Value | None = None
         self.started: dict[int, Value] = {}
         self.moving: set[int] = set()  # the shards that have a goal
+        self._misplaced: set[int] = set()
+        self._unchecked: set[int] = set()  # shards that may have joined or left those
         self.epoch = 0  # the raft index of the last change
         # They get the shards whose entries have changed, and whether the nodes or the plan have.
         self.listeners: Listeners[[Collection[int], bool]] = Listeners()
@@ -41,6 +43,7 @@ class ShardTable:
             values = (*(self._table.get(key, {}) for key in _OF_ALL_SHARDS), *self.started.values())
             self.epoch = max(each.get("etag", 0) for each in values)
         if shards or is_general:
+            self._unchecked.update(shards, self.started if is_general else ())
             self.listeners.call(shards, is_general)
 
     def _read(self, shard: int) -> None:
@@ -74,8 +77,11 @@ class ShardTable:
 
     def misplaced(self) -> list[int]:
         """The started shards that are not where the plan has them, or have a step to finish."""
-        return [
-            shard
-            for shard, entry in self.started.items()
-            if entry["goal"] is not None or set(entry["replicas"]) != set(self.planned(shard))
-        ]
+        for shard in self._unchecked:
+            entry = self.started.get(shard)
+            if entry is None or (entry["goal"] is None and set(entry["replicas"]) == set(self.planned(shard))):
+                self._misplaced.discard(shard)
+            else:
+                self._misplaced.add(shard)
+        self._unchecked.clear()
+        return sorted(self._misplaced)

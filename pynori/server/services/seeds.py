@@ -19,6 +19,7 @@ from pynori.cluster.state import ClusterState
 from pynori.cluster.state.nodes import SEED_OPERATION, Nodes, answer_with, ask_node
 from pynori.errors import OperationFailed, PynoriError
 from pynori.runtime import log
+from pynori.runtime.net.address import with_scheme
 from pynori.runtime.net.channel import Channel
 from pynori.runtime.problems import Problem
 from pynori.runtime.scheduling.tasks import Tasks
@@ -103,7 +104,7 @@ class Seeds(Service):
 
     async def _try(self, address: str) -> _Answer | PynoriError:
         try:
-            return await self._ask(f"http://{address}", {})
+            return await self._ask(with_scheme(address), {})
         except PynoriError as error:
             return error
 
