@@ -184,6 +184,7 @@ ROUTES: tuple[Route, ...] = (
     whole("POST", "/databases/{db}/admin/periodic-backup", tasks.put_backup, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/record", databases.record_of_path, DATABASE_ADMIN),
     whole("POST", "/databases/{db}/admin/refresh/config", expiration.post, DATABASE_ADMIN),
+    raw("POST", "/databases/{db}/admin/replication/conflicts/solver/test", replication.try_solver, DATABASE_ADMIN),
     Route("GET", "/databases/{db}/admin/requests", monitor.requests, DATABASE_ADMIN, loads=False),
     whole("DELETE", "/databases/{db}/admin/revisions", revision_administration.delete, DATABASE_ADMIN),
     whole(

@@ -107,7 +107,7 @@ class Resolver:
         script = script_of(self.rules, versions)
         if script is not None:
             try:
-                merged = await self._run_script(script[1], versions)
+                merged = await self._merge_by_script(script[1], versions)
             except JavaScriptError as error:
                 self._fail(script[0], str(error))
                 merged = None
@@ -118,13 +118,16 @@ class Resolver:
         won = winner(self.rules, versions)
         return None if won is None else Merged(won.json)
 
-    async def _run_script(self, script: str, versions: Sequence[Version]) -> Merged | None:
+    async def _merge_by_script(self, script: str, versions: Sequence[Version]) -> Merged | None:
+        documents = [script_input(version) for version in versions if version.json is not None]
+        return merged_by(await self.run_script(script, documents, len(documents) < len(versions)))
+
+    async def run_script(self, script: str, documents: Sequence[bytes], has_tombstone: bool) -> ScriptOutcome:
+        """Call a merge script, and store nothing. documents: JSON. Raises: JavaScriptError."""
         program = Program("resolve", (script,), realm=self._database.id)
-        documents = b",".join(script_input(version) for version in versions if version.json is not None)
-        has_tombstone = any(version.json is None for version in versions)
-        fields = {"docs": b"[%b]" % documents, "has_tombstone": b"true" if has_tombstone else b"false"}
+        fields = {"docs": b"[%b]" % b",".join(documents), "has_tombstone": b"true" if has_tombstone else b"false"}
         outcome = self._scripts.call_short(program, Input(fields), load_nothing)
-        return merged_by(outcome or await self._scripts.call_in_child(program, Input(fields), load_nothing))
+        return outcome or await self._scripts.call_in_child(program, Input(fields), load_nothing)
 
     def _fail(self, collection: str, reason: str) -> None:
         if self.failures.get(collection) != reason:

@@ -19,6 +19,7 @@ from pynori.http.handlers.databases import named_record
 from pynori.replication.conflicts import ordered
 from pynori.replication.incoming import IncomingLink
 from pynori.replication.outgoing import EXTERNAL, INTERNAL, OutgoingLink
+from pynori.replication.resolver import merged_by
 from pynori.replication.verify import DELETE, KEEP, Difference
 from pynori.runtime.clock import wire_time
 from pynori.server.databases.code_checks import checked_solver
@@ -97,6 +98,34 @@ async def put_solver(request: Request) -> Response:
     config = {**given, **checked_solver(request.json_object(), request.server.scripts.engine)}
     index = await request.server.state.records.update(name, lambda record: record.update(ConflictSolverConfig=config))
     return json_response({"RaftCommandIndex": index, "Key": name, "ConflictSolverConfig": config})
+
+
+class _ScriptTest(msgspec.Struct, rename="pascal"):
+    script: str
+    documents: list[dict[str, msgspec.Raw]]
+    has_tombstone: bool | None = False
+
+
+async def try_solver(request: Request) -> Response:
+    """Run a merge script on the given versions of a document, and return its result. Nothing is stored."""
+    try:
+        given = msgspec.json.decode(request.body, type=_ScriptTest)
+    except msgspec.DecodeError as error:
+        raise InvalidArgument(f"the body must have 'Script' and 'Documents', a list of objects: {error}") from None
+    if not given.script.strip() or not given.documents:
+        raise InvalidArgument("'Script' and 'Documents' must not be empty")
+    documents = [msgspec.json.encode({**each, "@metadata": each.get("@metadata", {})}) for each in given.documents]
+    resolver = request.open_database().replication.resolver
+    outcome = await resolver.run_script(given.script, documents, bool(given.has_tombstone))
+    merged = merged_by(outcome)
+    return json_response(
+        {
+            "Result": None if merged is None or merged.body is None else msgspec.Raw(merged.body),
+            "IsTombstone": merged is not None and merged.body is None,
+            "IsResolved": merged is not None,
+            "Output": outcome.output,
+        }
+    )
 
 
 def connections(request: Request) -> Response:
