@@ -10,6 +10,7 @@ from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.model import records, topology
 from pynori.cluster.state.replica import FIRST_TAG, Replica
 from pynori.runtime.clock import Clock
+from pynori.runtime.resources import processors
 
 
 class Shapes:
@@ -106,7 +107,7 @@ class Shapes:
             "TopologyId": replica.topology_id,
             "Certificate": None,
             "ClusterStatus": f"{replica.role}, {replica.driver.term}",
-            "NumberOfCores": os.cpu_count() or 1,
+            "NumberOfCores": processors(),
             "InstalledMemoryInGb": _INSTALLED_MEMORY_GB,
             "UsableMemoryInGb": _INSTALLED_MEMORY_GB,
             "BuildInfo": {"ProductVersion": "7.2", "BuildVersion": 72000, "CommitHash": "", "FullVersion": "7.2.0"},

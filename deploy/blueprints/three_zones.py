@@ -1,0 +1,46 @@
+"""Three nodes in three zones. A zone is lost, documents and keys stay writable, and the zone catches up."""
+
+from __future__ import annotations
+
+import json
+import urllib.request
+
+from local import Node, free_address, nodes, run, wait_until
+
+import pynori
+import pynori.kv
+
+
+def has(node: Node, id: str) -> bool:
+    """Asks this very node, where a client would choose one."""
+    return bool(json.load(urllib.request.urlopen(f"{node.url}/databases/Shop/docs?id={id}"))["Results"][0])
+
+
+with nodes("zone-a", "zone-b", "zone-c") as cluster:
+    seeds, grpc = ",".join(each.address for each in cluster), {each: free_address() for each in cluster}
+
+    def start(node: Node) -> None:
+        name = node.folder.name
+        node.start(f"--node-id={name}", f"--zone={name}", f"--seed-nodes={seeds}", f"--rpc-addr={grpc[node]}")
+
+    for node in cluster:
+        start(node)
+    for node in cluster:
+        node.wait()
+    first = cluster[0]
+    run("database", "create", "Shop", "--replication-factor", 3, "--url", first.url)
+    with pynori.open(f"{first.url}/Shop") as db, pynori.kv.connect(list(grpc.values()), timeout=60) as keys:
+        orders = db.collection("Orders")
+        orders.put({"total": 10}, id="orders/1")
+        keys.put("balance", "10")
+        wait_until("all zones have the order", lambda: all(has(each, "orders/1") for each in cluster))
+
+        print("The first zone is lost.")
+        first.kill()
+        orders.put({"total": 20}, id="orders/2")
+        wait_until("the key is still there", lambda: (found := keys.get("balance")) and found.value == b"10")
+        keys.put("balance", "30")
+
+        start(first)
+        wait_until("the first zone has caught up", lambda: has(first, "orders/2"))
+    wait_until("it serves the new value", lambda: urllib.request.urlopen(f"{first.url}/kv/balance").read() == b"30")
