@@ -200,11 +200,11 @@ def start(cluster: Cluster, given: argparse.Namespace) -> str:
     began, quiet = time.perf_counter(), subprocess.DEVNULL
     cluster.processes[0] = subprocess.Popen(cluster.command(0), cwd=ROOT, stdout=quiet, stderr=quiet)
     wait_for("a read", lambda: reads(cluster))
-    seconds = time.perf_counter() - began
+    seconds, cpu_s = time.perf_counter() - began, cluster.cpu_seconds()[0]
     status = Path(f"/proc/{cluster.processes[0].pid}/status").read_text()
     megabytes = int(status.partition("VmRSS:")[2].split()[0]) >> 10
     wait_for("the cluster", cluster.serves)
-    return f"{seconds:.2f} s until the first read, {megabytes} MB resident"
+    return f"{seconds:.2f} s until the first read, CPU {cpu_s:.2f} s, {megabytes} MB resident"
 
 
 def reads(cluster: Cluster) -> bool:

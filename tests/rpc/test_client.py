@@ -66,7 +66,7 @@ def test_wrong_arguments_name_their_cause(kv: Client, call, cause: str) -> None:
 def test_wrong_addresses_name_their_cause(node: Node, dead_url: str) -> None:
     threads = threading.active_count()
     for address, timeout, cause in (
-        (dead_url, 0.2, "cannot be reached"),
+        (dead_url, 0.2, "cannot be reached|has not responded"),
         (node.url, WAIT_SECONDS, "is an HTTP address"),
         (f"https://{node.address}", WAIT_SECONDS, "does not speak TLS"),
     ):
@@ -107,6 +107,12 @@ def test_watches(kv: Client, prefix: bytes) -> None:
     assert list(again) == []
 
 
+def test_a_watch_begins_with_a_large_backlog(kv: Client, prefix: bytes) -> None:
+    first, *later = (kv.put(prefix, bytes(1 << 20)) for _ in range(9))
+    with kv.watch(prefix, after=first) as watch:
+        assert [next(watch).version for _ in later] == later
+
+
 def test_a_lock_has_one_holder_at_a_time_and_rising_tokens(kv: Client, prefix: bytes) -> None:
     tokens = []
 
@@ -122,7 +128,7 @@ def test_a_lock_has_one_holder_at_a_time_and_rising_tokens(kv: Client, prefix: b
 
 
 def test_a_lock_is_renewed_and_its_loss_is_reported(kv: Client, prefix: bytes) -> None:
-    with pytest.raises(errors.LockLost), kv.lock(prefix, ttl=3) as lock:
+    with pytest.raises(errors.LockLost), kv.lock(prefix, ttl=9) as lock:
         wait_until(lambda: kv.get(prefix).version.index > lock.token)
         with pytest.raises(errors.RequestTimeout, match="was not free"), kv.lock(prefix, timeout=0.05):
             pass

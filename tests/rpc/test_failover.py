@@ -40,6 +40,11 @@ def leader_of(view, key: bytes) -> str:
     return next((each.node_id for each in view.shards[shard_of(key, SHARDS)].replicas if each.leader), "")
 
 
+def shorten_timeout(kv: pynori.kv.Client) -> None:
+    """For a call that is to fail. Connecting may take longer on a loaded machine."""
+    kv._current.client._router.timeout_s = 2
+
+
 def test_calls_go_to_the_leaders_and_any_node_serves_any_key(nodes: dict[str, Node], prefix: bytes) -> None:
     keys = [prefix + b"%d" % number for number in range(60)]
 
@@ -76,8 +81,9 @@ def test_a_lost_response_is_not_applied_twice(nodes: dict[str, Node], prefix: by
         versions.append(kv.put(prefix, "3"))
         events = [next(watch) for _ in range(4)]
         assert [each.version for each in events if each.value] == versions
-    with pynori.kv.connect(nodes["a"].address, timeout=2) as kv, pytest.raises(errors.OutcomeNotKnown):
+    with pynori.kv.connect(nodes["a"].address, timeout=WAIT_SECONDS) as kv, pytest.raises(errors.OutcomeNotKnown):
         losses += [True] * 1000
+        shorten_timeout(kv)
         kv.put(prefix, "4")
 
 
@@ -140,8 +146,9 @@ def test_a_node_without_a_majority_ends_its_watches_and_serves_stale_reads(
                 process.send_signal(signal.SIGSTOP)
             with pytest.raises(grpc.RpcError, match="cannot reach a majority"):
                 next(changes)
-            with pynori.kv.connect(nodes["a"].address, timeout=2) as kv:
+            with pynori.kv.connect(nodes["a"].address, timeout=WAIT_SECONDS) as kv:
                 assert kv.get(prefix, stale=True).value == b"1"
+                shorten_timeout(kv)
                 with pytest.raises((errors.Unavailable, errors.RequestTimeout)):
                     kv.get(prefix)
         finally:

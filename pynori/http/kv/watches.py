@@ -18,6 +18,7 @@ from pynori.rpc.messages import ClusterView, Version, WatchEvent, WatchRequest, 
 from pynori.rpc.stream import Stream, streaming
 from pynori.server.kv.service import KvService
 from pynori.shards.types import Event
+from pynori.shards.watches import Watch
 
 
 class Watches:
@@ -37,6 +38,7 @@ class Watches:
 
     async def _watch_keys(self, stream: Stream, request: WatchRequest) -> None:
         deliveries: list[list[Event] | PynoriError] = []
+        watch: Watch | None = None
         size_bytes = 0
 
         def deliver(delivery: list[Event] | PynoriError) -> None:
@@ -44,7 +46,7 @@ class Watches:
             deliveries.append(delivery)
             if isinstance(delivery, list):
                 size_bytes += sum(map(_size_bytes, delivery))
-            if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES:  # so not by the empty delivery before `watch` is set
+            if size_bytes > limits.RPC_RESPONSE_SIZE_BYTES and watch is not None:
                 watch.pause()
             stream.changed.set()
 
