@@ -1,39 +1,52 @@
-"""Answers small queries that come again on the event loop, by plans that are made once (ready_plan.py).
+"""Prepared queries: answers those that come again by plans that are made once for each shape (ready_plan.py).
 
-The answer equals that of service.py. Whatever is unusual, long or wrong gets no answer here, and goes that way. A query
-that gets none again and again is tried less and less often. The native half answers a request that differs from an
-earlier one in its parameters alone.
+The shape of a query is its text without its literals. The answer equals that of service.py. Whatever is unusual, large
+or wrong gets no answer here, and takes that path. A shape that gets none again and again is tried less and less often.
+Quick shapes run on the event loop, and slow ones in threads without the GIL.
 """
 
 from __future__ import annotations
 
+import asyncio
+import math
+from collections import deque
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
-from msgspec.structs import astuple
 from pynori_core.base import EngineError
-from pynori_core.index import ReadyRequest, ReadyRequests
+from pynori_core.plans import Call, Known, ReadyRequests
 
-from pynori.errors import PynoriError
-from pynori.limits import QUERY_READY_MS, QUERY_READY_REST_MAX, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_SHORT_TEXTS
+from pynori.limits import (
+    QUERY_LOOP_MS_MAX,
+    QUERY_READY_MS,
+    QUERY_READY_REST_MAX,
+    QUERY_READY_SLOW_MS,
+    QUERY_SHORT_MS,
+    QUERY_SHORT_TEXT_SIZE_MAX,
+    QUERY_SHORT_TEXTS,
+)
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex
-from pynori.queries.ready_plan import NotReady, ReadyPlan
-from pynori.queries.request import from_body
+from pynori.queries.match.native import DECLINED, require
+from pynori.queries.ready_plan import ReadyPlan
+from pynori.queries.request import QueryRequest, from_body
 from pynori.queries.service import etag_seed
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.resources import processors
+from pynori.runtime.scheduling.jobs import Job
 
 if TYPE_CHECKING:
-    from collections.abc import Callable
-
-    from pynori_core.index import ReadyQuery
+    from collections.abc import Callable, Hashable
 
     from pynori.documents.database import Database
+    from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
+    from pynori.queries.running import RunningQueries
+    from pynori.queries.threads import QueryThreads
 
-UNANSWERED: Final = (NotReady, PynoriError, EngineError, LookupError, OverflowError, TypeError, ValueError)
-UNREADABLE: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
-PARAMETERS: Final = b'"QueryParameters":'
+UNANSWERED: Final = (*DECLINED, EngineError)
+UNREADABLE: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError, OverflowError)
 
 
 class Body(msgspec.Struct, rename="pascal", gc=False):
@@ -51,38 +64,32 @@ class Body(msgspec.Struct, rename="pascal", gc=False):
     exact_numbers: bool | None = None
 
 
-class RawBody(msgspec.Struct, rename="pascal", gc=False):
-    """The parameters as they are spelt."""
+class Shape(Known):
+    """A request that has come before, but for its values and its page."""
 
-    query_parameters: msgspec.Raw = msgspec.Raw(b"")
+    __slots__ = ("in_threads", "index", "index_name", "plan", "stated", "waiting")
 
-
-_decode = msgspec.json.Decoder(Body).decode
-_decode_raw = msgspec.json.Decoder(RawBody).decode
-_decode_parameters = msgspec.json.Decoder(dict[str, Any] | None).decode
-
-
-class Known:
-    """A request that has come before, but for its parameters."""
-
-    __slots__ = (
-        "changes", "commits", "facts", "is_handed_over", "last_etag", "native", "plan", "rest", "rested", "seed",
-        "until_ms",
-    )  # fmt: skip
-
-    # These hold until `until_ms`, while `last_etag` and the `changes` of the indexes stay.
-    native: ReadyQuery
-    facts: bytes
-    seed: int
-    commits: int
-    is_handed_over: bool  # to the native half
+    index: Index | None
+    index_name: str
+    stated: bytes  # the facts but for IsStale
 
     def __init__(self) -> None:
         self.plan: ReadyPlan | None = None
-        self.until_ms = float("-inf")
-        self.last_etag = self.changes = -1
-        self.rest = 0  # requests that pass before the next try
-        self.rested = 0  # the same after the last try
+        self.until_ms = -math.inf
+        self.in_threads = 0
+        self.waiting: deque[asyncio.Future[None]] = deque()  # for one of those to end
+
+    def wake(self, threads: int) -> None:
+        """Let in those for which a thread is free, or all once the shape is quick.
+
+        If they went on one by one beside a loop that is busy with their shape again, they would starve.
+        """
+        free = threads - self.in_threads if self.is_slow else len(self.waiting)
+        while free > 0 and self.waiting:
+            if not (waiter := self.waiting.popleft()).cancelled():
+                waiter.set_result(None)
+                self.in_threads += 1
+                free -= 1
 
 
 class ReadyQueries(ReadyRequests):
@@ -92,100 +99,110 @@ class ReadyQueries(ReadyRequests):
     unanswered = UNANSWERED
 
     def __init__(self, database: Database, indexes: Indexes, clock: Clock) -> None:
-        super().__init__(
-            database.store, PARAMETERS, QUERY_SHORT_TEXT_SIZE_MAX, _decode_parameters, clock.monotonic_ms, indexes
-        )
+        decode = msgspec.json.Decoder(Body).decode
+        super().__init__(database.store, QUERY_SHORT_TEXT_SIZE_MAX, decode, encode, clock.monotonic_ms, indexes)
         self.on_use: Callable[[str], None] = lambda id: None  # gets the id of the database now and then
+        self.slow_ms = QUERY_READY_SLOW_MS if processors() > 1 else QUERY_SHORT_MS
+        self.loop_ms_max = QUERY_LOOP_MS_MAX
         self._database = database
-        self._store = database.store
         self._indexes = indexes
         self._clock = clock
-        self._known: dict[tuple[Any, ...], Known] = {}
 
-    def answer_other(self, body: bytes) -> tuple[bytes, int] | None:
-        """As `answer`, for a body of `POST /queries` that the native half does not know at present."""
-        try:
-            asked = _decode(body)
-        except UNREADABLE:
-            return None
-        if asked.exact_numbers:  # plans take numbers as doubles
-            return None
-        parameters, asked.query_parameters = asked.query_parameters or {}, None
-        known = self._known.get(astuple(asked))
-        if known is None:
-            self._remember(asked)
-            return None
-        if known.rest:
-            known.rest -= 1
-            return None
-        try:
-            is_quiet = known.last_etag == self._store.last_etag and known.changes == self._indexes.changes
-            if not is_quiet or self._clock.monotonic_ms() >= known.until_ms:
-                if not self._renew(known, asked, parameters):
-                    return None
-                self.on_use(self._database.id)
-            answer = known.native.run(parameters, known.seed, known.facts)
-        except UNANSWERED:
-            self.rest(known)
-            return None
-        known.rested = 0
-        if is_quiet and not known.is_handed_over:  # beside steady writes the native half could not use it
-            self._hand_over(known, body)
-        return answer
+    def remember(self, name: Hashable) -> None:
+        if len(self.known) >= QUERY_SHORT_TEXTS:
+            del self.known[next(iter(self.known))]
+        self.known[name] = Shape()
 
-    def rest(self, known: Known) -> None:
+    def rest(self, shape: Shape) -> None:
         """Its plan gave no answer."""
-        known.rest = known.rested = min(known.rested * 2 + 1, QUERY_READY_REST_MAX)
-        known.until_ms = float("-inf")
+        shape.rest = shape.rested = min(shape.rested * 2 + 1, QUERY_READY_REST_MAX)
+        shape.until_ms = -math.inf
 
-    def _hand_over(self, known: Known, body: bytes) -> None:
-        known.is_handed_over = True
-        if frame := _around_parameters(body):
-            if len(self.requests) >= QUERY_SHORT_TEXTS:
-                self.requests.clear()
-            self.requests[frame[0]] = ReadyRequest(known, frame[1])
-
-    def _remember(self, asked: Body) -> None:
-        if len(self._known) >= QUERY_SHORT_TEXTS:
-            del self._known[next(iter(self._known))]
-        self._known[astuple(asked)] = Known()
-
-    def _renew(self, known: Known, asked: Body, parameters: dict[str, Any]) -> bool:
-        """Do what the general way does before it reads. False: the query has to wait for its index."""
-        database, now = self._database, self._clock.now()
-        if known.plan is None:
-            known.plan = ReadyPlan(from_body(msgspec.to_builtins(asked) | {"QueryParameters": parameters}), now)
-        plan, commits, last_etag, opened = known.plan, self.commits, database.last_etag, None
-        index = plan.index_among(self._indexes)
-        is_stale = index is not None and index.is_stale()
-        if index is not None:
-            if (is_stale and plan.request.wait_ms is not None) or (index.is_auto and not index.was_current):
+    def renew(self, shape: Shape, asked: Body) -> bool:
+        """Do what the general path does before it reads. False: that path has to answer, or to wait for the index."""
+        database, commits = self._database, self.commits
+        try:
+            if shape.plan is None:
+                require(not asked.exact_numbers)  # plans take numbers as doubles
+                shape.plan = ReadyPlan(from_body(msgspec.to_builtins(asked)), self._clock.now())
+            if self._clock.monotonic_ms() >= shape.until_ms or shape.changes != self._indexes.changes:
+                self._choose_index(shape, shape.plan)
+            index, request = shape.index, shape.plan.request
+            progress = None if index is None else index.progress
+            is_stale = index is not None and index.is_stale()
+            if index is not None and ((is_stale and request.wait_ms is not None) or _is_new(index)):
                 return False
-            index.note_query()
-            opened = OpenIndex(index, is_stale)
-        known.native = plan.native(database, opened)
-        known.seed = etag_seed(database, opened, plan.request, self._indexes.sorters())
-        time = wire_time(now)
-        known.facts = encode({
-            "DurationInMs": 0, "IncludedPaths": plan.included_paths or None,
-            "IndexName": plan.way if index is None else index.name,
-            "IndexTimestamp": time, "LastQueryTime": time, "IsStale": is_stale, "NodeTag": database.options.node_tag,
-        })[1:-1]  # fmt: skip
-        known.commits, known.last_etag, known.changes = commits, last_etag, self._indexes.changes
-        known.is_handed_over = False
-        known.until_ms = self._clock.monotonic_ms() + QUERY_READY_MS
+            opened = None if index is None else OpenIndex(index, is_stale)
+            shape.seed = etag_seed(database, opened, request, self._indexes.sorters())
+        except UNANSWERED:
+            self.rest(shape)
+            return False
+        shape.facts = shape.stated + (b"true" if is_stale else b"false")
+        shape.commits, shape.stale_index, shape.progress = commits, index if is_stale else None, progress
         return True
 
+    def _choose_index(self, shape: Shape, plan: ReadyPlan) -> None:
+        database = self._database
+        require(not (plan.has_facets and database.query_memory.size_bytes_max))
+        index = plan.index_among(self._indexes)
+        if index is not None:
+            index.check_usable()
+            index.note_query()
+        shape.native = plan.native(database, None if index is None else OpenIndex(index, False))
+        shape.index, shape.index_name = index, plan.way if index is None else index.name
+        time = wire_time(self._clock.now())
+        shape.stated = encode({
+            "DurationInMs": 0, "IncludedPaths": plan.included_paths or None, "IndexName": shape.index_name,
+            "IndexTimestamp": time, "LastQueryTime": time, "NodeTag": database.options.node_tag, "IsStale": 0,
+        })[1:-2]  # fmt: skip
+        shape.changes, shape.commits = self._indexes.changes, 0
+        shape.until_ms = self._clock.monotonic_ms() + QUERY_READY_MS
+        self.on_use(database.id)
 
-def _around_parameters(body: bytes) -> tuple[bytes, bytes] | None:
-    """The bytes before and behind the parameters of a valid body. None unless these follow the first PARAMETERS."""
-    before, name, rest = body.partition(PARAMETERS)
-    before += name
-    try:
-        spelt = bytes(_decode_raw(body).query_parameters)
-        behind = rest.lstrip().removeprefix(spelt)
-        # The name may also stand twice, or within another value.
-        is_place = all(bytes(_decode_raw(before + each + behind).query_parameters) == each for each in (b"1", b"[]"))
-    except UNREADABLE:
-        return None
-    return (before, behind) if is_place else None
+    async def answer_in(
+        self, threads: QueryThreads, running: RunningQueries, call: Call, body: bytes
+    ) -> tuple[bytes, int] | None:
+        """As `answer`, for what `defer` has given for a body."""
+        shape, waiter = call.known, asyncio.get_running_loop().create_future()
+        assert isinstance(shape, Shape)
+        if self._database.query_memory.size_bytes_max:  # plans do not count their memory
+            return None
+        index, name, was_slow = shape.index, shape.index_name, shape.is_slow
+        shape.waiting.append(waiter)
+        shape.wake(threads.shares.size)
+        try:
+            await waiter
+            if was_slow and not shape.is_slow and (found := self.answer(body)) is not None:
+                return found
+            if (found := await self._run_in(threads, running, call, index, name)) is None:
+                self.rest(shape)
+            return found
+        finally:
+            shape.in_threads -= not waiter.cancelled()
+            shape.wake(threads.shares.size)
+
+    async def _run_in(
+        self, threads: QueryThreads, running: RunningQueries, call: Call, index: Index | None, name: str
+    ) -> tuple[bytes, int] | None:
+        """It is listed, cancelled and timed as any query in a thread."""
+        database, clock, job = self._database, self._clock, Job(self._database.id)
+
+        def run() -> tuple[bytes, int] | None:
+            with ExitStack() as stack:
+                request = QueryRequest(call.text, call.parameters)
+                stack.callback(running.end, running.begin(name, request, clock.now(), clock.monotonic_ms(), job))
+                try:
+                    snapshot = None if index is None else stack.enter_context(index.read())
+                    documents = stack.enter_context(closing(database.snapshot()))
+                    job.brake_with(None if snapshot is None else snapshot.stop_after)
+                    return self.run(call, snapshot, documents)
+                except UNANSWERED:
+                    job.check()
+                    return None
+
+        return await threads.run(run, job)
+
+
+def _is_new(index: Index) -> bool:
+    """Whether queries still wait for it to catch up for the first time."""
+    return index.is_auto and not index.was_current

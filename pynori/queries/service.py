@@ -12,7 +12,7 @@ from dataclasses import fields
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any, Final
 
-from pynori_core.base import xxh3_64_of
+from pynori_core.plans import result_etag
 
 from pynori.errors import InvalidQuery
 from pynori.js.scripts import Scripts
@@ -48,7 +48,8 @@ if TYPE_CHECKING:
 # What makes an answer another one each time, in RQL and in scripts; and what does so each day.
 _EACH_TIME: Final = regex(r"\b(?:now|random|Date)\s*\(|\bnew\s+Date\b", re.IGNORECASE)
 _EACH_DAY: Final = regex(r"\btoday\s*\(", re.IGNORECASE)
-_all_but_parameters = attrgetter(*(each.name for each in fields(QueryRequest) if each.name != "parameters"))
+_IN_EACH_ETAG: Final = ("text", "parameters", "start", "page_size")
+_options_of = attrgetter(*(each.name for each in fields(QueryRequest) if each.name not in _IN_EACH_ETAG))
 INCLUDED_APART: Final = ("counters", "timeseries", "revisions", "cmpxchg")  # they would come after all results
 FROM_DOCUMENTS = (ProjectionBehavior.FROM_DOCUMENT, ProjectionBehavior.FROM_DOCUMENT_OR_THROW)
 
@@ -89,7 +90,10 @@ class Prepared:
         self.request = request
         self.values = values
         seed = etag_seed(database, index, request, sorters, moved, _moment_in(request.text, values))
-        self.result_etag = xxh3_64_of(encode(request.parameters), seed) >> 1  # as ReadyQuery.run makes it
+        self.result_etag = result_etag(
+            seed, 0 if index is None else index.txn_id, request.text, request.start, request.page_size,
+            encode(request.parameters),
+        )  # fmt: skip
 
     @property
     def is_volatile(self) -> bool:
@@ -202,9 +206,9 @@ def etag_seed(
     database: Database, index: OpenIndex | None, request: QueryRequest, sorters: Mapping[str, str], moved: int = 0,
     moment: str = "",
 ) -> int:  # fmt: skip
-    """A number over everything that an answer depends on, but for the parameters."""
+    """A number over everything that an answer depends on, but for the other arguments of `result_etag`."""
     seen = 0 if index is None else index.etag
-    return etag_number(database.id, database.last_etag, seen, _all_but_parameters(request), moved, sorters, moment)
+    return etag_number(database.id, database.last_etag, seen, _options_of(request), moved, sorters, moment)
 
 
 def _moment_in(text: str, values: Values) -> str:

@@ -8,8 +8,10 @@ task that waits for it is cancelled.
 from __future__ import annotations
 
 import asyncio
+from collections import Counter
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from functools import partial
 from typing import TypeVar
 
 from pynori_core.base import EngineError
@@ -44,18 +46,42 @@ class QueryThreads:
         self._time_ms = time_ms
         self._executor = ThreadPoolExecutor(QUERY_THREADS_MAX, thread_name_prefix="pynori-query")
         self.shares = QueryShares()
+        self._waiting: Counter[str] = Counter()  # for a share, by text
 
     async def run(self, call: Callable[[], Result], job: Job | None = None) -> Result:
         """Run a blocking call in a thread, as a step of a job. Errors of the engine become ours."""
         job = job or Job()
-        give_back = await self.shares.take(job.owner)
-        step = asyncio.get_running_loop().run_in_executor(self._executor, job.step, call, self._time_ms, self._late)
-        step.add_done_callback(lambda _: give_back())
+        return await self._in_thread(call, job, await self.shares.take(job.owner))
+
+    async def _in_thread(self, call: Callable[[], Result], job: Job, give_back: Callable[[], None]) -> Result:
+        """The thread wakes the caller itself: each further callback would wait for one more pass of a busy loop."""
+        loop = asyncio.get_running_loop()
+        waiter: asyncio.Future[Result] = loop.create_future()
+        has_ended = False
+
+        def end(tell: Callable[[], None]) -> None:
+            nonlocal has_ended
+            has_ended = True
+            give_back()
+            if waiter.cancelled():
+                _abandon(job)
+            else:
+                tell()
+
+        def step() -> None:
+            try:
+                tell = partial(waiter.set_result, job.step(call, self._time_ms, self._late))
+            except BaseException as error:
+                tell = partial(waiter.set_exception, error)
+            loop.call_soon_threadsafe(end, tell)
+
+        self._executor.submit(step)
         try:
-            return await asyncio.shield(step)
+            return await waiter
         except asyncio.CancelledError:
             job.cancel(OperationCanceled("the query was cancelled because its client disconnected"))
-            step.add_done_callback(lambda _: _abandon(step, job))
+            if has_ended:
+                _abandon(job)
             raise
         except EngineError as error:
             raise from_engine(error) from error
@@ -82,30 +108,45 @@ class QueryThreads:
             finally:
                 taken_ms = clock.monotonic_ms() - began_ms
 
+        give_back = None
         try:
-            if not self.pace.is_short(text):
-                return await self.run(timed, job)
+            if text in self._waiting or not self.pace.is_short(text):
+                give_back = await self._wait_for_share(text, job)
+                if not self.pace.is_short(text):
+                    return await self._in_thread(timed, job, give_back)
             try:
                 return job.step(timed, QUERY_LOOP_MS_MAX, TooLongForTheLoop)
             except EngineError as error:
                 raise from_engine(error) from error
             except TooLongForTheLoop:
-                return await self.run(timed, job)
+                penalty_ms = 0.0
             except ScriptWouldBlock:
-                result = await self.run(timed, job)
-                taken_ms += QUERY_SHORT_MS * QUERY_SHORT_RUNS  # so that the next ones go to the threads at once
-                return result
+                penalty_ms = QUERY_SHORT_MS * QUERY_SHORT_RUNS  # so that the next ones go to the threads at once
+            finally:
+                if give_back is not None:
+                    give_back()
+            result = await self.run(timed, job)
+            taken_ms += penalty_ms
+            return result
         finally:
             self.pace.note(text, taken_ms)
 
+    async def _wait_for_share(self, text: str, job: Job) -> Callable[[], None]:
+        """Later queries of the text wait behind this one. If they passed it on the loop, they would starve it."""
+        self._waiting[text] += 1
+        try:
+            return await self.shares.take(job.owner)
+        finally:
+            self._waiting[text] -= 1
+            if not self._waiting[text]:
+                del self._waiting[text]
+
     def close(self) -> None:
-        self._executor.shutdown(wait=False, cancel_futures=True)
+        self._executor.shutdown(wait=False)
 
 
-def _abandon(step: asyncio.Future[Result], job: Job) -> None:
+def _abandon(job: Job) -> None:
     """Give back what a step has made that nobody waits for."""
-    if not step.cancelled():
-        step.exception()
     if job.close is not None:
         job.close()
 

@@ -10,7 +10,6 @@ import random
 import pytest
 
 from pynori.documents.time_rules import ARCHIVAL, Sweeper
-from pynori.queries import ready_plan
 from tests.http.test_time_rules import NOON
 
 VALUES = [None, True, False, 0, 7, 7.5, -3, 2**70, "7", "true", "ada", "Ada", "É", 'a"},', "", "2024-05-01", "00:00:07"]
@@ -39,6 +38,16 @@ TEXTS = [
     "from index 'Stored' where A = $a select A, B, Home.Town",
     "from index 'Counted' where Count >= $take",
     "from index 'Counted' order by Age select Count, Lacking",
+    "from Users where A != $a and (Age < 3 or exists(B)) and not startsWith(B, 'a') limit $skip, $take",
+    "from Users where exact(A = $a) or Age all in ($b) order by B, Age as long desc limit 7",
+    "from Users where Age = 2 and search(Words, $a) include Friend",
+    "from Users where search(Words, $a) or Age > 7 order by Age select Words",
+    "from Users where spatial.within(spatial.point(Age, Age), spatial.circle(500, 2, 2.5)) and A != $a "
+    "order by spatial.distance(spatial.point(Age, Age), spatial.point(1, 0)) limit $take",
+    "from Users as u where u.A != $a select { Label: u.Words + '!', Old: u.Age > $b, Id: id(u) } limit $skip, $take",
+    "from Users as u where search(u.Words, $a) select { Town: u.Home }",
+    "from Users as u where id() = $a select { Age: u.Age * 2 }",
+    "from index 'Stored' where A != $a select facet(A), facet(Home_Town < $b, Home_Town >= 2.50, sum(Home_Town))",
 ]
 TIMES = {"DurationInMs": 0, "IndexTimestamp": "", "LastQueryTime": ""}
 BY_AGE = "from Users where Age = $age"
@@ -46,7 +55,9 @@ BY_AGE = "from Users where Age = $age"
 
 @pytest.fixture(autouse=True)
 def ample_time(monkeypatch):
-    monkeypatch.setattr(ready_plan, "QUERY_SHORT_MS", 60_000)
+    for name in ("QUERY_LOOP_MS_MAX", "QUERY_READY_SLOW_MS", "QUERY_SHORT_MS"):
+        monkeypatch.setattr(f"pynori.queries.ready.{name}", 60_000)
+    monkeypatch.setattr("pynori.queries.ready_results.QUERY_LOOP_MS_MAX", 60_000)
     monkeypatch.setattr("pynori.queries.ready.QUERY_READY_MS", 60_000)
     monkeypatch.setattr("pynori.queries.ready.QUERY_READY_REST_MAX", 0)
 
@@ -55,7 +66,7 @@ def ready(desk, text, **parameters):
     """The answer by a ready plan, or None."""
     body = json.dumps({"Query": text, "QueryParameters": parameters}).encode()
     queries = desk.api.server.databases.find("db").ready_queries
-    found = [queries.answer(body) for _ in range(4)][-1]  # noted, planned, handed over, native
+    found = [queries.answer(body) for _ in range(3)][-1]  # noted, planned, known
     return found and json.loads(found[0])
 
 
@@ -66,8 +77,17 @@ async def settled(desk):
     await indexes._tasks.finish()
 
 
-def test_both_ways_answer_alike(desk):
+def with_literals(text, parameters):
+    """The text with the plain values in the places of their parameters."""
+    for name, value in parameters.items():
+        if type(value) in (int, float, str) and "{" not in text:
+            text = text.replace(f"${name}", json.dumps(value, ensure_ascii=False))
+    return text
+
+
+def test_both_ways_answer_alike(desk, monkeypatch):
     dice = random.Random(3)
+    monkeypatch.setattr("pynori.queries.match.indexed.IndexedQuery._found_natively", lambda self, page: None)
 
     async def test(desk):
         for id in ("orders/1", "ulm", "2", "7"):
@@ -91,9 +111,10 @@ def test_both_ways_answer_alike(desk):
             for a in VALUES + ODD:
                 skip, take = dice.choices([0, 1, 3, 3, 100, 2**31 - 1, None, -1, True], k=2)
                 parameters = {"a": a, "b": dice.choice([a, 8, "b"]), "skip": skip, "take": take}
-                if found := ready(desk, text, **parameters):
-                    general = await desk.ask(text, flags="metadataOnly=false", p=parameters)
-                    assert found | TIMES == general | TIMES, (text, parameters)
+                asked = dice.choice([text, with_literals(text, parameters)])
+                if found := ready(desk, asked, **parameters):
+                    general = await desk.ask(asked, flags="metadataOnly=false", p=parameters)
+                    assert found | TIMES == general | TIMES, (asked, parameters)
                     answered += 1
             assert answered >= 5, text
 
@@ -166,46 +187,41 @@ def test_a_plan_follows_writes_and_its_index(desk):
     desk(test)
 
 
-@pytest.mark.parametrize(
-    "spelling",
-    [
-        '{"Query":"%s","QueryParameters":{"age":AGE}}',
-        '{ "QueryParameters":\n {"age": AGE} , "Query": "%s" }',
-        '{"Query":"%s","QueryParameters" : {"age":AGE}}',
-        '{"Query":"%s","QueryParameters":{"age":1},"Start":AGE}',
-        '{"Query":"%s","QueryParameters":{"age":AGE},"QueryParameters":{"age":1}}',
-        '{"Query":"%s","QueryParameters":{"age":1},"QueryParameters":{"age":AGE}}',
-        '{"Query":"%s","X":{"QueryParameters":{"age":AGE}},"\\u0051ueryParameters":{"age":1}}',
-    ],
-)
-def test_a_request_is_known_by_its_bytes_only_where_they_mean_the_same(desk, spelling):
-    """The first spelling of a request is handed over. The last ages follow a plain body with the same beginning."""
-
+def test_queries_that_differ_in_literals_and_pages_share_a_plan(desk):
     async def test(desk):
         for number in range(6):
-            await desk.put(f"users/{number}", "Users", Age=1 + number // 4)
-        await desk.ask(BY_AGE, p={"age": 1})
+            await desk.put(f"users/{number}", "Users", Age=number // 3, Took=f"00:00:0{number}")
+        await desk.ask("from Users where Age = 1 and Took = 1", flags="metadataOnly=false")
         queries = desk.api.server.databases.find("db").ready_queries
-        for number, age in enumerate("12121212"):
-            if number == 4:
-                await desk.put("orders/1", "Orders")
-                ready(desk, BY_AGE, age=2)
-            body = (spelling % BY_AGE).replace("AGE", age).encode()
+        for number in range(6):
+            text = f"from Users where Age = {number % 2} or Took = {number * 10**7} limit {number + 1}"
+            body = json.dumps({"Query": text, "Start": number % 3, "PageSize": 3 - number % 2}).encode()
+            found = queries.answer(body)
             general = await desk.api.json("POST", "/databases/db/queries?metadataOnly=false", body)
-            for found in [queries.answer(body) for _ in range(4)][1:]:
-                assert json.loads(found[0]) | TIMES == general | TIMES, body
+            assert found is None if number == 0 else json.loads(found[0]) | TIMES == general | TIMES
+        assert len(queries.known) == 1
 
     desk(test)
 
 
-def test_a_known_request_is_not_decoded_again(desk, monkeypatch):
+@pytest.mark.parametrize("limit", ["slow_ms", "loop_ms_max"])
+def test_slow_shapes_and_late_runs_go_to_threads(desk, limit, monkeypatch):
+    texts = [BY_AGE, f"{BY_AGE} select facet(Age)", "from Users as u where u.Age != $age select { Next: u.Age + 1 }"]
+
     async def test(desk):
-        await desk.put("users/1", "Users", Age=1, Took="00:00:01")
-        await desk.ask("from Users where Age = 1 and Took = 1")
-        took = "from Users where Took = $ticks"
-        assert ready(desk, BY_AGE, age=2)["TotalResults"] == ready(desk, took, ticks=2)["TotalResults"] == 0
-        monkeypatch.setattr("pynori.queries.ready._decode", None)
-        assert ready(desk, BY_AGE, age=1)["TotalResults"] == ready(desk, took, ticks=10**7)["TotalResults"] == 1
+        for number in range(6):
+            await desk.put(f"users/{number}", "Users", Age=number // 2)
+        queries = desk.api.server.databases.find("db").ready_queries
+        general = [await desk.ask(text, p={"age": 1}) for text in texts]
+        setattr(queries, limit, 0)
+        monkeypatch.setattr("pynori.http.handlers.queries.answer", None)
+        for text, expected in zip(texts, general, strict=True):
+            for _ in range(5):
+                assert await desk.ask(text, p={"age": 1}) | TIMES == expected | TIMES
+        assert ready(desk, BY_AGE, age=1) is None
+        queries.slow_ms = queries.loop_ms_max = 60_000
+        await desk.ask(BY_AGE, p={"age": 1})
+        assert ready(desk, BY_AGE, age=1)
 
     desk(test)
 
@@ -217,13 +233,13 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
         opened = desk.api.server.databases.find("db")
         queries = opened.ready_queries
         body = json.dumps({"Query": BY_AGE, "QueryParameters": {"age": 1}}).encode()
-        assert ready(desk, BY_AGE, age=1) and queries.requests
-        assert queries.answer(body.replace(b"1}", b"1,}")) is None and queries.requests
+        assert ready(desk, BY_AGE, age=1)
+        assert queries.answer(body.replace(b"1}", b"1,}")) is None
         with monkeypatch.context() as patched, pytest.raises(TypeError, match="no single value"):
             patched.setattr(type(queries), "unanswered", ())
             queries.answer(body.replace(b"1}", b"[1]}"))
-        assert queries.answer(body.replace(b"1}", b"[1]}")) is None and not queries.requests
-        assert ready(desk, BY_AGE, age=1) and queries.requests
+        assert queries.answer(body.replace(b"1}", b"[1]}")) is None
+        assert ready(desk, BY_AGE, age=1)
         changes = opened.indexes.changes
         await desk.api.json("DELETE", "/admin/databases", {"DatabaseNames": ["db"], "HardDelete": True})
         opened.indexes.changes = changes
@@ -232,7 +248,7 @@ def test_a_known_request_gives_way_to_odd_values_and_a_closed_database_but_hides
     desk(test)
 
 
-def test_long_answers_and_fanned_out_indexes_take_the_general_way(desk, monkeypatch):
+def test_long_answers_and_fanned_out_indexes_take_the_general_way(desk):
     async def test(desk):
         await desk.put("users/1", "Users", Age=1, Tags=["a"], Text="x" * 300_000)
         await desk.put("users/2", "Users", Age=2, Tags=["b"])
@@ -240,9 +256,6 @@ def test_long_answers_and_fanned_out_indexes_take_the_general_way(desk, monkeypa
         await settled(desk)
         text = "from index 'Tags' where Age = $age"
         assert ready(desk, text, age=1) is None and ready(desk, text, age=2)
-        with monkeypatch.context() as patched:
-            patched.setattr(ready_plan, "QUERY_SHORT_MS", 0)
-            assert ready(desk, text + " limit 1", age=2) is None
         await desk.put("users/2", "Users", Age=2, Tags=["b", "c"])
         await settled(desk)
         assert ready(desk, text, age=2) is None

@@ -100,6 +100,28 @@ def test_a_short_query_that_turns_out_long_leaves_the_loop(desk: Run) -> None:
     desk(test)
 
 
+def test_short_queries_do_not_pass_those_of_their_text_that_wait_for_a_thread(desk: Run) -> None:
+    """Otherwise the waiting ones would starve when their text returns to a busy loop."""
+
+    async def test(desk: Desk) -> None:
+        threads, clock, order = desk.api.server.query_threads, desk.api.server.clock, []
+        busy = [asyncio.create_task(threads.run(endless)) for _ in range(threads.shares.size)]
+        asked = [asyncio.create_task(threads.answer("text", clock, lambda: order.append("first")))]
+        await asyncio.sleep(0)
+        for _ in range(QUERY_SHORT_RUNS):
+            threads.pace.note("text", 0)
+        asked.append(asyncio.create_task(threads.answer("text", clock, lambda: order.append("second"))))
+        await asyncio.sleep(0)
+        busy.pop().cancel()
+        await asyncio.gather(*asked)
+        assert order == ["first", "second"]
+        for task in busy:
+            task.cancel()
+        await asyncio.wait(busy)
+
+    desk(test)
+
+
 @pytest.mark.parametrize("path", ["queries", "streams/queries"])
 def test_a_query_ends_when_its_client_leaves(desk: Run, path: str) -> None:
     """A closed connection ends a query that would take a minute."""

@@ -1,10 +1,10 @@
 import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from types import TracebackType
-from typing import ClassVar, Final, Protocol, Self, final, overload
+from typing import Final, Self, final, overload
 
 from pynori_core.base import CorruptError
-from pynori_core.documents import DocumentSnapshot, DocumentStore, StoredDocument
+from pynori_core.documents import DocumentSnapshot, StoredDocument
 from pynori_core.expressions import Program
 from pynori_core.storage import DiskHandle, PendingCommit, _Key
 
@@ -125,22 +125,6 @@ def matches_of_wildcards(
 ) -> list[Matches] | None:
     """What `wildcard` gives for each pattern, in one walk; None when they find more than `entries_max` together."""
 
-# ---- page
-
-CONDITIONS_MAX: int
-
-# (field, value): it has the value. (field, low, high, low included, high included): a value between two of one kind.
-Condition = tuple[int, Scalar] | tuple[int, Scalar, Scalar, bool, bool]
-
-def page_of(
-    snapshot: IndexSnapshot, conditions: Sequence[Condition], keys: Sequence[SortKey], skip: int, limit: int
-) -> tuple[int, Ordered]:
-    """How many entries fulfil all conditions, and those of one page in the order of (field, descending) keys.
-
-    As `equal`, `range` and `sort` of the snapshot one after the other give them, the rarest condition first. Without
-    keys entries come in the order of their ids.
-    """
-
 # ---- best
 
 def best_of(
@@ -151,86 +135,6 @@ def best_of(
     analyzer: one of the engine's. every: each piece of the text must be there. Returns None unless the field is a text
     field and the text is a few words, phrases and beginnings.
     """
-
-# ---- ready
-
-# Where a value comes from: the name of a parameter, or a constant. None: there is no value.
-Slot = str | tuple[Scalar] | None
-Slotted = tuple[object, ...]  # a condition with slots for its values
-# A field of a result: its name, its names among what is stored, its path in the JSON; each name as `"name":`.
-# Last: whether it is left out where it is missing.
-Selected = tuple[bytes, tuple[bytes, ...], tuple[bytes, ...], bool]
-
-@final
-class ReadyQuery:
-    def __init__(
-        self,
-        documents: DocumentStore,
-        page: tuple[Slot, Slot, int, int],
-        fields: tuple[Selected, ...] | None,
-        score: bytes | None,
-        size_bytes_max: int,
-        encode: Callable[[object], bytes],
-    ) -> None:
-        """page: skip and take of the text, start and size of the request. score: of results that nothing ranks."""
-    def read_collection(self, name: str, id: Slot) -> None: ...
-    def read_index(
-        self,
-        index: IndexStore,
-        txn_id: int,
-        is_reduced: bool,
-        choices: tuple[tuple[Slotted, ...], ...],
-        keys: list[SortKey],
-        time_ms: float,
-        written_as: Callable[[str], list[Scalar]],
-    ) -> None: ...
-    def include_at(self, paths: tuple[bytes, ...]) -> None: ...
-    def rank_by(self, search: tuple[int, int, Slot, bool]) -> None: ...
-    def run(self, parameters: dict[str, object], seed: int, facts: bytes) -> tuple[bytes, int]:
-        """The answer and its etag, a hash of the parameters under `seed`. facts: further properties of the answer.
-
-        Raises LookupError, OverflowError, TypeError, ValueError or EngineError for whatever is not the plain case.
-        """
-
-# ---- requests
-
-class _Known(Protocol):
-    native: ReadyQuery
-    seed: int
-    facts: bytes
-    until_ms: float
-    commits: int
-    changes: int
-
-class _Changing(Protocol):
-    changes: int
-
-@final
-class ReadyRequest:
-    def __init__(self, known: _Known, behind: bytes) -> None:
-        """behind: the bytes after the parameters. It holds until `until_ms`, while commits and changes stay."""
-
-class ReadyRequests:
-    """Base of those of one database. A subclass defines `answer_other(body)`, and `rest(known)` for a failed run."""
-
-    unreadable: ClassVar[tuple[type[Exception], ...]]  # of the subclass: what `decode` raises for wrong JSON
-    unanswered: ClassVar[tuple[type[Exception], ...]]  # likewise: what a run raises beyond the plain case
-    requests: Final[dict[bytes, ReadyRequest]]  # by the bytes up to the first `name`, with it
-    def __init__(
-        self,
-        documents: DocumentStore,
-        name: bytes,
-        size_bytes_max: int,
-        decode: Callable[[bytes], dict[str, object] | None],
-        now_ms: Callable[[], float],
-        indexes: _Changing,
-    ) -> None: ...
-    @property
-    def commits(self) -> int:
-        """Grows with each commit of the documents. A snapshot that begins later sees at least these."""
-
-    def answer(self, body: bytes) -> tuple[bytes, int] | None:
-        """The answer to the body of a request, and its result etag; None: it takes the general way."""
 
 # ---- named
 

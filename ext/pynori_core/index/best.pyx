@@ -4,7 +4,7 @@ from libc.math cimport log
 from libc.stdint cimport UINT64_MAX
 from libc.string cimport memchr, memcmp
 
-from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, Output, output_init, output_release
+from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, output_init, output_release
 from pynori_core.text cimport (
     ANALYZE_LOWER, TOKEN_CHARACTERS_MAX, TOKENIZE_WHITESPACE, AnalyzeCursor, Token, analyze_begin, analyze_next,
 )
@@ -21,27 +21,6 @@ cdef enum:
 
 cdef double RARITY_MIN = 0.01
 
-cdef struct Piece:                     # a word, a phrase or a beginning
-    PhraseToken* tokens
-    size_t count                       # 0: it is a beginning
-    const uint8_t* prefix              # as term_prefix makes it
-    size_t prefix_size
-
-cdef struct Search:
-    uint32_t analyzer
-    Piece pieces[36]                   # BEST_TOKENS_MAX + BEST_PREFIXES_MAX
-    size_t piece_count
-    size_t prefix_count
-    QueryToken distinct[32]            # the boost of each is the number of pieces that have it
-    size_t distinct_count
-    PhraseToken tokens[32]             # of all pieces
-    size_t distinct_of[32]             # for each of `tokens`
-    size_t token_count
-    bint spells_value                  # some piece may be a number or a truth
-    uint8_t terms[4096]                # BEST_TERMS_SIZE
-    size_t terms_size
-    Output scratch
-
 
 def best_of(IndexSnapshot snapshot not None, uint32_t field, uint32_t analyzer, str text not None, bint every,
             uint64_t skip, uint64_t limit):
@@ -51,6 +30,7 @@ def best_of(IndexSnapshot snapshot not None, uint32_t field, uint32_t analyzer, 
     cdef size_t size = len(encoded)
     cdef double* scores = NULL
     cdef uint64_t total = 0
+    cdef Search search
     cdef View view
     cdef IdList found
     cdef int code
@@ -58,37 +38,44 @@ def best_of(IndexSnapshot snapshot not None, uint32_t field, uint32_t analyzer, 
     ids_init(&found)
     snapshot.enter(&view)
     with nogil:
-        code = best_search(&view.trees, field, analyzer, data, size, every, skip, limit, &found, &scores, &total)
+        code = search_read(&view.trees, field, analyzer, data, size, &search) or best_search(
+            &view.trees, field, &search, every, skip, limit, &found, &scores, &total)
     if code == E_BUSY:
         snapshot.exit()
         return None
     return take_ranked(snapshot, &view, code, &found, scores, total)
 
 
-cdef int best_search(IndexTrees* trees, uint32_t field, uint32_t analyzer, const uint8_t* text, size_t size, bint every,
-                     uint64_t skip, uint64_t limit, IdList* out, double** scores, uint64_t* total) noexcept nogil:
-    cdef Search search
+cdef int search_read(IndexTrees* trees, uint32_t field, uint32_t analyzer, const uint8_t* text, size_t size,
+                     Search* search) noexcept nogil:
+    cdef int code
+    if not trees.fields.records[field].flags & FIELD_TEXT or not pieces_read(search, analyzer, text, size):
+        return E_BUSY
+    code = number_or_truth_find(trees, field) if search.spells_value else E_NOT_FOUND
+    return OK if code == E_NOT_FOUND else code or E_BUSY
+
+
+cdef double prefix_score(const IndexTrees* trees, uint64_t count) noexcept nogil:
+    return max(log(1 + (trees.state.entries - count + 0.5) / (count + 0.5)), RARITY_MIN)
+
+
+cdef int best_search(IndexTrees* trees, uint32_t field, const Search* search, bint every, uint64_t skip, uint64_t limit,
+                     IdList* out, double** scores, uint64_t* total) noexcept nogil:
+    cdef PhraseToken tokens[BEST_TOKENS_MAX]
     cdef Ranking ranking
     cdef size_t index
-    cdef int code
-    if not trees.fields.records[field].flags & FIELD_TEXT or not pieces_read(&search, analyzer, text, size):
-        return E_BUSY
-    if search.spells_value:
-        code = number_or_truth_find(trees, field)
-        if code != E_NOT_FOUND:
-            return E_BUSY if code == OK else code
-    code = ranking_open(&ranking, trees, field, search.distinct, search.distinct_count, skip, limit)
+    cdef int code = ranking_open(&ranking, trees, field, search.distinct, search.distinct_count, skip, limit)
     if code == OK:
         for index in range(search.token_count):
-            search.tokens[index].stream = &ranking.tokens[search.distinct_of[index]].stream
+            tokens[index] = PhraseToken(&ranking.tokens[search.distinct_of[index]].stream, search.positions[index])
         if search.prefix_count:
-            code = best_of_sets(&search, &ranking, every)
+            code = best_of_sets(search, tokens, &ranking, every)
         elif search.token_count <= 1 or (search.token_count == search.piece_count and not every):
             code = ranking_any(&ranking)
         elif every or search.piece_count == 1:
-            best_of_all(&search, &ranking)
+            best_of_all(search, tokens, &ranking)
         else:
-            code = best_of_sets(&search, &ranking, every)
+            code = best_of_sets(search, tokens, &ranking, every)
     return ranking_finish(&ranking, code, skip, out, scores, total)
 
 
@@ -144,7 +131,7 @@ cdef bint piece_prefix(Search* search, const uint8_t* text, size_t size) noexcep
     if size == 0 or search.prefix_count == BEST_PREFIXES_MAX or search.terms_size + TERM_ROOM > BEST_TERMS_SIZE:
         return False
     size = term_prefix(text, size, search.analyzer & ANALYZE_LOWER != 0, term, &search.scratch)
-    search.pieces[search.piece_count] = Piece(NULL, 0, term, size)
+    search.pieces[search.piece_count] = Piece(0, 0, term, size)
     search.piece_count += 1
     search.prefix_count += 1
     search.terms_size += size
@@ -165,12 +152,12 @@ cdef bint piece_words(Search* search, const uint8_t* text, size_t size) noexcept
         search.distinct[index].boost += not (counted >> index) & 1
         counted |= <uint64_t>1 << index
         search.distinct_of[search.token_count] = index
-        search.tokens[search.token_count].position = token.position
+        search.positions[search.token_count] = token.position
         search.token_count += 1
     if not counted:
         return not may_spell_value(text, size)
     search.spells_value |= may_spell_value(text, size)
-    search.pieces[search.piece_count] = Piece(&search.tokens[first], search.token_count - first, NULL, 0)
+    search.pieces[search.piece_count] = Piece(first, search.token_count - first, NULL, 0)
     search.piece_count += 1
     return True
 
@@ -198,7 +185,7 @@ cdef inline bint may_spell_value(const uint8_t* text, size_t size) noexcept nogi
 
 # ---- the walks
 
-cdef void best_of_all(Search* search, Ranking* ranking) noexcept nogil:
+cdef void best_of_all(const Search* search, const PhraseToken* tokens, Ranking* ranking) noexcept nogil:
     """Words and phrases that must all be there: one walk finds, counts and ranks."""
     cdef Stream* streams[BEST_TOKENS_MAX]
     cdef const Piece* piece
@@ -210,7 +197,7 @@ cdef void best_of_all(Search* search, Ranking* ranking) noexcept nogil:
     while id != UINT64_MAX:
         for index in range(search.piece_count):
             piece = &search.pieces[index]
-            if piece.count > 1 and not phrase_holds(piece.tokens, piece.count, 0):
+            if piece.count > 1 and not phrase_holds(tokens + piece.first, piece.count, 0):
                 break
         else:
             ranking.total += 1
@@ -218,7 +205,7 @@ cdef void best_of_all(Search* search, Ranking* ranking) noexcept nogil:
         id = streams_meet(streams, ranking.token_count, id + 1)
 
 
-cdef int best_of_sets(Search* search, Ranking* ranking, bint every) noexcept nogil:
+cdef int best_of_sets(const Search* search, const PhraseToken* tokens, Ranking* ranking, bint every) noexcept nogil:
     """Find the entries of each piece, then rank them. A beginning adds a constant: more, the fewer entries it finds."""
     cdef IdList sets[BEST_TOKENS_MAX + BEST_PREFIXES_MAX]
     cdef Bonus bonuses[BEST_PREFIXES_MAX]
@@ -226,15 +213,14 @@ cdef int best_of_sets(Search* search, Ranking* ranking, bint every) noexcept nog
     cdef IdList* found = NULL
     cdef size_t bonus_count = 0
     cdef size_t done = 0
-    cdef size_t index
-    cdef double rarity
+    cdef size_t index, count
     cdef int code = OK
     ids_init(&united)
     while code == OK and done < search.piece_count:
-        code = piece_entries(ranking, &search.pieces[done], found if every else NULL, &sets[done])
+        code = piece_entries(ranking, tokens, &search.pieces[done], found if every else NULL, &sets[done])
         if search.pieces[done].count == 0:
-            rarity = log(1 + (ranking.trees.state.entries - sets[done].count + 0.5) / (sets[done].count + 0.5))
-            bonuses[bonus_count] = Bonus(sets[done].ids, sets[done].count, max(rarity, RARITY_MIN))
+            count = sets[done].count
+            bonuses[bonus_count] = Bonus(sets[done].ids, count, prefix_score(ranking.trees, count))
             bonus_count += 1
         if every or done == 0:
             found = &sets[done]
@@ -253,7 +239,8 @@ cdef int best_of_sets(Search* search, Ranking* ranking, bint every) noexcept nog
     return code
 
 
-cdef int piece_entries(Ranking* ranking, const Piece* piece, const IdList* within, IdList* out) noexcept nogil:
+cdef int piece_entries(Ranking* ranking, const PhraseToken* tokens, const Piece* piece, const IdList* within,
+                       IdList* out) noexcept nogil:
     cdef const uint64_t* ids = within.ids if within != NULL else NULL
     cdef size_t count = within.count if within != NULL else 0
     cdef TermTest test
@@ -261,7 +248,7 @@ cdef int piece_entries(Ranking* ranking, const Piece* piece, const IdList* withi
     if within != NULL and count == 0:
         return OK
     if piece.count:
-        phrase_entries(piece.tokens, piece.count, 0, ids, count, out)
+        phrase_entries(tokens + piece.first, piece.count, 0, ids, count, out)
         return out_of_memory(ranking.trees) if out.failed else OK
     test_begin(&test, ranking.field)
     interval_prefix(&test.interval, piece.prefix, piece.prefix_size)

@@ -2,7 +2,7 @@
 
 cimport cython
 
-from pynori_core.base cimport OK
+from pynori_core.base cimport OK, load64
 
 from collections import OrderedDict
 
@@ -18,6 +18,7 @@ cdef enum:
     ARRAYS_MAX = 8192                      # each is a mapping, and a process has only so many
     PAGE_VALUES = 512
     COUNTED_NAMES_MAX = 8192               # of one cache
+    NOTED_COMMITS_MAX = 256                # whose changed entries a cache knows
     LOOKS_SHARE = 128                      # so many times fewer looks than entries cost as much as reading all
 
 # Arrays of all caches, the one that was used longest ago first. Changed with the interpreter's lock alone.
@@ -44,6 +45,8 @@ cdef class ColumnCache:
     def __cinit__(self):
         self.arrays = {}
         self.looks = {}
+        self.columns = []
+        self.changed = {}
 
     cdef ColumnArray array(self, IndexTrees* trees, uint32_t field, uint64_t looks):
         cdef ColumnArray found
@@ -53,6 +56,7 @@ cdef class ColumnCache:
         if found is None and cache_is_due(self, field, looks * LOOKS_SHARE, trees.state.next_entry):
             found = read(trees, field)
             cache_keep(self, trees, field, found)
+            self.columns.append(field)
         return found
 
     cdef void clear(self):
@@ -64,11 +68,36 @@ cdef class ColumnCache:
 
 
 cdef bint cache_follows(ColumnCache cache, const IndexTrees* trees) except -1:
-    """Whether the cache is of this commit now. It leaves older snapshots behind."""
     if trees.txn.id > cache.txn_id:
-        cache.clear()
         cache.txn_id = trees.txn.id
+        while cache.columns:
+            if (column := cache.arrays.pop(cache.columns.pop(), None)) is not None:
+                forget(column)
+        cache.looks.clear()
     return trees.txn.id == cache.txn_id
+
+
+cdef int cache_note(ColumnCache cache, uint64_t txn_id, const uint64_t* ids, size_t count) except -1:
+    """A commit is about to change these entries. NULL: too many to tell."""
+    cache.changed.pop(txn_id, None)            # of a transaction that was aborted
+    if ids != NULL and cache.arrays:
+        cache.changed[txn_id] = (<const char*>ids)[:count * 8]
+    if len(cache.changed) > NOTED_COMMITS_MAX:
+        del cache.changed[next(iter(cache.changed))]
+    return 0
+
+
+cdef bint cache_changes(ColumnCache cache, uint64_t txn_id, IdList* ids) except -1:
+    cdef bytes noted
+    cdef Py_ssize_t offset
+    while txn_id < cache.txn_id:
+        txn_id += 1
+        noted = cache.changed.get(txn_id)
+        if noted is None:
+            return False
+        for offset in range(0, len(noted), 8):
+            ids_add(ids, load64(<const char*>noted + offset))
+    return ids_finish(ids) == OK
 
 
 cdef ColumnArray cache_find(ColumnCache cache, name):
@@ -79,7 +108,6 @@ cdef ColumnArray cache_find(ColumnCache cache, name):
 
 
 cdef bint cache_is_due(ColumnCache cache, name, uint64_t looks, uint64_t looks_max) except -1:
-    """Count looks without an array. When they are enough the count begins anew, so that only one caller makes it."""
     looks += <uint64_t>cache.looks.pop(name, 0)
     if len(cache.looks) >= COUNTED_NAMES_MAX:
         cache.looks.clear()
@@ -89,7 +117,6 @@ cdef bint cache_is_due(ColumnCache cache, name, uint64_t looks, uint64_t looks_m
 
 
 cdef ColumnArray array_make(uint64_t count):
-    """At least so many zeros, in whole pages. None: no memory, or too large."""
     cdef ColumnArray made = ColumnArray.__new__(ColumnArray)
     made.count = (count + PAGE_VALUES - 1) // PAGE_VALUES * PAGE_VALUES
     if made.count * 8 <= arrays_bytes_max() // 2:
@@ -109,14 +136,13 @@ cdef ColumnArray read(IndexTrees* trees, uint32_t field):
 
 
 cdef void cache_keep(ColumnCache cache, const IndexTrees* trees, name, ColumnArray array):
-    """Keep an array, if there is one and its commit is still that of the cache."""
     global known_bytes
     cdef ColumnArray oldest = cache.arrays.get(name)
     if array is None or cache.txn_id != trees.txn.id:
         return
     if oldest is not None:
         forget(oldest)             # another thread has made it, too
-    array.cache, array.name = cache, name
+    array.cache, array.name, array.txn_id = cache, name, cache.txn_id
     cache.arrays[name] = array
     KNOWN[id(array)] = array
     known_bytes += array.count * 8

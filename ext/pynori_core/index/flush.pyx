@@ -85,6 +85,7 @@ cdef int batch_flush(IndexBatch* batch, IndexTrees* trees, FlushCounts* counts) 
         code = documents_find(&flush)
     if code == OK:
         entries_number(&flush)
+        changed_note(&flush, counts)
         code = documents_order(&flush) or documents_compare(&flush, counts)
     if code == OK:
         code = entries_write(&flush)
@@ -216,6 +217,18 @@ cdef void entries_number(Flush* flush) noexcept nogil:
             entry.id = document.old[place] if place < document.old_count else flush.trees.state.next_entry
             flush.trees.state.next_entry += place >= document.old_count
             entry = entry.next
+
+
+cdef void changed_note(const Flush* flush, FlushCounts* counts) noexcept nogil:
+    cdef size_t index, place
+    cdef uint64_t id
+    for index in range(flush.batch.count):
+        for place in range(flush.batch.documents[index].old_count):
+            counts.changed_ids[counts.changed % CHANGED_IDS_MAX] = flush.batch.documents[index].old[place]
+            counts.changed += 1
+    for id in range(flush.first_new, flush.trees.state.next_entry):
+        counts.changed_ids[counts.changed % CHANGED_IDS_MAX] = id
+        counts.changed += 1
 
 
 cdef inline BatchDocument* document_at(Flush* flush, const SortItem* order, size_t index) noexcept nogil:

@@ -67,11 +67,6 @@ cdef inline size_t tie_size(const uint8_t* term, size_t size, bint last_key) noe
     return 0 if term[0] == TERM_NULL else term_value_size(term, size)
 
 
-cdef inline uint64_t tie_prefix(uint64_t prefix) noexcept nogil:
-    """The prefix of a term. A missing term gets the prefix of null."""
-    return prefix if prefix else <uint64_t>TERM_NULL << 56
-
-
 # ---- by looking at entries
 
 cdef inline int sorted_order(const Sorted* left, const Sorted* right) noexcept nogil:
@@ -180,15 +175,6 @@ cdef inline void entry_key(const FieldView* field, Sorted* each, uint32_t index,
         first = False
 
 
-cdef inline bint sorts_by_column(IndexTrees* trees, const SortKey* key) noexcept nogil:
-    """Whether a column tells the beginning of the term that an entry is sorted by."""
-    cdef uint8_t flags
-    if key.collation:
-        return False
-    flags = trees.fields.records[key.field].flags
-    return not flags & FIELD_TEXT and not (key.descending and flags & FIELD_SEVERAL)
-
-
 cdef uint64_t column_bound(Column* column, bint descending, const uint64_t* within, size_t count,
                            size_t wanted) noexcept nogil:
     """The worst prefix among the best `wanted` (at most BOUND_KEPT_MAX) of a column in memory: entries with a worse one
@@ -219,7 +205,6 @@ cdef uint64_t column_bound(Column* column, bint descending, const uint64_t* with
 
 
 cdef void bound_replace(uint64_t* heap, size_t count, uint64_t value) noexcept nogil:
-    """Put the value in the place of the greatest."""
     cdef size_t place = 0
     cdef size_t child = 1
     while child < count:

@@ -43,7 +43,6 @@ cdef int reach_count(IndexTrees* trees, const TermTest* test, uint64_t limit, ui
 
 
 cdef int reach_next(IndexTrees* trees, const TermTest* test, uint8_t* kind, TermTest* part) noexcept nogil:
-    """The next test beyond the test's own interval, from `kind` on, which moves. E_NOT_FOUND: there is no more."""
     cdef int code
     if test.reach == REACH_OWN or kind[0] == TERM_END:
         return E_NOT_FOUND
@@ -96,7 +95,6 @@ cdef inline bint admits_digits(const Interval* strings) noexcept nogil:
 
 
 cdef int kind_find(IndexTrees* trees, uint32_t field, uint8_t kind) noexcept nogil:
-    """OK when the field has a term of this kind, else E_NOT_FOUND."""
     cdef Interval interval
     cdef Cursor cursor
     interval_prefix(&interval, &kind, 1)

@@ -73,3 +73,16 @@ cdef int walk_seek(IndexTrees* trees, Cursor* cursor, uint32_t field, const Inte
 cdef bint walk_inside(const Cursor* cursor, uint32_t field, const Interval* interval) noexcept nogil
 # To the last block before the interval's end, for walks backwards.
 cdef int walk_seek_last(IndexTrees* trees, Cursor* cursor, uint32_t field, const Interval* interval) noexcept nogil
+
+# Add the entry if its record passes. The cursor is one over `entries`.
+cdef int entry_collect(IndexTrees* trees, const TermTest* test, Cursor* cursor, uint64_t id, IdList* out) noexcept nogil
+cdef int out_of_memory(IndexTrees* trees) noexcept nogil                 # sets the error, and returns its code
+# The only term of a field that begins with a column's prefix. E_NOT_FOUND: there are several.
+cdef int prefix_term(IndexTrees* trees, uint32_t field, uint64_t prefix, const uint8_t** term,
+                     size_t* size) noexcept nogil
+
+
+cdef inline bint tests_by_column(IndexTrees* trees, const TermTest* test) noexcept nogil:
+    """Whether a column says, for most entries, if they pass."""
+    return (test.terms == NULL and test.text_test == TEXT_ANY
+            and not trees.fields.records[test.field].flags & (FIELD_TEXT | FIELD_SEVERAL))

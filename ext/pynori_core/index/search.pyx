@@ -3,7 +3,7 @@
 from libc.string cimport memcmp, memcpy, memset
 
 from pynori_core.base cimport (
-    E_BUSY, E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, OK, compare_bytes, error_set, load32, unlikely,
+    E_BUSY, E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, OK, compare_bytes, error_set, load32, store64_be, unlikely,
 )
 from pynori_core.trees cimport Value, cursor_init, cursor_next, cursor_seek, cursor_seek_before, cursor_value
 
@@ -114,6 +114,37 @@ cdef int walk_seek_last(IndexTrees* trees, Cursor* cursor, uint32_t field, const
 cdef bint walk_inside(const Cursor* cursor, uint32_t field, const Interval* interval) noexcept nogil:
     return key_has_field(cursor.key, cursor.key_size, field) and compare_bytes(
         cursor.key + 2, cursor.key_size - 2, interval.high, interval.high_size) < 0
+
+
+cdef void interval_column(Interval* interval, uint64_t prefix) noexcept nogil:
+    """The terms for which a column has this prefix."""
+    cdef uint8_t term[8]
+    store64_be(term, prefix)
+    cdef size_t size = term_size(term, 8)
+    if size:                                   # in a key, an id follows it instead of zeros
+        interval_equal(interval, term, size)
+        return
+    store64_be(interval.low, prefix)
+    store64_be(interval.high, prefix + 1)
+    interval.low_size = interval.high_size = 8
+
+
+cdef int prefix_term(IndexTrees* trees, uint32_t field, uint64_t prefix, const uint8_t** term,
+                     size_t* size) noexcept nogil:
+    cdef Interval interval
+    cdef Cursor cursor
+    cdef int code
+    interval_column(&interval, prefix)
+    code = walk_seek(trees, &cursor, field, &interval)
+    if code != OK:
+        return code
+    term[0], size[0] = cursor.key + 2, cursor.key_size - 10
+    if size[0] <= 8:                           # no term is the beginning of another one
+        return OK
+    code = walk_seek_last(trees, &cursor, field, &interval)
+    if code == OK and compare_bytes(cursor.key + 2, cursor.key_size - 10, term[0], size[0]) != 0:
+        return E_NOT_FOUND
+    return code
 
 
 # ---- texts
@@ -303,12 +334,6 @@ cdef inline uint64_t look_cost(IndexTrees* trees, const TermTest* test) noexcept
     if not tests_by_column(trees, test):
         return ENTRY_COST_NS
     return ARRAY_COST_NS if column_in_memory(trees, test.field) else COLUMN_COST_NS
-
-
-cdef inline bint tests_by_column(IndexTrees* trees, const TermTest* test) noexcept nogil:
-    """Whether a column says, for most entries, if they pass."""
-    return (test.terms == NULL and test.text_test == TEXT_ANY
-            and not trees.fields.records[test.field].flags & (FIELD_TEXT | FIELD_SEVERAL))
 
 
 cdef int entries_collect(IndexTrees* trees, const TermTest* test, const uint64_t* within, size_t count,

@@ -46,3 +46,6 @@ cdef IndexSnapshot snapshot_open(ReadTxn txn, ColumnCache columns)
 cdef ColumnArray bring_column(IndexSnapshot snapshot, View* view, uint32_t field, uint64_t looks)
 # For how many looks a range of perhaps many terms counts.
 cdef uint64_t wide_looks(IndexSnapshot snapshot) noexcept
+# Of (field, descending) or (field, descending, collation).
+cdef int sort_keys_read(IndexSnapshot snapshot, object keys, SortKey* out) except -1
+cdef bytes lowered(str text)           # as ids and names of collections are

@@ -28,7 +28,6 @@ cdef enum:
     COUNT_LIMIT_DEFAULT = 100000
     WIDE_SHARE = 1024              # looks that a range counts for, as a part of all entries
     COLUMN_LOOKS_MIN = 128         # for fewer a column in memory makes no difference
-    COUNTS_RATIO = 100             # so many times fewer entries are counted one by one rather than all terms walked
     PRESENCE_RATIO = 64            # so many times fewer entries are looked at rather than all that have a field listed
 
 cdef object UNSET = object()
@@ -329,7 +328,7 @@ cdef class IndexSnapshot:
         cdef Output out
         cdef int code = OK
         self.field_flags(field)
-        if within.count * COUNTS_RATIO < self.trees.fields.records[field].entries:
+        if counts_few(&self.trees, field, within.count) and not counts_by_column(&self.trees, field):
             return counts_of_few(self, field, within)
         output_init(&out, 0)
         self.enter(&view)
@@ -750,7 +749,6 @@ cdef Matches text_search(IndexSnapshot snapshot, uint32_t field, int kind, str t
 
 
 cdef int sort_keys_read(IndexSnapshot snapshot, object keys, SortKey* out) except -1:
-    """Of (field, descending) or (field, descending, collation)."""
     for key in keys:
         out[0] = SortKey(key[0], key[1], key[2] if len(key) > 2 else 0)
         if out.collation & BY_ID:

@@ -78,7 +78,7 @@ cdef class IndexStore:
 
     def write(self):
         """Waits for the writer before."""
-        return writer_open(self.env.write())
+        return writer_open(self.env.write(), self.columns)
 
     def checkpoint(self):
         self.env.checkpoint()

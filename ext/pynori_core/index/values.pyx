@@ -1,11 +1,29 @@
 """Read numbers of entries; count terms."""
 
 from libc.math cimport NAN, isnan
-from libc.stdint cimport uint8_t
+from libc.stdint cimport UINT64_MAX, uint8_t
+from libc.stdlib cimport calloc, free, qsort
 from libc.string cimport memcmp
 
-from pynori_core.base cimport E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, error_set, output_append
+from pynori_core.base cimport E_BUSY, E_CORRUPT, E_NOT_FOUND, E_NO_MEMORY, E_TOO_LARGE, OK, output_append
 from pynori_core.trees cimport Cursor, cursor_init, cursor_next
+
+cdef enum:
+    COUNTS_RATIO = 100             # so many times fewer entries are counted one by one rather than all terms walked
+    PREFIXES_MAX = 1024            # different ones among more entries than that; beyond it the terms are walked
+
+cdef struct Tally:
+    uint64_t prefix
+    uint64_t count
+
+cdef struct Counting:
+    IndexTrees* trees
+    uint32_t field
+    const uint64_t* within
+    size_t count
+    IdBits bits                    # of `within`, once terms are walked
+    bint spread                    # its ids lie too far apart for bits
+    Output* out
 
 
 cdef int field_read(IndexTrees* trees, Cursor* cursor, uint32_t field, uint64_t id, FieldView* view) noexcept nogil:
@@ -79,51 +97,127 @@ cdef int values_aggregate(IndexTrees* trees, uint32_t field, const uint64_t* ids
     return OK
 
 
+cdef inline bint counts_few(const IndexTrees* trees, uint32_t field, size_t count) noexcept nogil:
+    return count * COUNTS_RATIO < trees.fields.records[field].entries
+
+
+cdef inline bint counts_by_column(const IndexTrees* trees, uint32_t field) noexcept nogil:
+    return not trees.fields.records[field].flags & (FIELD_TEXT | FIELD_SEVERAL)
+
+
 cdef int values_counts(IndexTrees* trees, uint32_t field, const uint64_t* within, size_t count,
                        Output* out) noexcept nogil:
+    cdef Counting counting = Counting(trees, field, within, count, IdBits(NULL, 0, 0), False, out)
     cdef Interval interval
-    cdef IdBits bits
+    cdef int code = E_BUSY
+    if count == 0:
+        return OK
+    if counts_by_column(trees, field) and count * 2 < trees.fields.records[field].entries:
+        code = counts_of_column(&counting)
+    if code == E_BUSY:
+        interval_field(&interval)
+        code = counts_of_terms(&counting, &interval)
+    bits_release(&counting.bits)
+    return out_of_memory(trees) if code == OK and out.failure != OK else code
+
+
+cdef int counts_of_column(Counting* counting) noexcept nogil:
+    """Count prefixes in a hash table, then find their terms. E_BUSY: there are too many."""
+    cdef size_t left = counting.count
+    cdef int shift = 63
+    cdef Tally* table
+    cdef Column column
+    cdef uint64_t prefix
+    cdef size_t index, slot, mask
+    cdef int code = OK
+    if not counts_few(counting.trees, counting.field, left):
+        left = min(left, <size_t>PREFIXES_MAX)
+    while UINT64_MAX >> shift < 2 * left:
+        shift -= 1
+    mask = UINT64_MAX >> shift
+    table = <Tally*>calloc(mask + 1, sizeof(Tally))
+    if table == NULL:
+        return out_of_memory(counting.trees)
+    column_open(&column, counting.trees, counting.field)
+    for index in range(counting.count):
+        prefix = column_read(&column, counting.within[index])
+        slot = (prefix * 0x9E3779B97F4A7C15ULL) >> shift
+        while table[slot].count and table[slot].prefix != prefix:
+            slot = (slot + 1) & mask
+        if table[slot].count == 0:
+            code = trees_step(counting.trees) if left else E_BUSY
+            if code != OK:
+                break
+            left -= 1
+            table[slot].prefix = prefix
+        table[slot].count += 1
+    code = code or counting.trees.txn.error.code or tallies_give(counting, table, mask + 1)
+    free(table)
+    return code
+
+
+cdef int tally_compare(const void* left, const void* right) noexcept nogil:
+    return 1 if (<const Tally*>left).prefix > (<const Tally*>right).prefix else -1
+
+
+cdef int tallies_give(Counting* counting, Tally* table, size_t slots) noexcept nogil:
+    cdef const uint8_t* term = NULL
+    cdef size_t size = 0
+    cdef size_t count = 0
+    cdef size_t index
+    cdef Interval interval
+    cdef int code
+    for index in range(slots):
+        if table[index].prefix:
+            table[count] = table[index]
+            count += 1
+    qsort(table, count, sizeof(Tally), tally_compare)
+    for index in range(count):
+        code = trees_step(counting.trees) or prefix_term(counting.trees, counting.field, table[index].prefix, &term,
+                                                         &size)
+        if code == OK:
+            count_give(term, size, table[index].count, counting.out)
+        elif code == E_NOT_FOUND:
+            interval_column(&interval, table[index].prefix)
+            code = counts_of_terms(counting, &interval)
+        if code != OK:
+            return code
+    return OK
+
+
+cdef int counts_of_terms(Counting* counting, const Interval* interval) noexcept nogil:
+    """Walk the blocks of the terms in an interval."""
     cdef Cursor cursor
     cdef uint64_t common = 0
     cdef const uint8_t* term = NULL
     cdef size_t size = 0
-    cdef bint spread = False
     cdef int code
-    if count == 0:
-        return OK
-    code = bits_init(&bits, within[0], within[count - 1])
-    if code == E_NO_MEMORY:
-        error_set(&trees.txn.error, E_NO_MEMORY, b"no memory for counting terms")
-        return code
-    spread = code == E_TOO_LARGE
-    bits_add(&bits, within, count)
-    interval_field(&interval)
-    code = walk_seek(trees, &cursor, field, &interval)
+    if counting.bits.words == NULL and not counting.spread:
+        code = bits_init(&counting.bits, counting.within[0], counting.within[counting.count - 1])
+        if code == E_NO_MEMORY:
+            return out_of_memory(counting.trees)
+        counting.spread = code == E_TOO_LARGE
+        bits_add(&counting.bits, counting.within, counting.count)
+    code = walk_seek(counting.trees, &cursor, counting.field, interval)
     while code == OK:
-        if size != cursor.key_size or memcmp(term, cursor.key, size - 8) != 0:
-            count_give(term, size, common, out)
+        if size != cursor.key_size - 10 or memcmp(term, cursor.key + 2, size) != 0:
+            count_give(term, size, common, counting.out)
             common = 0
-            term = cursor.key
-            size = cursor.key_size
-        code = block_common(trees, &cursor, &bits, within, count, spread, &common)
-        if code == OK:
-            code = cursor_next(&cursor)
-        if code == OK and not walk_inside(&cursor, field, &interval):
+            term, size = cursor.key + 2, cursor.key_size - 10
+        code = block_common(counting.trees, &cursor, &counting.bits, counting.within, counting.count, counting.spread,
+                            &common) or cursor_next(&cursor)
+        if code == OK and not walk_inside(&cursor, counting.field, interval):
             code = E_NOT_FOUND
-    count_give(term, size, common, out)
-    bits_release(&bits)
-    if code == E_NOT_FOUND and out.failure != OK:
-        error_set(&trees.txn.error, E_NO_MEMORY, b"no memory for counting terms")
-        return E_NO_MEMORY
+    count_give(term, size, common, counting.out)
     return OK if code == E_NOT_FOUND else code
 
 
 cdef void count_give(const uint8_t* term, size_t size, uint64_t common, Output* out) noexcept nogil:
-    cdef uint32_t term_bytes = <uint32_t>size - 10
+    cdef uint32_t term_bytes = <uint32_t>size
     if common:
         output_append(out, &term_bytes, 4)
         output_append(out, &common, 8)
-        output_append(out, term + 2, term_bytes)
+        output_append(out, term, term_bytes)
 
 
 cdef int block_common(IndexTrees* trees, Cursor* cursor, const IdBits* bits, const uint64_t* within, size_t count,

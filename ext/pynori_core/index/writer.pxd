@@ -28,6 +28,7 @@ cdef class Fed:
 cdef class IndexWriter:
     cdef WriteTxn txn
     cdef IndexTrees trees
+    cdef ColumnCache columns           # of the store
     cdef IndexBatch batch
     cdef FlushCounts counts
     cdef dict numbers                  # name -> number
@@ -43,7 +44,7 @@ cdef class IndexWriter:
 
 
 # A writer over a transaction that has begun; the transaction is aborted when that fails.
-cdef IndexWriter writer_open(WriteTxn txn)
+cdef IndexWriter writer_open(WriteTxn txn, ColumnCache columns)
 # The set of items of a collection (None: of all) and kind; `found` says whether there is such a collection.
 cdef int feed_set(Snapshot* view, str collection, uint8_t kind, uint64_t* set_id, bint* found) except? -1
 cdef Fed fed_of(uint64_t last_etag, uint64_t documents, uint64_t entries, uint64_t deleted, bint more)

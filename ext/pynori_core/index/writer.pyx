@@ -278,6 +278,8 @@ cdef class IndexWriter:
         try:
             self.flush()
             self.checked(trees_save(&self.trees))
+            cache_note(self.columns, self.txn.memory.id,
+                       self.counts.changed_ids if self.counts.changed <= CHANGED_IDS_MAX else NULL, self.counts.changed)
         except BaseException:
             self.abort()
             raise
@@ -312,10 +314,10 @@ cdef inline int64_t used_pages(const Allocation* allocation) noexcept nogil:
     return <int64_t>(allocation.file_pages - allocation.free_pages)
 
 
-cdef IndexWriter writer_open(WriteTxn txn):
+cdef IndexWriter writer_open(WriteTxn txn, ColumnCache columns):
     cdef IndexWriter writer = IndexWriter.__new__(IndexWriter)
     cdef int code
-    writer.txn = txn
+    writer.txn, writer.columns = txn, columns
     writer.ended = False
     code = trees_open(&txn.memory, &writer.trees)
     if code != OK:

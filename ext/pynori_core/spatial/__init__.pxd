@@ -1,3 +1,4 @@
 """Places: distances, cells and the shapes that hold them."""
 
 include "places.pxd"
+include "covers.pxd"

@@ -14,25 +14,6 @@ cdef enum:
     PARTS_MAX = 64                 # a bit each in Cell.alive
     ROOM = 8                       # cells that may wait beyond the most that are asked for
 
-cdef enum Touch:
-    OUTSIDE = 0
-    BORDER = 1
-    INSIDE = 2
-
-cdef struct Square:
-    double x_low
-    double y_low
-    double x_high
-    double y_high
-
-cdef struct Part:
-    bint circle
-    bint geographic                # of a circle
-    double x
-    double y
-    double radius
-    Square box
-
 cdef struct Cell:
     uint8_t name[CELL_LEVELS_MAX]
     int level

@@ -9,6 +9,8 @@ from contextlib import closing
 from dataclasses import replace
 from typing import Any, Final
 
+from pynori_core.plans import Call
+
 from pynori.errors import (
     IndexDoesNotExist,
     InvalidArgument,
@@ -58,7 +60,22 @@ def post(request: Request) -> Reply:
         ready = queries.answer(request.body)
         if ready is not None:
             return ready_response(request, *ready)
-    return answer(request, with_flags(request, from_body(request.json_object(), request.body)))
+        if (call := queries.defer(request.body)) is not None:
+            return answer_deferred(request, call)
+    return answer(request, of_body(request))
+
+
+def of_body(request: Request) -> QueryRequest:
+    return with_flags(request, from_body(request.json_object(), request.body))
+
+
+async def answer_deferred(request: Request, call: Call) -> Answer:
+    """The answer of a prepared query that is too slow for the event loop."""
+    opened = request.open_database()
+    ready = await opened.ready_queries.answer_in(
+        request.server.query_threads, opened.running_queries, call, request.body
+    )
+    return await answer(request, of_body(request)) if ready is None else ready_response(request, *ready)
 
 
 def has_no_options(request: Request) -> bool:
@@ -78,7 +95,7 @@ async def get(request: Request) -> Answer:
 
 async def post_stream(request: Request) -> Answer:
     """Run the query in the request body, and stream its results as JSON, JSON Lines or CSV."""
-    return await stream(request, with_flags(request, from_body(request.json_object(), request.body)))
+    return await stream(request, of_body(request))
 
 
 async def get_stream(request: Request) -> Answer:

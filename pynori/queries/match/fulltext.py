@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import TYPE_CHECKING, Final, cast
 
-from pynori_core.index import Matches, Ordered, best_of, matches_of_wildcards
+from pynori_core.index import Matches, matches_of_wildcards
 from pynori_core.scoring import add_column, add_where
 from pynori_core.text import edits
 
@@ -137,19 +137,6 @@ class FullText:
         return self._add_constant(found, field)
 
     # ---- search
-
-    def best(self, call: Call, skip: int, take: int) -> Ordered | None:
-        """The page of a query whose only condition is this `search`, with scores and total, in one native call.
-
-        Returns None when the search needs `match`. Notes nothing for highlighting.
-        """
-        field, texts, every = self._search_parts(call, False)
-        if field is None or not field.text or len(texts) != 1 or self._names.has(field.name + BOOST):
-            return None
-        analyzer = self._analyzer(field.name).native
-        if analyzer is None:
-            return None
-        return best_of(self._snapshot, field.number, analyzer, texts[0], every, skip, take)
 
     def _search(self, call: Call, within: Matches | None, exact: bool) -> Matches:
         field, texts, every = self._search_parts(call, exact)

@@ -19,7 +19,7 @@ from pynori.queries.plan.planner import Access, Plan
 from pynori.text.analyzers import STANDARD, Analyzer
 
 if TYPE_CHECKING:
-    from pynori_core.index import IndexStore
+    from pynori_core.index import IndexSnapshot, IndexStore
 
     from pynori.indexes.index import Index
     from pynori.indexes.indexes import Indexes
@@ -29,13 +29,22 @@ if TYPE_CHECKING:
 class OpenIndex:
     """An index that a query may read now. is_stale: it lacks writes that the query should see."""
 
-    __slots__ = ("_index", "_is_stale", "etag")
+    __slots__ = ("_index", "_is_stale")
 
     def __init__(self, index: Index, is_stale: bool) -> None:
         self._index = index
         self._is_stale = is_stale
-        with index.read() as snapshot:
-            self.etag = f"{index.name} {index.created} {snapshot.txn_id} {self._is_stale}"
+
+    @property
+    def etag(self) -> tuple[object, ...]:
+        """What results depend on, beside the commit."""
+        return self._index.name, self._index.created, self._is_stale
+
+    @property
+    def txn_id(self) -> int:
+        """Of its last commit."""
+        with self._index.read() as snapshot:
+            return snapshot.txn_id
 
     @property
     def store(self) -> IndexStore | None:
@@ -60,12 +69,12 @@ class OpenIndex:
     def is_auto(self) -> bool:
         return self._index.is_auto
 
-    def view(self) -> IndexView:
-        """Open a snapshot of it. From any thread."""
+    def view(self, snapshot: IndexSnapshot | None = None) -> IndexView:
+        """Of a snapshot of it, which is opened unless it is given. From any thread."""
         index = self._index
         return IndexView(
             index.name,
-            index.read(),
+            snapshot or index.read(),
             index.is_auto,
             index.stores_results,
             _declared(index),

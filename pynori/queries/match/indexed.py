@@ -6,12 +6,12 @@ An `IndexView` is a snapshot of an index with what a query must know of it. `Ind
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from functools import cached_property
 from typing import TYPE_CHECKING, Any
 
 import msgspec
-from pynori_core.index import Ordered, page_of
+from pynori_core.index import Ordered
 
 from pynori.lazy import frozen
 from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
@@ -21,15 +21,15 @@ from pynori.queries.match.entries import Column, Ids
 from pynori.queries.match.fulltext import FullText
 from pynori.queries.match.matcher import Matcher
 from pynori.queries.match.names import IndexNames
-from pynori.queries.match.order import Orderer, Sort, keys_of, no_sorters, place_order
+from pynori.queries.match.native import DECLINED, Compiler
+from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
 from pynori.queries.match.rows import Found, Row
-from pynori.queries.match.simple import conditions_of
 from pynori.queries.match.vectors import Vectors
 from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
-from pynori.rql.ast import Call, Order, Query, is_call
+from pynori.rql.ast import Call, Query, included, is_call
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
@@ -151,7 +151,7 @@ class IndexedQuery:
             # Walking the field that orders them finds the page without a set of all entries.
             ids = self.orderer.page(None, orders, page.skip, page.take)
             return self._found(index.entry_count, ids)
-        found = self._found_best(orders, page) or self._found_at_once(orders, page)
+        found = self._found_natively(page)
         if found is not None:
             return found
         matches = self.matcher.where(query.where)
@@ -162,28 +162,18 @@ class IndexedQuery:
         ids = self.orderer.page(matches, orders, page.skip, page.take)
         return self._found(len(matches), ids)
 
-    def _found_best(self, orders: Sequence[Order], page: Page) -> Found | None:
-        """As `found`, for a single search whose best entries come first."""
-        query = self.plan.query
-        if query.where is None or not is_call(query.where, "search") or self._is_fanned_out:
+    def _found_natively(self, page: Page) -> Found | None:
+        """As `found`, where a native plan takes the query. It neither counts its memory nor notes words."""
+        query, index, values = self.plan.query, self.view.snapshot, self.values
+        if self._is_fanned_out or values.exact_numbers or memory.is_limited() or included(query, "highlight"):
             return None
-        by_score = all(is_call(each.expression, "score") and not each.descending for each in orders)
-        if not by_score or any(is_call(each, "highlight") for each in query.includes):
+        try:
+            plan = Compiler(query, self.names, self.view).plan(index)
+            ids = plan.page(index, dict(values.parameters), page.skip, page.take)
+        except DECLINED:
             return None
-        best = self.words.best(query.where, page.skip, page.take)
-        return None if best is None else Found(best.total or 0, self._rows(best), None)
-
-    def _found_at_once(self, orders: Sequence[Order], page: Page) -> Found | None:
-        """As `found`, where one native call is enough."""
-        if self._is_fanned_out:
-            return None
-        conditions = conditions_of(self.plan.query.where, self.names, self.values, self.view.snapshot)
-        keys = keys_of(orders, self.names, self.view.snapshot) if conditions is not None else None
-        if conditions is None or keys is None:
-            return None
-        total, ids = page_of(self.view.snapshot, conditions, keys, page.skip, page.take)
-        entries = None if self.view.reduced else (self.view.snapshot, ids)
-        return Found(total, self._rows(ids), entries)
+        is_plain = not self.view.reduced and ids.scores is None and place_order(query.order_by) is None
+        return Found(ids.total or 0, self._rows(ids), (index, ids) if is_plain else None)
 
     def _found(self, total: int, ids: Ids) -> Found:
         known = self.view.reduced or self.words.ranks or place_order(self.plan.query.order_by) is not None

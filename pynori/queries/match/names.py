@@ -39,6 +39,10 @@ class IndexNames:
         """Whether there is a field of exactly this name."""
         return name in self._fields
 
+    def number(self, name: str) -> int:
+        """Of the field of exactly this name. Raises KeyError."""
+        return self._fields[name].number
+
     def find_of(self, expression: Expression, *, exact: bool = False, search: bool = False) -> IndexField | None:
         """The field that an expression means: a path, or the key or the aggregation of a group."""
         path = grouped_path(expression, self._query) or as_path(expression)

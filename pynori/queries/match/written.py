@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from decimal import Decimal
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from pynori.errors import LimitExceeded
 from pynori.indexes.entries import INTEGER_MAX, INTEGER_MIN
@@ -12,9 +12,6 @@ from pynori.lazy import regex
 from pynori.limits import QUERY_TEXT_PART_SIZE_BYTES_MAX
 from pynori.queries.values import Scalar
 from pynori.text.filters import lower
-
-if TYPE_CHECKING:
-    from pynori_core.index import IndexSnapshot
 
 _DOUBLE_DIGITS: Final = 15  # that every double keeps
 _NUMBER: Final = regex(r"-?(?:0|[1-9]\d{0,308})(?:\.\d+)?(?:[eE][-+]?\d+)?", re.ASCII)
@@ -31,11 +28,6 @@ def written_as(value: Scalar) -> list[Scalar]:
         return [value, float(value) if any(each in value for each in ".eE") else int(value)]
     truth = _TRUTHS.get(value.lower())
     return [value] if truth is None else [value, truth]
-
-
-def has_written_truths(snapshot: IndexSnapshot, field: int) -> bool:
-    """Whether a field has the strings 'true' or 'false'. Without them, true and false stand for themselves alone."""
-    return any(snapshot.count_of(field, text) for text in _TRUTHS)
 
 
 def long_number(value: object) -> Decimal | None:

@@ -350,17 +350,17 @@ class Facets:
                 f"({QUERY_FACET_VALUES_MAX}). Use a smaller PageSize."
             )
         values: list[dict[str, Any]] = []
-        for text, count, term in page:
-            within = None
-            if facet.aggregates and found is not None:
-                within = self._snapshot.equal(found.number, term, within=matches)
-            values += self._rows(facet, text, count, within)
-        hits = counted.hits - sum(count for _, count, _ in terms[:end])
+        if facet.aggregates and found is not None:
+            for text, count, term in page:
+                values += self._rows(facet, text, count, self._snapshot.equal(found.number, term, within=matches))
+        else:
+            values = [{"Name": None, "Range": text, "Count": count} for text, count, _ in page]
+        hits = counted.hits - sum(map(itemgetter(1), terms[:end]))
         return _result(facet.name, values, [text for text, _, _ in terms[end:]], max(0, counted.terms - end), hits)
 
-    def _rows(self, facet: Facet, range_name: str, count: int, within: Matches | None) -> list[dict[str, Any]]:
+    def _rows(self, facet: Facet, range_name: str, count: int, within: Matches) -> list[dict[str, Any]]:
         """One value of the facet: a row for each aggregated field, or one without."""
-        if not facet.aggregates or within is None:
+        if not facet.aggregates:
             return [{"Name": None, "Range": range_name, "Count": count}]
         rows = []
         for each in facet.aggregates:
@@ -418,8 +418,9 @@ class FirstTerms:
     def add(self, counted: Iterable[tuple[Scalar, int]]) -> None:
         for step in gil.in_steps((term_text(term), count, term) for term, count in counted):
             jobs.check()
-            kept = step[: max(0, self._count - self.terms)]  # each also becomes a row and a text of the answer
-            memory.hold(sum(3 * (memory.VALUE_SIZE_BYTES + len(text)) for text, _, _ in kept))
+            if memory.is_limited():
+                kept = step[: max(0, self._count - self.terms)]  # each also becomes a row and a text of the answer
+                memory.hold(sum(3 * (memory.VALUE_SIZE_BYTES + len(text)) for text, _, _ in kept))
             self.terms += len(step)
             self.hits += sum(map(itemgetter(1), step))
             self._runs.append(sorted(step, key=self._key, reverse=self._reverse)[: self._count])
@@ -427,6 +428,8 @@ class FirstTerms:
                 self.first()
 
     def first(self) -> list[Term]:
+        if len(self._runs) == 1:
+            return self._runs[0]
         first = list(islice(heapq.merge(*self._runs, key=self._key, reverse=self._reverse), self._count))
         for run in self._runs:
             let_go(run)

@@ -120,10 +120,11 @@ class Sources:
         raw = None if self.distinct or row.is_group else row.metadata_json()
         if raw is None:
             return b'{"@projection":true}'
-        return raw[:-1] + _metadata_end(row.score)
+        return raw[:-1] + metadata_end(row.score)
 
 
-def _metadata_end(score: float | None) -> bytes:
+def metadata_end(score: float | None) -> bytes:
+    """What takes the place of the closing brace of a document's metadata in a projection."""
     return b',"@projection":true}' if score is None else b',"@projection":true,"@index-score":%b}' % encode(score)
 
 
@@ -436,7 +437,7 @@ class ScriptResults:
         finished: list[bytes | list[bytes] | None] = []
         shows_metadata = not self._sources.distinct
         score: float | None = None
-        end = _metadata_end(score)
+        end = metadata_end(score)
         for row, text in zip(rows, texts, strict=True):
             if not text:
                 finished.append(None)
@@ -446,7 +447,7 @@ class ScriptResults:
             # What `_finish` makes of most rows, without its calls: an object, and a document with one `@metadata`.
             if shows_metadata and name and row.id and result[:2] == b'{"' and (own + result).rfind(name) < 0:
                 if row.score is not score:
-                    score, end = row.score, _metadata_end(row.score)
+                    score, end = row.score, metadata_end(row.score)
                 finished.append(b"%b,%b%b%b}" % (result[:-1], name, metadata[:-2], end))
             else:
                 finished.append(self._finish_all(row, result))

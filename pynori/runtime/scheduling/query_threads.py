@@ -12,7 +12,15 @@ from collections import OrderedDict
 from collections.abc import Callable
 from weakref import WeakValueDictionary
 
-from pynori.limits import QUERY_SHORT_MS, QUERY_SHORT_RUNS, QUERY_SHORT_TEXT_SIZE_MAX, QUERY_SHORT_TEXTS, QUERY_THREADS
+from pynori.limits import (
+    QUERY_SHORT_MS,
+    QUERY_SHORT_RUNS,
+    QUERY_SHORT_TEXT_SIZE_MAX,
+    QUERY_SHORT_TEXTS,
+    QUERY_THREADS,
+    QUERY_THREADS_MAX,
+)
+from pynori.runtime.resources import processors
 from pynori.runtime.scheduling.turns import Turns
 
 
@@ -22,11 +30,12 @@ class QueryShares:
     def __init__(self, turns: int | None = None) -> None:
         self.turns = Turns(turns)
         self.note = self.turns.note
+        self.size = min(max(QUERY_THREADS, processors()), QUERY_THREADS_MAX // 2)  # threads of one database
         self._threads: WeakValueDictionary[str, asyncio.Semaphore] = WeakValueDictionary()
 
     async def take(self, owner: str) -> Callable[[], None]:
         """Wait for a thread of a database; returns what gives it back."""
-        threads = self._threads.setdefault(owner, asyncio.Semaphore(QUERY_THREADS))
+        threads = self._threads.setdefault(owner, asyncio.Semaphore(self.size))
         await threads.acquire()
         try:
             end_turn = await self.turns.take(owner)

@@ -1,0 +1,86 @@
+"""How queries use more cores: a server on one core, and then on all, and the share of the work that is serial.
+
+    python bench/macro/cores.py [--seconds 2] [WORD...]
+
+Words choose the workloads whose names hold one of them; documents and requests are those of applications.py. The load
+generator runs on the same machine, so a rate is that of the time which it has left to the server. `loop` is the share
+of the server's CPU time in the event loop's thread. Its inverse bounds the gain from any number of cores.
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import os
+import re
+import resource
+import sys
+import tempfile
+from pathlib import Path
+
+from applications import DATABASE, prepare, read_places
+from beside_ravendb import Server
+from harness import ROOT
+from replay import Replay
+from sessions import POINT, READS, Workload, raw, recorded
+
+NEAREST = f"order by spatial.distance({POINT}, spatial.point($p0, $p1))"
+# fmt: off
+WORKLOADS: dict[str, Workload] = {name: each for name, each in READS.items() if name.startswith(("query", "facet"))} | {
+    "slow, a wide range and `!=`": lambda s, p: list(raw(
+        s, "from Cities where lat > $p0 and admin1 != $p1 order by lat limit 10", p[0]["lat"], p[0]["admin1"])),
+    "slow, the nearest within 300 km": lambda s, p: list(raw(
+        s, f"from Cities where spatial.within({POINT}, spatial.circle(300, $p0, $p1)) {NEAREST} limit 10",
+        p[0]["lat"], p[0]["lng"])),
+}
+# fmt: on
+
+
+def loop_seconds(pid: int) -> float:
+    return int(Path(f"/proc/{pid}/task/{pid}/schedstat").read_text().split()[0]) / 1e9
+
+
+def measure(server: Server, load: Replay, seconds: float, is_sharing: bool) -> tuple[float, float, float]:
+    """Requests a second, microseconds for each, and the loop's share. is_sharing: the server may use all cores."""
+    pid = server.process.pid
+    load.run(server.address, pid, seconds / 2)
+    loop_s, generator_s = loop_seconds(pid), sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2])
+    figures = load.run(server.address, pid, seconds)
+    loop_s, generator_s = (
+        loop_seconds(pid) - loop_s,
+        sum(resource.getrusage(resource.RUSAGE_CHILDREN)[:2]) - generator_s,
+    )
+    left = 1 - generator_s / seconds / len(os.sched_getaffinity(0)) if is_sharing else 1
+    rate = min(figures.rate / left, figures.rate * seconds / loop_s)
+    return rate, figures.cpu_us, min(1, loop_s * 1e6 / (figures.cpu_us * figures.rate * seconds))
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("words", nargs="*", default=[""])
+    parser.add_argument("--seconds", type=float, default=2)
+    parser.add_argument("--requests", type=int, default=1_000, help="different requests in each workload")
+    parser.add_argument("--packages", type=Path, default=ROOT / "build" / "macro", help="where npm installs")
+    options = parser.parse_args()
+    places = read_places(options.packages)
+    drawn = [each for each in places if re.fullmatch(r"[A-Za-z]{3,}( [A-Za-z]{3,})*", each["name"])]
+    chosen = {name: each for name, each in WORKLOADS.items() if any(word in name for word in options.words)}
+    serve = [sys.executable, "-m", "pynori", "serve", "--log-level=warn"]
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = Path(temporary)
+        with contextlib.ExitStack() as stack:
+            prepare(server := Server(serve, folder / "data", stack), places, drawn)
+            url = f"http://{server.address}"
+            sent = {name: recorded(url, DATABASE, each, drawn, options.requests) for name, each in chosen.items()}
+            on_all = {name: measure(server, Replay(folder, zip(sent[name])), options.seconds, True) for name in sent}
+        with contextlib.ExitStack() as stack:
+            server = Server(["taskset", "-c", str(min(os.sched_getaffinity(0))), *serve], folder / "data", stack)
+            print(f"| workload | one core | {len(os.sched_getaffinity(0))} cores | gain | loop |")
+            for name, (rate, cpu_us, share) in on_all.items():
+                one, one_us, _ = measure(server, Replay(folder, zip(sent[name])), options.seconds, False)
+                cells = f"{one:,.0f}/s, {one_us:,.0f} µs", f"{rate:,.0f}/s, {cpu_us:,.0f} µs", f"{rate / one:.1f}"
+                print("|", " | ".join((name, *cells, f"{share:.0%}")), "|", flush=True)
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,297 @@
+"""Makes the nodes of one run from a plan's conditions and the parameters. `__init__.pyi` lists the conditions.
+
+It needs the GIL. It raises LookupError, OverflowError, TypeError or ValueError for what it leaves to the general path.
+"""
+
+cimport cython
+from libc.math cimport INFINITY
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t, uint32_t, uint64_t
+from libc.string cimport memcmp, memcpy, memset
+
+from pynori_core.base cimport E_NOT_FOUND, OK, arena_take, atomic_load64, atomic_or64, compare_bytes, store32
+from pynori_core.documents cimport Text, text_of
+from pynori_core.index cimport (
+    FIELD_SEVERAL, FIELD_TYPED, REACH_BOTH, REACH_ELSE, REACH_OWN, REACH_WRITTEN, TERM_SPAN, IndexSnapshot, IndexTrees,
+    Interval, Piece, QueryToken, Search, TermTest, bound_beginning, bound_equal, bound_range, bound_terms,
+    interval_equal, interval_prefix, kind_find, reach_count, search_read, test_begin,
+)
+
+cdef enum:
+    TESTED_VALUES_MAX = 4              # more values become one list of terms
+    SPAN_FIELDS = 32                   # of IndexSnapshot.spans
+
+cdef double MILE_KM = 1.609344
+
+
+@cython.final
+@cython.no_gc
+@cython.freelist(4)
+cdef class Binder:
+    cdef Finding* finding
+    cdef IndexSnapshot snapshot
+    cdef dict parameters
+    cdef object written_as             # gives all values that a string or a boolean stands for
+    cdef bint is_refused               # within a `not`, where nothing counts for the score
+
+
+cdef void* bound_take(Binder binder, size_t size) except NULL:
+    cdef void* memory = arena_take(&binder.finding.arena, size, 8)
+    if memory == NULL:
+        raise ValueError("many conditions")
+    return memory
+
+
+cdef Node* node_make(Binder binder, NodeKind kind) except NULL:
+    cdef Node* node = <Node*>bound_take(binder, sizeof(Node))
+    memset(node, 0, sizeof(Node))
+    node.kind = kind
+    return node
+
+
+cdef Node* test_make(Binder binder, NodeKind kind, uint32_t field) except NULL:
+    cdef Node* node = node_make(binder, kind)
+    node.test = <TermTest*>bound_take(binder, sizeof(TermTest))
+    test_begin(node.test, field)
+    return node
+
+
+cdef void child_add(Node* node, Node* child) noexcept:
+    cdef Node** place = &node.first
+    while place[0] != NULL:
+        place = &place[0].next
+    place[0] = child
+
+
+cdef inline Node* node_plain(Node* node) noexcept:
+    """A NODE_ALL or NODE_ANY of one child is that child."""
+    return node.first if node.first != NULL and node.first.next == NULL else node
+
+
+cdef Node* node_bind(Binder binder, tuple condition) except NULL:
+    cdef str kind = condition[0]
+    cdef bint was_refused = binder.is_refused
+    cdef Node* node
+    cdef Node* child
+    if kind == "equal":
+        return values_bind(binder, condition[1], [value_in(condition[2], binder.parameters)])
+    if kind == "all" or kind == "any":
+        node = node_make(binder, NODE_ALL if kind == "all" else NODE_ANY)
+        for each in <tuple?>condition[1]:
+            child = node_bind(binder, each)
+            if node.kind == NODE_ANY or not range_join(binder.finding.trees, node.first, child):
+                child_add(node, child)
+        return node
+    if kind == "not":
+        node, binder.is_refused = node_make(binder, NODE_NOT), True
+        node.first = node_bind(binder, condition[1])
+        binder.is_refused = was_refused
+        return node
+    if kind == "search":
+        return search_bind(binder, condition)
+    if kind == "circle":
+        return circle_bind(binder, condition)
+    return terms_bind(binder, kind, condition[1], condition)
+
+
+cdef Node* terms_bind(Binder binder, str kind, uint32_t field, tuple condition) except NULL:
+    cdef uint32_t flags = binder.snapshot.field_flags(field)
+    cdef Node* node
+    if kind == "in":
+        return values_bind(binder, field, values_in(condition[2], binder.parameters))
+    if kind == "all in":
+        values = values_in(condition[2], binder.parameters)
+        node = node_make(binder, NODE_ALL if values else NODE_ANY)
+        for value in values:
+            child_add(node, values_bind(binder, field, [value]))
+    elif kind == "exists":
+        node = node_make(binder, NODE_EXISTS)
+        node.field = field
+    elif kind == "prefix":
+        node = test_make(binder, NODE_TERMS, field)
+        bound_beginning(flags, prefix_in(condition[2], binder.parameters), node.test)
+    else:
+        node = test_make(binder, NODE_TERMS, field)
+        bound_range(flags, end_in(condition[2], binder.parameters), end_in(condition[3], binder.parameters),
+                    condition[4], condition[5], node.test)
+        spans_drop(binder, node.test)
+        if node.test.reach == REACH_ELSE and kind_find(binder.finding.trees, field, node.test.interval.low[0]) == OK:
+            node.test.reach = REACH_OWN
+    return node
+
+
+cdef bint range_join(IndexTrees* trees, Node* sibling, Node* node) noexcept:
+    """Narrow a sibling's range of the same field down to that of the node. False: there is none."""
+    cdef Interval* joined
+    cdef const Interval* given
+    if not is_plain_range(trees, node):
+        return False
+    while sibling != NULL and not (is_plain_range(trees, sibling) and sibling.test.field == node.test.field):
+        sibling = sibling.next
+    if sibling == NULL:
+        return False
+    joined, given = &sibling.test.interval, &node.test.interval
+    if compare_bytes(given.low, given.low_size, joined.low, joined.low_size) > 0:
+        memcpy(joined.low, given.low, given.low_size)
+        joined.low_size = given.low_size
+    if compare_bytes(given.high, given.high_size, joined.high, joined.high_size) < 0:
+        memcpy(joined.high, given.high, given.high_size)
+        joined.high_size = given.high_size
+    return True
+
+
+# ---- values
+
+cdef Node* values_bind(Binder binder, uint32_t field, list given) except NULL:
+    """The entries that have one of these values, or one that is written like it."""
+    cdef uint32_t flags = binder.snapshot.field_flags(field)
+    cdef list values = []
+    cdef uint64_t count
+    cdef Node* node
+    cdef Node* child
+    for value in given:
+        values += binder.written_as(value) if may_spell_other_kind(value) else [value]
+    if len(values) > TESTED_VALUES_MAX:
+        return list_bind(binder, field, sorted({term for value in values for term in bound_terms(flags, value)}))
+    node = node_make(binder, NODE_ANY)
+    for value in values:
+        child = test_make(binder, NODE_VALUE, field)
+        bound_equal(flags, value, child.test)
+        spans_drop(binder, child.test)
+        count = len(values) == len(given)
+        # Mostly one spelling is left, which a run can serve.
+        if count or reach_count(binder.finding.trees, child.test, 1, &count) != OK or count:
+            child_add(node, child)
+    return node_plain(node)
+
+
+cdef Node* list_bind(Binder binder, uint32_t field, list terms) except NULL:
+    cdef Node* node = test_make(binder, NODE_TERMS, field)
+    cdef uint32_t* offsets = <uint32_t*>bound_take(binder, 4 * len(terms))
+    cdef uint8_t* listed = <uint8_t*>bound_take(binder, 4 * len(terms) + sum(map(len, terms)))
+    cdef uint32_t size = 0
+    cdef bytes term
+    node.test.terms, node.test.offsets = listed, offsets
+    for term in terms:
+        offsets[node.test.term_count] = size
+        store32(listed + size, <uint32_t>len(term))
+        memcpy(listed + size + 4, <const char*>term, len(term))
+        size += 4 + len(term)
+        node.test.term_count += 1
+    return node
+
+
+cdef void spans_drop(Binder binder, TermTest* test) noexcept:
+    """A number also means the duration of so many ticks. Few fields have any, and a snapshot looks once."""
+    cdef uint64_t* spans = &binder.snapshot.spans
+    if test.reach != REACH_BOTH or test.field >= SPAN_FIELDS:
+        return
+    if not atomic_load64(spans) >> (2 * test.field) & 1:
+        atomic_or64(spans, <uint64_t>(1 if kind_find(binder.finding.trees, test.field, TERM_SPAN) == E_NOT_FOUND else 3)
+                    << (2 * test.field))
+    if not atomic_load64(spans) >> (2 * test.field) & 2:
+        test.reach = REACH_OWN
+
+
+# ---- words
+
+cdef const Search* search_of(Binder binder, tuple condition) except NULL:
+    cdef Search* search = <Search*>bound_take(binder, sizeof(Search))
+    cdef Text text = text_of(value_in(condition[3], binder.parameters))
+    binder.snapshot.field_flags(condition[1])
+    if search_read(binder.finding.trees, condition[1], condition[2], text.data, text.size, search) != OK:
+        raise ValueError("no plain search")
+    return search
+
+
+cdef Node* search_bind(Binder binder, tuple condition) except NULL:
+    cdef const Search* search = search_of(binder, condition)
+    cdef uint32_t field = condition[1]
+    cdef Node* node = node_make(binder, NODE_ALL if condition[4] and search.piece_count else NODE_ANY)
+    cdef size_t index
+    node.keeps_order = search.prefix_count != 0
+    for index in range(search.piece_count):
+        child_add(node, piece_bind(binder, field, search, &search.pieces[index]))
+    for index in range(0 if binder.is_refused else search.distinct_count):
+        token_note(binder, field, &search.distinct[index])
+    return node
+
+
+cdef Node* piece_bind(Binder binder, uint32_t field, const Search* search, const Piece* piece) except NULL:
+    cdef Finding* finding = binder.finding
+    cdef const QueryToken* token
+    cdef Node* node
+    cdef size_t index
+    if piece.count == 1:
+        node = test_make(binder, NODE_VALUE, field)
+        token = &search.distinct[search.distinct_of[piece.first]]
+        interval_equal(&node.test.interval, token.term, token.size)
+    elif piece.count:
+        node = node_make(binder, NODE_PHRASE)
+        node.field, node.token_count = field, piece.count
+        node.tokens = <QueryToken*>bound_take(binder, piece.count * sizeof(QueryToken))
+        for index in range(piece.count):
+            node.tokens[index] = search.distinct[search.distinct_of[piece.first + index]]
+            node.tokens[index].position = search.positions[piece.first + index]
+    else:
+        node = test_make(binder, NODE_TERMS, field)
+        interval_prefix(&node.test.interval, piece.prefix, piece.prefix_size)
+        node.test.reach = REACH_WRITTEN if binder.snapshot.field_flags(field) & FIELD_TYPED else REACH_OWN
+        if not binder.is_refused:
+            if finding.bonus_count == BONUSES_MAX or finding.values_first < 0:
+                raise ValueError("a prefix whose score depends on the order of conditions")
+            node.bonus = &finding.bonuses[finding.bonus_count]
+            set_init(node.bonus, finding.trees)
+            finding.bonus_count += 1
+    return node
+
+
+cdef int token_note(Binder binder, uint32_t field, const QueryToken* token) except -1:
+    """Let a token count for the score."""
+    cdef Finding* finding = binder.finding
+    cdef ScoredField* scored = finding.scored
+    cdef size_t index
+    while scored < finding.scored + finding.scored_count and scored.field != field:
+        scored += 1
+    if scored == finding.scored + finding.scored_count:
+        if finding.scored_count == SCORED_FIELDS_MAX:
+            raise ValueError("many searched fields")
+        scored[0] = ScoredField(field, <QueryToken*>bound_take(binder, SCORED_TOKENS_MAX * sizeof(QueryToken)), 0)
+        finding.scored_count += 1
+    for index in range(scored.count):
+        if scored.tokens[index].size == token.size and memcmp(scored.tokens[index].term, token.term, token.size) == 0:
+            scored.tokens[index].boost += token.boost
+            return 0
+    if scored.count == SCORED_TOKENS_MAX:
+        raise ValueError("many words")
+    scored.tokens[scored.count] = token[0]
+    scored.count += 1
+    return 0
+
+
+# ---- locations
+
+cdef int point_bind(Binder binder, tuple given, Point* point) except -1:
+    """Of (field of x, field of y, slot of the latitude, slot of the longitude)."""
+    point.x_field, point.y_field = given[0], given[1]
+    if (binder.snapshot.field_flags(point.x_field) | binder.snapshot.field_flags(point.y_field)) & FIELD_SEVERAL:
+        raise ValueError("an entry has several points")
+    point.y = number_in(given[2], binder.parameters, -90, 90)
+    point.x = number_in(given[3], binder.parameters, -180, 180)
+    if point.x == 180:
+        point.x = -180
+    return 0
+
+
+cdef Node* circle_bind(Binder binder, tuple condition) except NULL:
+    cdef Node* node = node_make(binder, NODE_CIRCLE)
+    node.field = condition[1]
+    binder.snapshot.field_flags(node.field)
+    point_bind(binder, condition[2], &node.middle)
+    node.radius_km = number_in(condition[3], binder.parameters, 0, INFINITY)
+    units = prefix_in(condition[4], binder.parameters).lower()
+    if units == "miles":
+        node.radius_km *= MILE_KM
+    elif units != "kilometers":
+        raise ValueError("other units")
+    return node

@@ -1,0 +1,140 @@
+"""Matches a tree of conditions. Of those that must all hold the rarest goes first, and the next looks within it."""
+
+from libc.stdint cimport UINT64_MAX, uint64_t
+
+from pynori_core.base cimport OK
+from pynori_core.index cimport FIELD_ALL, IndexTrees, rank_phrase, reach_count, trees_in_time
+
+cdef enum:
+    COUNTED_MAX = 512                  # entries of a range that are counted to compare two conditions
+    LISTED_ENTRIES = 16                # that each term of a list is taken to have
+
+
+cdef int node_match(IndexTrees* trees, const Node* node, const EntrySet* within, EntrySet* out) noexcept nogil:
+    """The entries of `within` (NULL: of all) that fulfil a node, into an empty set, which is finished."""
+    cdef int code
+    if within != NULL and within.count == 0:
+        return OK
+    if node.kind == NODE_ALL:
+        code = all_match(trees, node.first, False, within, out)
+    elif node.kind == NODE_ANY:
+        code = any_match(trees, node.first, within, out)
+    elif node.kind == NODE_NOT:
+        code = not_match(trees, node.first, within, out)
+    elif node.kind == NODE_EXISTS:
+        code = presence_match(trees, node.field, within, out)
+    elif node.kind == NODE_PHRASE:
+        code = phrase_match(trees, node, within, out)
+    elif node.kind == NODE_CIRCLE:
+        code = circle_match(trees, node, within, out)
+    else:
+        code = terms_match(trees, node.test, within, out)
+    if code == OK and node.bonus != NULL:
+        set_add_all(node.bonus, out)
+        code = set_finish(trees, node.bonus)
+    return code
+
+
+cdef int whole_match(IndexTrees* trees, const EntrySet* within, EntrySet* out) noexcept nogil:
+    if within == NULL:
+        return presence_match(trees, FIELD_ALL, NULL, out)
+    set_add_all(out, within)
+    return set_finish(trees, out)
+
+
+cdef int all_match(IndexTrees* trees, const Node* child, bint values_only, const EntrySet* within,
+                   EntrySet* out) noexcept nogil:
+    """Of a list of siblings. values_only: ranges are passed over."""
+    cdef EntrySet found
+    cdef int code = OK
+    if child == NULL:
+        return whole_match(trees, within, out)
+    set_init(&found, trees)
+    while child != NULL and code == OK:
+        if child.kind == NODE_VALUE or not values_only:
+            code = node_match(trees, child, within, &found) or trees_in_time(trees)
+            set_move(out, &found)
+            within = out
+        child = child.next
+    return code
+
+
+cdef int any_match(IndexTrees* trees, const Node* child, const EntrySet* within, EntrySet* out) noexcept nogil:
+    cdef EntrySet found
+    cdef int code = OK
+    set_init(&found, trees)
+    while child != NULL and code == OK:
+        code = node_match(trees, child, within, &found) or trees_in_time(trees)
+        set_add_all(out, &found)
+        set_clear(&found)
+        child = child.next
+    return code or set_finish(trees, out)
+
+
+cdef int not_match(IndexTrees* trees, const Node* child, const EntrySet* within, EntrySet* out) noexcept nogil:
+    cdef EntrySet refused
+    cdef int code
+    set_init(&refused, trees)
+    code = node_match(trees, child, within, &refused) or whole_match(trees, within, out)
+    if code == OK and refused.count:
+        code = set_keep(trees, out, &refused, False)
+    set_clear(&refused)
+    return code
+
+
+cdef int phrase_match(IndexTrees* trees, const Node* node, const EntrySet* within, EntrySet* out) noexcept nogil:
+    cdef bint is_listed = within != NULL and within.words == NULL
+    return rank_phrase(trees, node.field, node.tokens, node.token_count, 0, within.list.ids if is_listed else NULL,
+                       within.count if is_listed else 0, &out.list) or within_finish(trees, within, out)
+
+
+# ---- the order of conditions
+
+cdef int node_arrange(IndexTrees* trees, Node* node, bint is_compared) noexcept nogil:
+    """Put the rarest children of each NODE_ALL first. is_compared: the node's own estimate is needed."""
+    cdef uint64_t entries = trees.state.entries
+    cdef bint sorts = node.kind == NODE_ALL and node.first != NULL and node.first.next != NULL
+    cdef Node* child = node.first
+    cdef int code = OK
+    node.estimate = 0 if node.kind == NODE_ANY else entries
+    while child != NULL and code == OK:
+        code = node_arrange(trees, child, node.kind != NODE_NOT and (is_compared or sorts))
+        if node.kind == NODE_ANY:
+            node.estimate += child.estimate
+        elif node.kind == NODE_ALL:
+            node.estimate = min(node.estimate, child.estimate)
+        child = child.next
+    if sorts and not node.keeps_order:
+        children_sort(node)
+    if node.kind == NODE_PHRASE or node.kind == NODE_CIRCLE:
+        node.estimate = entries // 64
+    elif node.test != NULL and is_compared:
+        code = terms_estimate(trees, node)
+    return code
+
+
+cdef int terms_estimate(IndexTrees* trees, Node* node) noexcept nogil:
+    """Exact for one value."""
+    cdef uint64_t limit = UINT64_MAX if node.kind == NODE_VALUE else <uint64_t>COUNTED_MAX
+    cdef int code
+    node.estimate = node.test.term_count * LISTED_ENTRIES
+    if node.test.terms != NULL:
+        return OK
+    code = reach_count(trees, node.test, limit, &node.estimate)
+    if node.estimate >= limit:
+        node.estimate = max(node.estimate, trees.state.entries // 2)
+    return code
+
+
+cdef void children_sort(Node* node) noexcept nogil:
+    cdef Node* left = node.first
+    cdef Node* child
+    cdef Node** place
+    node.first = NULL
+    while left != NULL:
+        child, left = left, left.next
+        place = &node.first
+        while place[0] != NULL and place[0].estimate <= child.estimate:
+            place = &place[0].next
+        child.next = place[0]
+        place[0] = child

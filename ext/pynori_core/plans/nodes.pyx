@@ -1,0 +1,113 @@
+"""A plan with its values bound: the tree of conditions, what scores its matches, the order and the page.
+
+A Finding belongs to one run. Its nodes lie in its arena.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint32_t, uint64_t
+from libc.stdlib cimport free
+
+from pynori_core.base cimport Arena, arena_init, arena_release
+from pynori_core.index cimport (
+    REACH_OWN, IdList, IndexTrees, QueryToken, Search, SortKey, TermTest, ids_init, ids_release, tests_by_column,
+)
+
+cdef enum:
+    NODES_BYTES_MAX = 4194304          # of one run: about 900 conditions
+    SCORED_FIELDS_MAX = 8
+    SCORED_TOKENS_MAX = 64             # of one field
+    BONUSES_MAX = 8
+
+cdef enum NodeKind:
+    NODE_ALL                           # without children: every entry
+    NODE_ANY                           # without children: no entry
+    NODE_NOT
+    NODE_VALUE                         # the test is for one value
+    NODE_TERMS                         # for a range, a prefix or a list
+    NODE_EXISTS
+    NODE_PHRASE
+    NODE_CIRCLE
+
+cdef struct Point:
+    uint32_t x_field                   # where entries have their coordinates
+    uint32_t y_field
+    double x
+    double y
+
+cdef struct Node:
+    NodeKind kind
+    Node* first                        # child
+    Node* next                         # sibling
+    uint64_t estimate                  # about how many entries fulfil it; set for the children of NODE_ALL
+    bint keeps_order                   # NODE_ALL: a score depends on what its earlier children leave
+    EntrySet* bonus                    # gets the matches of a prefix that counts for the score, or NULL
+    TermTest* test
+    uint32_t field                     # of a phrase, or of the cells of a circle
+    QueryToken* tokens                 # of a phrase
+    size_t token_count
+    Point middle                       # of a circle
+    double radius_km
+
+cdef struct ScoredField:
+    uint32_t field
+    QueryToken* tokens                 # SCORED_TOKENS_MAX, each once
+    size_t count
+
+cdef enum OrderKind:
+    BY_KEYS                            # without keys: by id
+    BY_SCORE                           # without scores: by id
+    BY_DISTANCE
+
+cdef struct Finding:
+    IndexTrees* trees
+    void* snapshot                     # the IndexSnapshot, which the caller keeps alive
+    Arena arena
+    Node* root                         # NULL: no condition
+    const Search* search               # the text of a search that is the only condition, or NULL
+    bint every_word                    # of that search
+    ScoredField scored[8]              # SCORED_FIELDS_MAX
+    size_t scored_count
+    EntrySet bonuses[8]                # BONUSES_MAX
+    size_t bonus_count
+    int values_first                   # with bonuses: so many first children of the root are matched before them
+    OrderKind order
+    SortKey keys[16]                   # SORT_KEYS_MAX
+    size_t key_count
+    Point origin                       # of distances
+    double unit                        # distances are kilometres times this
+    bint is_farthest_first
+    uint64_t skip
+    uint64_t limit
+    # What it has found.
+    uint64_t total
+    IdList page
+    double* scores                     # malloc'd, one for each entry of the page; NULL: nothing ranks them
+    double* distances                  # likewise
+
+
+cdef void finding_init(Finding* finding, uint64_t skip, uint64_t limit) noexcept nogil:
+    arena_init(&finding.arena, NODES_BYTES_MAX)
+    ids_init(&finding.page)
+    finding.root, finding.search = NULL, NULL
+    finding.scores = finding.distances = NULL
+    finding.scored_count = finding.bonus_count = finding.key_count = finding.total = 0
+    finding.skip, finding.limit = skip, limit
+
+
+cdef void finding_release(Finding* finding) noexcept nogil:
+    cdef size_t index
+    for index in range(finding.bonus_count):
+        set_clear(&finding.bonuses[index])
+    arena_release(&finding.arena)
+    ids_release(&finding.page)
+    free(finding.scores)
+    free(finding.distances)
+
+
+cdef inline uint64_t page_end(const Finding* finding) noexcept nogil:
+    return finding.skip + min(finding.limit, ~finding.skip)
+
+
+cdef inline bint is_plain_range(IndexTrees* trees, const Node* node) noexcept nogil:
+    """Of a field in which no entry has several values."""
+    return node.kind == NODE_TERMS and node.test.reach == REACH_OWN and tests_by_column(trees, node.test)

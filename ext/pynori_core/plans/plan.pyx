@@ -1,0 +1,118 @@
+"""A plan as Python holds it. It never changes, so any number of threads may run it."""
+
+cimport cython
+from libc.stdint cimport uint64_t
+
+from pynori_core.base cimport E_BUSY, OK
+from pynori_core.index cimport (
+    SORT_KEYS_MAX, IndexSnapshot, IndexTrees, Matches, View, matches_take, ordered_take, sort_keys_read,
+)
+
+
+@cython.final
+cdef class Plan:
+    """The conditions and the order of a query, over the fields of one index."""
+    cdef tuple condition               # None: it has none
+    cdef int values_first
+    cdef list keys
+    cdef OrderKind order
+    cdef tuple distance
+    cdef object written_as
+
+    def __cinit__(self, tuple condition, written_as, int values_first=-1, list keys=None, tuple distance=None):
+        if keys is not None and len(keys) > SORT_KEYS_MAX:
+            raise ValueError(f"at most {SORT_KEYS_MAX} keys")
+        self.condition, self.written_as, self.values_first = condition, written_as, values_first
+        self.keys, self.distance = list(keys or ()), distance
+        self.order = BY_DISTANCE if distance is not None else BY_SCORE if keys is None else BY_KEYS
+
+    def page(self, IndexSnapshot snapshot not None, dict parameters not None, uint64_t skip, uint64_t limit):
+        cdef Finding finding
+        cdef View view
+        cdef int code
+        snapshot.enter(&view)
+        finding_init(&finding, skip, limit)
+        try:
+            plan_bind(self, snapshot, &view.trees, parameters, &finding, False)
+        except BaseException:
+            finding_release(&finding)
+            snapshot.exit()
+            raise
+        with nogil:
+            code = page_find(&finding)
+        try:
+            view_leave(snapshot, &view, code)
+            page, finding.scores = ordered_take(&finding.page, finding.scores, finding.total), NULL
+            return page
+        finally:
+            finding_release(&finding)
+
+    def matches(self, IndexSnapshot snapshot not None, dict parameters not None, Matches within=None):
+        return plan_matches(self, snapshot, parameters, within, False)
+
+
+cdef Matches plan_matches(Plan plan, IndexSnapshot snapshot, dict parameters, Matches within, bint keeps_gil):
+    cdef EntrySet given, found
+    cdef Finding finding
+    cdef View view
+    cdef int code
+    snapshot.enter(&view)
+    finding_init(&finding, 0, 0)
+    set_init(&found, &view.trees)
+    set_init(&given, &view.trees)
+    if within is not None:             # only read
+        given.list.ids, given.list.count, given.count = <uint64_t*>within.ids, within.count, within.count
+    try:
+        plan_bind(plan, snapshot, &view.trees, parameters, &finding, True)
+    except BaseException:
+        finding_release(&finding)
+        snapshot.exit()
+        raise
+    if keeps_gil:
+        code = matches_find(&finding, &given if within is not None else NULL, &found)
+    else:
+        with nogil:
+            code = matches_find(&finding, &given if within is not None else NULL, &found)
+    try:
+        view_leave(snapshot, &view, code)
+        return matches_take(&found.list)
+    finally:
+        set_clear(&found)
+        finding_release(&finding)
+
+
+cdef int matches_find(Finding* finding, const EntrySet* within, EntrySet* found) noexcept nogil:
+    cdef int code = OK if finding.root == NULL else node_arrange(finding.trees, finding.root, False)
+    return code or tree_match(finding, within, found) or set_to_list(finding.trees, found)
+
+
+cdef int view_leave(IndexSnapshot snapshot, View* view, int code) except -1:
+    snapshot.leave(view, OK if code == E_BUSY else code)
+    if code == E_BUSY:
+        raise LookupError("the general path has to answer")
+    return 0
+
+
+cdef int plan_bind(Plan plan, IndexSnapshot snapshot, IndexTrees* trees, dict parameters, Finding* finding,
+                   bint is_unscored) except -1:
+    cdef Binder binder = Binder.__new__(Binder)
+    binder.finding, binder.snapshot, binder.parameters = finding, snapshot, parameters
+    binder.written_as, binder.is_refused = plan.written_as, is_unscored
+    finding.trees, finding.snapshot = trees, <void*>snapshot
+    finding.order, finding.values_first, finding.key_count = plan.order, plan.values_first, len(plan.keys)
+    sort_keys_read(snapshot, plan.keys, finding.keys)
+    if plan.distance is not None:
+        point, step, finding.unit, finding.is_farthest_first = plan.distance
+        point_bind(binder, point, &finding.origin)
+        if step is not None and given_in(step, parameters) is not None:
+            number_in(step, parameters, 0, 0)
+    if plan.condition is None:
+        return 0
+    if plan.order == BY_SCORE and not is_unscored and plan.condition[0] == "search":
+        finding.search, finding.every_word = search_of(binder, plan.condition), plan.condition[4]
+        finding.root = node_make(binder, NODE_ANY)
+        finding.root.field = plan.condition[1]
+    else:
+        finding.root = node_bind(binder, plan.condition)
+        finding.root.keeps_order |= finding.bonus_count != 0
+    return 0

@@ -1,0 +1,146 @@
+"""Cuts the selected fields of a result out of JSON text, so that numbers keep their digits.
+
+The text is the engine's own or that of an encoder: without blanks, and without escapes in plain names.
+"""
+
+from libc.stddef cimport size_t
+from libc.stdint cimport uint8_t
+from libc.string cimport memcmp, strlen
+
+from pynori_core.base cimport E_BUSY, OK, Output, output_append, output_byte
+from pynori_core.documents cimport Text
+
+cdef extern from "Python.h" nogil:     # tuples and bytes never change, so their owner may read them without the GIL
+    size_t tuple_size "PyTuple_GET_SIZE"(const void* given) noexcept
+    void* tuple_item "PyTuple_GET_ITEM"(const void* given, size_t index) noexcept
+    size_t bytes_size "PyBytes_GET_SIZE"(const void* given) noexcept
+    char* bytes_data "PyBytes_AS_STRING"(const void* given) noexcept
+
+cdef extern from "<string.h>":
+    void* memmem(const void* text, size_t size, const void* wanted, size_t wanted_size) noexcept nogil
+
+cdef Text METADATA_NAME = Text(<const uint8_t*>b'"@metadata":', 12)
+
+
+cdef inline Text text_at(const void* texts, size_t index) noexcept nogil:
+    """An item of a tuple of bytes."""
+    return Text(<const uint8_t*>bytes_data(tuple_item(texts, index)), bytes_size(tuple_item(texts, index)))
+
+
+cdef inline void append_text(Output* output, Text text) noexcept nogil:
+    output_append(output, text.data, text.size)
+
+
+cdef inline void append(Output* output, const char* text) noexcept nogil:
+    output_append(output, text, strlen(text))
+
+
+cdef const uint8_t* member_end(const uint8_t* here, const uint8_t* end) noexcept nogil:
+    """The comma behind the property that begins here, or `end`."""
+    cdef int depth = 0
+    while here < end and (depth or here[0] != c','):
+        if here[0] == c'"':
+            here += 1
+            while here < end and here[0] != c'"':
+                here += 1 + (here[0] == c'\\')
+        elif here[0] == c'{' or here[0] == c'[':
+            depth += 1
+        elif here[0] == c'}' or here[0] == c']':
+            depth -= 1
+        here += 1
+    return here if here < end else end
+
+
+cdef Text member_of(Text json, Text name) noexcept nogil:
+    """The value behind `"name":` in an object; empty when there is none, or the text is no object."""
+    cdef const uint8_t* here
+    cdef const uint8_t* end
+    cdef const uint8_t* behind
+    if json.size and json.data[0] == c'{':
+        here, end = json.data + 1, json.data + json.size - 1
+        while here < end:
+            behind = member_end(here, end)
+            if <size_t>(behind - here) > name.size and memcmp(here, name.data, name.size) == 0:
+                return Text(here + name.size, <size_t>(behind - here) - name.size)
+            here = behind + 1
+    return Text(NULL, 0)
+
+
+cdef bint has_dotted_name(Text json, const void* path) noexcept nogil:
+    """Whether a string of the JSON begins with a name of the path and a dot."""
+    cdef const uint8_t* end = json.data + json.size
+    cdef const uint8_t* here
+    cdef Text name
+    cdef size_t index
+    for index in range(tuple_size(path)):
+        name, here = text_at(path, index), json.data
+        while True:
+            here = <const uint8_t*>memmem(here, end - here, name.data, name.size - 2)
+            if here == NULL:
+                break
+            here += name.size - 2
+            if here < end and here[0] == c'.':
+                return True
+    return False
+
+
+cdef tuple selection_checked(tuple fields):
+    """As selection_write takes them. Raises TypeError."""
+    return tuple([
+        (tuple([<bytes?>each for each in (title, *names)]), tuple([<bytes?>each for each in path]),
+         (b"" if is_optional else b"null",))
+        for title, names, path, is_optional in fields
+    ])
+
+
+cdef int selection_write(const void* fields, Text json, Text stored, bint is_group, Output* output) noexcept nogil:
+    """A projection, with its metadata last. E_BUSY: a field needs more than cutting.
+
+    A field is three tuples: its name and its names among what is stored, its path in the JSON, and what stands for it
+    where it is missing. Each name is written as `"name":`.
+    """
+    cdef const void* names
+    cdef const void* path
+    cdef Text value
+    cdef size_t index, place
+    output_byte(output, c'{')
+    for index in range(tuple_size(fields)):
+        names, path = tuple_item(tuple_item(fields, index), 0), tuple_item(tuple_item(fields, index), 1)
+        value.size = 0
+        for place in range(1, tuple_size(names)):
+            value = value if value.size else member_of(stored, text_at(names, place))
+        if value.size == 0 and not path_follow(json, path, &value):
+            return E_BUSY
+        value = value if value.size else text_at(tuple_item(tuple_item(fields, index), 2), 0)
+        if value.size:
+            append_text(output, text_at(names, 0))
+            append_text(output, value)
+            output_byte(output, c',')
+    append_text(output, METADATA_NAME)
+    value = Text(NULL, 0) if is_group else member_of(json, METADATA_NAME)
+    output_append(output, value.data, value.size - 1 if value.size else 0)
+    output_byte(output, c',' if value.size else c'{')
+    append(output, b'"@projection":true}}')
+    return OK
+
+
+cdef bint path_follow(Text json, const void* path, Text* value) noexcept nogil:
+    """False: a group spells the field otherwise, the path leads through an array, or a name may have a dot."""
+    cdef size_t place
+    value[0] = json
+    for place in range(tuple_size(path)):
+        if value.size and value.data[0] == c'[':
+            return False
+        value[0] = member_of(value[0], text_at(path, place))
+    return tuple_size(path) == 1 or (tuple_size(path) > 1 and (value.size or not has_dotted_name(json, path)))
+
+
+cdef void group_write(Text json, Output* output) noexcept nogil:
+    """A group as it is. Clients look into the metadata of every result."""
+    if member_of(json, METADATA_NAME).size:
+        append_text(output, json)
+    elif json.size > 2:
+        output_append(output, json.data, json.size - 1)
+        append(output, b',"@metadata":{}}')
+    else:
+        append(output, b'{"@metadata":{}}')
