@@ -1,7 +1,8 @@
 """Blocks of run files: their envelope of checksum and encryption, reading them, and the cache.
 
 The cache is a ring with a clock hand. It takes the memory that memory tables and indexes leave. Once it is full it
-admits only some of the blocks that are read, so that a scan or evenly spread reads do not flush it.
+admits only some of the blocks that are read, so that a scan or evenly spread reads do not flush it. A block enters it
+compressed, which saves more reads from the disk, and is kept plain if it is hot or there is room.
 """
 
 from libc.errno cimport EAGAIN, ENODATA
@@ -21,6 +22,7 @@ cdef enum:
     BLOCK_BYTES = 4096             # before compression; only a block of a single entry has more
     ENVELOPE_BYTES_MAX = 52        # Seal and BlockTrailer
     ADMITTED_SHARE = 16            # a full cache takes one in so many blocks
+    HOT_SHARE = 16                 # a block is hot if it is read again within this part of the cache's size in reads
     EVICTIONS_MAX = 64             # by one call, which may be on an event loop
     READ_UNCACHED = 256            # beside LsmFlag: the block is not put into the cache
 
@@ -120,8 +122,8 @@ cdef bint block_is_sound(Block* block) noexcept nogil:
 
 
 cdef inline size_t block_memory(size_t size) noexcept nogil:
-    """The same for nearly all, so that the allocator can reuse any of them."""
-    return sizeof(Block) + max(size, <size_t>BLOCK_BYTES)
+    """In few steps, so that the allocator can reuse what an eviction frees."""
+    return (sizeof(Block) + size + 127) & ~<size_t>127
 
 
 cdef inline void block_release(Block* block) noexcept nogil:
@@ -138,7 +140,7 @@ cdef int block_unpack(const DiskFile* handle, const BlockPlace* place, const uin
     block = <Block*>malloc(block_memory(place.plain_size))
     if block == NULL:
         return no_memory(error)
-    block.references, block.size = 1, <uint32_t>place.plain_size
+    block.references, block.size, block.plain_size = 1, <uint32_t>place.plain_size, 0
     if size == block.size:
         memcpy(block + 1, payload, size)
     else:
@@ -150,25 +152,11 @@ cdef int block_unpack(const DiskFile* handle, const BlockPlace* place, const uin
     return OK
 
 
-cdef int block_load(Lsm* lsm, const RunFile* file, uint32_t number, int flags, Block** block,
-                    ErrorDetail* error) noexcept nogil:
-    """From the file, whose index is loaded."""
-    cdef uint8_t near[BLOCK_BYTES + ENVELOPE_BYTES_MAX]
-    cdef const FileIndex* index = file.index
-    cdef BlockPlace place = BlockPlace(file.record.number, index.offsets[number], 0)
-    cdef size_t size = index.offsets[number + 1] - index.offsets[number]
-    cdef uint8_t* stored = &near[0] if size <= sizeof(near) else <uint8_t*>malloc(size)
-    cdef int result
-    if stored == NULL:
-        return no_memory(error)
-    result = envelope_read(lsm, index.handle, &place, stored, &size, flags, error) \
-        or block_unpack(index.handle, &place, stored, size, block, error)
-    if stored != near:
-        free(stored)
-    return result
-
-
 # The cache.
+
+cdef inline uint64_t cache_reads(Lsm* lsm) noexcept nogil:
+    return atomic_load64(&lsm.counters.cache_hits) + atomic_load64(&lsm.counters.cache_misses)
+
 
 cdef inline bint cache_is_full(Lsm* lsm, uint64_t more_bytes) noexcept nogil:
     cdef uint64_t held = held_bytes(lsm)
@@ -204,12 +192,15 @@ cdef void cache_trim(Lsm* lsm) noexcept nogil:
         mutex_unlock(&lsm.cache_mutex)
 
 
-cdef void cache_add(Lsm* lsm, Block** slot, Block* block) noexcept nogil:
+cdef void cache_put(Lsm* lsm, Block** slot, Block* block) noexcept nogil:
+    """In the place of what the slot has, if room can be made."""
     cdef size_t size_bytes = block_memory(block.size)
     mutex_lock(&lsm.cache_mutex)
+    if slot[0] != NULL:
+        cache_remove(lsm, slot[0])
     cache_shrink(lsm, size_bytes)
-    if slot[0] == NULL and not cache_is_full(lsm, size_bytes):
-        block.references, block.slot, block.used = 2, slot, False
+    if not cache_is_full(lsm, size_bytes):
+        block.references, block.slot, block.used, block.read_at = 2, slot, False, cache_reads(lsm)
         if lsm.hand == NULL:
             lsm.hand = block.previous = block.next = block
         else:
@@ -221,25 +212,74 @@ cdef void cache_add(Lsm* lsm, Block** slot, Block* block) noexcept nogil:
     mutex_unlock(&lsm.cache_mutex)
 
 
+cdef void cache_offer(Lsm* lsm, Block** slot, Block* plain, const uint8_t* payload, size_t size) noexcept nogil:
+    """After a miss."""
+    cdef Block* packed
+    if (atomic_add64(&lsm.counters.cache_misses, 1) % ADMITTED_SHARE and cache_is_full(lsm, block_memory(size))) \
+            or plain.size > lsm.options.memory_bytes // EVICTIONS_MAX:
+        return
+    if size == plain.size:
+        cache_put(lsm, slot, plain)
+        return
+    packed = <Block*>malloc(block_memory(size))
+    if packed != NULL:
+        packed.references, packed.size, packed.plain_size = 1, <uint32_t>size, plain.size
+        memcpy(packed + 1, payload, size)
+        cache_put(lsm, slot, packed)
+        block_release(packed)
+
+
+cdef Block* cache_take(Lsm* lsm, Block** slot, bint* is_hot) noexcept nogil:
+    cdef Block* block
+    cdef uint64_t reads = cache_reads(lsm)
+    mutex_lock(&lsm.cache_mutex)
+    block = slot[0]
+    if block != NULL:
+        is_hot[0] = reads - block.read_at < atomic_load64(&lsm.counters.cache_bytes) // (BLOCK_BYTES * HOT_SHARE)
+        block.used, block.read_at = True, reads
+        atomic_add32(&block.references, 1)
+    mutex_unlock(&lsm.cache_mutex)
+    return block
+
+
+# Reading. The caller releases the block, and the index of its file is loaded.
+
+cdef int block_load(Lsm* lsm, const RunFile* file, uint32_t number, int flags, Block** block,
+                    ErrorDetail* error) noexcept nogil:
+    cdef uint8_t near[BLOCK_BYTES + ENVELOPE_BYTES_MAX]
+    cdef const FileIndex* index = file.index
+    cdef BlockPlace place = BlockPlace(file.record.number, index.offsets[number], 0)
+    cdef size_t size = index.offsets[number + 1] - index.offsets[number]
+    cdef uint8_t* stored = &near[0] if size <= sizeof(near) else <uint8_t*>malloc(size)
+    cdef int result
+    if stored == NULL:
+        return no_memory(error)
+    result = envelope_read(lsm, index.handle, &place, stored, &size, flags, error) \
+        or block_unpack(index.handle, &place, stored, size, block, error)
+    if result == OK and not flags & READ_UNCACHED:
+        cache_offer(lsm, index.cached + number, block[0], stored, size)
+    if stored != near:
+        free(stored)
+    return result
+
+
 cdef int block_get(Lsm* lsm, const RunFile* file, uint32_t number, int flags, Block** block,
                    ErrorDetail* error) noexcept nogil:
-    """The caller releases it."""
     cdef Block** slot = file.index.cached + number
+    cdef bint is_hot = False
+    cdef Block* cached = NULL if atomic_load_pointer(<void**>slot) == NULL else cache_take(lsm, slot, &is_hot)
+    cdef BlockPlace place
     cdef int result
     block[0] = NULL
-    if atomic_load_pointer(<void**>slot) != NULL:
-        mutex_lock(&lsm.cache_mutex)
-        block[0] = slot[0]
-        if block[0] != NULL:
-            block[0].used = True
-            atomic_add32(&block[0].references, 1)
-        mutex_unlock(&lsm.cache_mutex)
-    if block[0] != NULL:
-        atomic_add64(&lsm.counters.cache_hits, not flags & READ_UNCACHED)
+    if cached == NULL:
+        return block_load(lsm, file, number, flags, block, error)
+    atomic_add64(&lsm.counters.cache_hits, not flags & READ_UNCACHED)
+    if cached.plain_size == 0:
+        block[0] = cached
         return OK
-    result = block_load(lsm, file, number, flags, block, error)
-    if result == OK and not flags & READ_UNCACHED and block[0].size < lsm.options.memory_bytes // EVICTIONS_MAX and (
-            atomic_add64(&lsm.counters.cache_misses, 1) % ADMITTED_SHARE == 0
-            or not cache_is_full(lsm, block_memory(block[0].size))):
-        cache_add(lsm, slot, block[0])
+    place = BlockPlace(file.record.number, file.index.offsets[number], cached.plain_size)
+    result = block_unpack(file.index.handle, &place, <const uint8_t*>(cached + 1), cached.size, block, error)
+    block_release(cached)
+    if result == OK and not flags & READ_UNCACHED and (is_hot or not cache_is_full(lsm, lsm.options.memory_bytes // 4)):
+        cache_put(lsm, slot, block[0])
     return result

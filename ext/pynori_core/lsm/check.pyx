@@ -51,7 +51,9 @@ cdef int check_file(Lsm* lsm, RunFile* file, ErrorDetail* finding) noexcept nogi
         return disk_error(finding, result, b"measure", file.index.handle.name, 0)
     sums.entries = sums.deletions = sums.plain_bytes = 0
     for number in range(file.record.blocks):
-        if block_load(lsm, file, number, 0, &block, &cause) != OK:
+        if number % READ_AHEAD_BLOCKS == 0:
+            file_read_ahead(file, number, 2 * READ_AHEAD_BLOCKS)
+        if block_load(lsm, file, number, READ_UNCACHED, &block, &cause) != OK:
             return check_unreadable(&cause, finding)
         wrong = check_block(file, number, block, &sums)
         block_release(block)

@@ -20,6 +20,7 @@ cdef extern from "<stdlib.h>" nogil:
 
 cdef enum:
     FILTER_LINE_BYTES = 64         # a key sets one bit in each word of one cache line
+    READ_AHEAD_BLOCKS = 64         # a pass asks for twice as many each time it has read so many
     FILTER_LINE_KEYS = 42          # 12 bits for a key: one absent key in 250 passes
 
 
@@ -184,6 +185,13 @@ cdef inline int file_prepare(Lsm* lsm, RunFile* file, int flags, ErrorDetail* er
         result = file_load(lsm, file, error)
     mutex_unlock(&file.mutex)
     return result
+
+
+cdef void file_read_ahead(const RunFile* file, int64_t number, int64_t blocks) noexcept nogil:
+    """So many blocks after the start of one, or before it. The system does not read ahead in run files by itself."""
+    cdef uint32_t start = file.index.offsets[max(number + min(blocks, 0), 0)]
+    cdef uint32_t end = file.index.offsets[min(number + max(blocks, 1), <int64_t>file.record.blocks)]
+    file.index.handle.disk.prefetch(file.index.handle, start, end - start)
 
 
 cdef uint32_t file_search(const RunFile* file, Key key) noexcept nogil:

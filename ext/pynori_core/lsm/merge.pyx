@@ -16,7 +16,7 @@ cdef enum Move:
     MOVE_SEEK = 2                  # to the first key at or above `target`; backwards, to the last below it
 
 cdef enum:
-    READ_AHEAD_BLOCKS = 256        # of a pass that has read so many in a row
+    READ_AHEAD_AFTER_BLOCKS = 4    # in a row
 
 cdef struct Source:
     Memtable* memtable             # one of these two
@@ -32,7 +32,8 @@ cdef struct Source:
     size_t file_index
     uint32_t block_index
     uint32_t entry_index
-    uint32_t blocks_read
+    uint32_t blocks_read           # since the last seek
+    uint32_t until_read_ahead      # blocks
     Block* block
 
 cdef struct Merge:
@@ -135,15 +136,17 @@ cdef int source_next_block(Merge* merge, Source* source, int flags, ErrorDetail*
     cdef RunFile* file = source.run.files[source.file_index]
     cdef uint32_t block_index = source.block_index + merge.direction
     cdef size_t file_index = source.file_index + merge.direction
-    cdef uint32_t ahead = min(block_index + 2 * READ_AHEAD_BLOCKS, file.record.blocks)
     if block_index >= file.record.blocks:
+        source.until_read_ahead = 0
         return source_open(merge, source, file_index, flags, error) or source_enter(
             merge, source, file_index, 0 if merge.direction > 0 else source.run.files[file_index].record.blocks - 1,
             flags, error)
     source.blocks_read += 1
-    if source.blocks_read % READ_AHEAD_BLOCKS == 0 and merge.direction > 0 and not flags & LSM_NO_WAIT:
-        merge.lsm.env.disk.prefetch(file.index.handle, file.index.offsets[block_index],
-                                    file.index.offsets[ahead] - file.index.offsets[block_index])
+    if source.until_read_ahead:
+        source.until_read_ahead -= 1
+    elif not flags & LSM_NO_WAIT:
+        source.until_read_ahead = min(source.blocks_read, <uint32_t>READ_AHEAD_BLOCKS)
+        file_read_ahead(file, block_index, merge.direction * 2 * <int>source.until_read_ahead)
     return source_enter(merge, source, source.file_index, block_index, flags, error)
 
 
@@ -161,7 +164,7 @@ cdef int source_seek(Merge* merge, Source* source, int flags, ErrorDetail* error
         or source_enter(merge, source, file_index, file_search(run.files[file_index], target), flags, error)
     if result != OK:
         return result
-    source.blocks_read = 0
+    source.blocks_read, source.until_read_ahead = 0, READ_AHEAD_AFTER_BLOCKS
     below = block_search(source.block, target)
     source.entry_index = below - (merge.direction < 0)
     return OK if source.entry_index < source.block.count else source_next_block(merge, source, flags, error)

@@ -55,11 +55,13 @@ cdef packed struct FileRecord:     # in the manifest, followed by the first and 
     uint32_t filter_lines
     ExpirySample samples[EXPIRY_SAMPLES]
 
-cdef struct Block:                 # verified and decompressed; its bytes follow
+cdef struct Block:                 # verified; its bytes follow
     uint32_t references
     uint32_t size
+    uint32_t plain_size            # 0, unless it is compressed, as it can be only in the cache
     uint32_t count                 # of entries
     bint used                      # since the cache's hand has passed. This and the rest: under the cache's mutex
+    uint64_t read_at               # the cache's count of reads then
     Block** slot                   # where its file has it
     Block* previous
     Block* next

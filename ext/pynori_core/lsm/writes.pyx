@@ -16,7 +16,8 @@ from pynori_core.storage cimport env_failure, env_log_append, env_log_prepare
 
 cdef enum:
     PIECE_BYTES = 1048576          # a pending piece of this size is written without being asked for,
-    PIECE_WAIT_BYTES = 4194304     # and writers who may wait do not let it grow beyond this
+    PIECE_THROTTLE_BYTES = 2097152     # writers who may wait are slowed down from here on,
+    PIECE_WAIT_BYTES = 8388608     # and do not let it grow beyond this
     ENTRIES_PER_LOCK = 256         # a large batch lets readers in between
     OVERFULL_SHARE = 4             # writers who must not wait are refused at so many times `flush_bytes`
     JOURNAL_SHARE = 2              # a memory table is flushed when its journals have so many times `flush_bytes`,
@@ -117,9 +118,9 @@ cdef int piece_write(Lsm* lsm, ErrorDetail* error) noexcept nogil:
     atomic_add64(&lsm.counters.syncs, 1)
     atomic_add64(&lsm.counters.logged_bytes, lsm.piece.size)
     atomic_store64(&lsm.durable, lsm.piece_position)
-    output_clear(&lsm.piece)
-    if lsm.piece.capacity > 2 * PIECE_WAIT_BYTES:
+    if lsm.piece.capacity > max(4 * lsm.piece.size, <size_t>PIECE_THROTTLE_BYTES) or lsm.piece.size > PIECE_WAIT_BYTES:
         output_release(&lsm.piece)
+    output_clear(&lsm.piece)
     return OK
 
 
@@ -221,9 +222,8 @@ cdef int wait_for_workers(Lsm* lsm, uint64_t failure_count, ErrorDetail* error) 
     return OK
 
 
-cdef int throttle(Lsm* lsm, uint64_t size_bytes, ErrorDetail* error) noexcept nogil:
+cdef int throttle(Lsm* lsm, uint64_t pressure, uint64_t size_bytes, ErrorDetail* error) noexcept nogil:
     """The delay for each byte grows with the pressure, without bound towards the stall."""
-    cdef uint64_t pressure = lsm_pressure(lsm)
     cdef uint64_t start_us = now_us()
     cdef uint64_t failure_count, owed_ns
     cdef int result = OK
@@ -258,8 +258,14 @@ cdef int refuse_unwritable(Lsm* lsm, ErrorDetail* error) noexcept nogil:
 
 cdef int write_admit(Lsm* lsm, uint64_t size_bytes, int flags, ErrorDetail* error) noexcept nogil:
     """For a writer who may wait. A full disk is found here, while the batch can still be refused."""
-    cdef int result = throttle(lsm, size_bytes, error) if lsm_pressure(lsm) else OK
-    if result == OK and atomic_load64(&lsm.pending_bytes) >= PIECE_WAIT_BYTES:
+    cdef uint64_t pending_bytes = atomic_load64(&lsm.pending_bytes)
+    cdef uint64_t pressure = lsm_pressure(lsm)
+    cdef int result
+    if PIECE_THROTTLE_BYTES < pending_bytes < PIECE_WAIT_BYTES:
+        pressure = max(pressure, (pending_bytes - PIECE_THROTTLE_BYTES) * LSM_PRESSURE_STALL
+                       // (PIECE_WAIT_BYTES - PIECE_THROTTLE_BYTES))
+    result = throttle(lsm, pressure, size_bytes, error) if pressure else OK
+    if result == OK and pending_bytes >= PIECE_WAIT_BYTES:
         result = lsm_sync(lsm, error)
     if result == OK and flags & LSM_SYNC:
         result = env_log_prepare(lsm.env, 8 + atomic_load64(&lsm.pending_bytes) + size_bytes, error)

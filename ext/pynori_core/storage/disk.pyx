@@ -11,7 +11,7 @@ from libc.errno cimport EAGAIN, EDQUOT, EEXIST, EINVAL, ENOENT, ENOMEM, ENOSPC, 
 from libc.stdint cimport uint8_t, uint64_t
 from libc.stdlib cimport calloc, free, realloc
 from libc.stdio cimport rename as rename_path, snprintf
-from libc.string cimport memset, strchr, strcmp, strerror, strlen, strncpy, strrchr
+from libc.string cimport memset, strchr, strcmp, strerror, strlen, strncmp, strncpy, strrchr
 
 from pynori_core.base cimport (
     E_BUSY, E_DISK_FULL, E_INVALID, E_IO, E_NOT_FOUND, E_NO_MEMORY, E_UNSAFE_FILESYSTEM, HANDLE_DISK, HANDLE_FILE,
@@ -38,6 +38,8 @@ cdef extern from "pynori_disk.h" nogil:
     void prefetch_descriptor "pyn_prefetch"(int descriptor, uint64_t offset, uint64_t size) noexcept
 
     int O_RDONLY, O_RDWR, O_CREAT, O_EXCL, O_TRUNC, O_CLOEXEC, O_DIRECTORY, F_DUPFD_CLOEXEC, AT_FDCWD
+    int POSIX_FADV_RANDOM
+    int posix_fadvise(int descriptor, long long offset, long long size, int advice) noexcept
     int PROT_READ, PROT_WRITE, MAP_SHARED
     void* MAP_FAILED
     int open_path "open"(const char* path, int flags, ...) noexcept
@@ -282,6 +284,8 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
         descriptor = openat(real.directory, entry, mode, 0o600)
     if descriptor < 0:
         return errno
+    if strncmp(name, b"run.", 4) == 0:
+        posix_fadvise(descriptor, 0, 0, POSIX_FADV_RANDOM)     # a pass over a sorted run calls `prefetch` itself
     file[0] = file_new(disk, name, descriptor)
     if file[0] == NULL:
         return ENOMEM
