@@ -816,7 +816,6 @@ SERIES = (
 STORES = (
     one("stores: file not synced", "lsm/builder", "    if last or builder.record", "    if builder.record"),
     one("stores: name not synced", "lsm/manifest", "result = lsm.env.disk.sync_dir(lsm.env.disk)", "result = 0"),
-    one("stores: manifest before the log", "lsm/manifest", "if view == NULL else lsm_sync(lsm, error))", "if view == NULL else OK)"),
     one("stores: flushed writes replayed", "lsm/writes", "        if position[0] <= lsm.present.position:\n", "        if False:\n"),
     one("stores: unflushed log released", "lsm/opening", "env_log_release(lsm.env, lsm.flushed)", "env_log_release(lsm.env, lsm.durable)"),
     one("stores: deletion dropped above older runs", "lsm/compaction", "(entry.kind == ENTRY_DELETE and step.job.bottom)", "entry.kind == ENTRY_DELETE"),

@@ -245,15 +245,16 @@ cdef int throttle(Lsm* lsm, uint64_t pressure, uint64_t size_bytes, ErrorDetail*
 
 
 cdef int refuse_unwritable(Lsm* lsm, ErrorDetail* error) noexcept nogil:
+    cdef ErrorDetail failure
     if lsm.env.read_only:
         error_set(error, E_INVALID, "the environment is open for reading only")
         return E_INVALID
     if lsm.env.forked:
         return refuse_forked(error)
-    if atomic_load32(<uint32_t*>&lsm.env.poison.code) != OK:
-        env_failure(lsm.env, error)
-        return error.code
-    return OK
+    env_failure(lsm.env, &failure)
+    if failure.code != OK:
+        error[0] = failure
+    return failure.code
 
 
 cdef int write_admit(Lsm* lsm, uint64_t size_bytes, int flags, ErrorDetail* error) noexcept nogil:

@@ -12,7 +12,7 @@ from libc.stdint cimport uint8_t, uint64_t
 from libc.stdlib cimport calloc, free
 from libc.string cimport memcpy, strcmp
 
-from pynori_core.base cimport atomic_add64, sleep_us
+from pynori_core.base cimport atomic_add64, atomic_load64, atomic_store64, sleep_us
 
 cdef enum Operation:
     OPERATION_OPEN = 0
@@ -36,11 +36,11 @@ NAMES = ["open", "write", "sync", "allocate", "rename", "unlink", "sync_dir", "r
 
 cdef struct Plan:
     uint64_t calls                 # so far; atomic
-    uint64_t fail_at               # number of the call that fails, from 1; 0: none
+    uint64_t fail_at               # number of the call that fails, from 1; 0: none; atomic
     bint lasting                   # and all calls after it
     int error
     uint64_t part                  # bytes of a failing write that are written all the same
-    uint64_t stall_at              # number of the first call that is slow; 0: none
+    uint64_t stall_at              # number of the first call that is slow; 0: none; atomic
     uint64_t stall_us
 
 cdef struct FaultDisk:
@@ -57,10 +57,12 @@ cdef struct FaultDisk:
 
 cdef int fault_of(FaultDisk* faults, Plan* plan, uint64_t* part) noexcept nogil:
     cdef uint64_t number = atomic_add64(&plan.calls, 1)
-    if plan.stall_at != 0 and number >= plan.stall_at:
+    cdef uint64_t stall_at = atomic_load64(&plan.stall_at)
+    cdef uint64_t fail_at = atomic_load64(&plan.fail_at)
+    if stall_at != 0 and number >= stall_at:
         atomic_add64(&faults.stalled, 1)
         sleep_us(plan.stall_us)
-    if plan.fail_at == 0 or number < plan.fail_at or (number > plan.fail_at and not plan.lasting):
+    if fail_at == 0 or number < fail_at or (number > fail_at and not plan.lasting):
         return 0
     atomic_add64(&faults.failed, 1)
     part[0] = plan.part
@@ -263,13 +265,13 @@ cdef class FaultHandle(DiskHandle):
         plan.error = getattr(errno_names, error)
         plan.lasting = lasting
         plan.part = part
-        plan.fail_at = plan.calls + after
+        atomic_store64(&plan.fail_at, atomic_load64(&plan.calls) + after)
 
     def stall(self, str operation not None, uint64_t milliseconds, uint64_t after=1):
         """From the `after`-th call from now on each call of the operation takes that much longer."""
         cdef Plan* plan = self.plan(operation)
         plan.stall_us = milliseconds * 1000
-        plan.stall_at = plan.calls + after
+        atomic_store64(&plan.stall_at, atomic_load64(&plan.calls) + after)
 
     def lose_writes(self, uint64_t offset, uint64_t size):
         """From now on writes to these bytes of the data file succeed and change nothing."""
@@ -280,10 +282,11 @@ cdef class FaultHandle(DiskHandle):
     def heal(self):
         """No further failures, losses and stalls."""
         cdef int index
-        (<FaultDisk*>self.disk).lose_size = 0
+        if (<FaultDisk*>self.disk).lose_size:
+            (<FaultDisk*>self.disk).lose_size = 0
         for index in range(<int>OPERATION_COUNT):
-            (<FaultDisk*>self.disk).plans[index].fail_at = 0
-            (<FaultDisk*>self.disk).plans[index].stall_at = 0
+            atomic_store64(&(<FaultDisk*>self.disk).plans[index].fail_at, 0)
+            atomic_store64(&(<FaultDisk*>self.disk).plans[index].stall_at, 0)
 
     def counts(self):
         """Calls so far, by operation; `any` is all of them."""
@@ -296,4 +299,4 @@ cdef class FaultHandle(DiskHandle):
     @property
     def failed(self):
         """Calls that failed on command."""
-        return (<FaultDisk*>self.disk).failed
+        return atomic_load64(&(<FaultDisk*>self.disk).failed)
