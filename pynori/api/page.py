@@ -61,7 +61,7 @@ class Page(ThreadingTCPServer):
         """The value for a request; None: there is no such document."""
         backend = self.backend
         if path == "/build/version":
-            return {"PynoriVersion": pynori.__version__}
+            return {"PynoriVersion": pynori.__version__, "IsEmbedded": True}
         if path == "/databases":
             return {"Databases": [{"Name": backend.name, "State": "Online", "DocumentsCount": backend.count()}]}
         route = unquote(path).removeprefix(f"/databases/{backend.name}")

@@ -4,6 +4,9 @@ export default {
   build: {
     license: { fileName: "licenses.txt" },
     modulePreload: false,
-    rolldownOptions: { output: { entryFileNames: "studio.js", assetFileNames: "studio[extname]" } },
+    cssCodeSplit: false,
+    rolldownOptions: {
+      output: { entryFileNames: "studio.js", chunkFileNames: "[name].js", assetFileNames: "studio[extname]" },
+    },
   },
 };

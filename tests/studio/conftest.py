@@ -3,11 +3,17 @@
 import os
 import shutil
 from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+from urllib.parse import urlencode
 
 import pytest
-from playwright.sync_api import Browser, Page, expect, sync_playwright
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
-WAIT_MS = 60_000
+WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
+SCREENSHOTS = os.environ.get("PYNORI_SCREENSHOTS")
 
 
 @pytest.fixture(scope="module")  # Playwright holds the thread's event loop while it runs
@@ -20,17 +26,60 @@ def browser() -> Iterator[Browser]:
         yield playwright.chromium.launch(executable_path=program)
 
 
-@pytest.fixture
-def page(browser: Browser) -> Iterator[Page]:
+@contextmanager
+def watched_page(browser: Browser, **options: Any) -> Iterator[Page]:
     errors: list[str] = []
     hosts: set[str] = set()
-    with browser.new_context(permissions=["clipboard-read", "clipboard-write"]) as context:
+    with browser.new_context(permissions=["clipboard-read", "clipboard-write"], **options) as context:
         page = context.new_page()
         page.set_default_timeout(WAIT_MS)
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.on("console", lambda message: errors.append(message.text))
-        page.on("request", lambda request: hosts.add(request.url.split("/")[2]))
+        page.on("request", lambda request: request.url.startswith("data:") or hosts.add(request.url.split("/")[2]))
         yield page
-    # The page shows the answers that failed, and the tests look at that.
+    # The page shows the responses that failed, and the tests look at that.
     assert [each for each in errors if not each.startswith("Failed to load resource")] == []
     assert len(hosts) == 1
+
+
+@pytest.fixture
+def page(browser: Browser) -> Iterator[Page]:
+    with watched_page(browser) as watched:
+        yield watched
+
+
+def visit(page: Page, url: str, address: str, **given: str) -> None:
+    page.goto(f"{url}/studio/index.html#{address}?&{urlencode(given)}")
+
+
+def click(within: Page | Locator, link: str) -> None:
+    within.get_by_role("link", name=link).first.click()
+
+
+def press(within: Page | Locator, button: str) -> None:
+    within.get_by_role("button", name=button, exact=True).first.click()
+
+
+def confirm(page: Page, button: str) -> None:
+    """Press a button of the open dialog, and wait until that closes."""
+    press(page.get_by_role("dialog"), button)
+    expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def write(page: Page, editor: str, text: str) -> None:
+    """Replace the text of a code editor."""
+    page.get_by_role("textbox", name=editor, exact=True).click()
+    page.keyboard.press("Control+a")
+    page.keyboard.insert_text(text) if text else page.keyboard.press("Delete")
+
+
+def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = ("light",)) -> None:
+    """Run axe. If PYNORI_SCREENSHOTS names a folder, also save pictures of the page there, wide and narrow."""
+    if SCREENSHOTS and name:
+        for width in (400, 1280):
+            page.set_viewport_size({"width": width, "height": 720})
+            page.screenshot(path=Path(SCREENSHOTS, f"{name}-{width}.png"))
+    for scheme in schemes:
+        page.emulate_media(color_scheme=scheme)
+        found = Axe().run(page, options={"resultTypes": ["violations"], "preload": False})
+        assert found.violations_count == 0, found.generate_report()

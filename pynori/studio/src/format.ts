@@ -15,3 +15,11 @@ export const shellWord = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
 export const queryOf = (collection?: string) =>
   collection ? `from '${collection.replace(/['\\]/g, "\\$&")}'` : "from @all_docs";
+
+export function duration(ms: number): string {
+  const [unit, length] = ([["d", 864e5], ["h", 36e5], ["min", 6e4], ["s", 1e3]] as const).find(([, each]) => ms >= each) ?? ["ms", 1];
+  return `${(ms / length).toLocaleString("en", { maximumFractionDigits: ms / length < 10 ? 1 : 0 })} ${unit}`;
+}
+
+/** The server leaves out the Z of some timestamps in UTC. */
+export const dateOf = (utc: string) => new Date(/(Z|[+-]\d\d:\d\d)$/.test(utc) ? utc : `${utc}Z`);

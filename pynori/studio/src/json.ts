@@ -2,6 +2,9 @@
 
 export class Digits {
   constructor(readonly text: string) {}
+  toString() {
+    return this.text;
+  }
 }
 
 export type Json = null | boolean | number | string | Digits | Json[] | JsonObject;
@@ -10,6 +13,14 @@ export type JsonObject = { [name: string]: Json };
 export function parse(text: string): unknown {
   return JSON.parse(text, (_, value, context?: { source: string }) =>
     typeof value === "number" && context && String(value) !== context.source ? new Digits(context.source) : value);
+}
+
+/** For figures: only a whole number that no double holds, such as an id, becomes Digits. */
+export function parseFigures(text: string): unknown {
+  if (!/\d{16}/.test(text)) return JSON.parse(text);
+  return JSON.parse(text, (_, value, context?: { source: string }) =>
+    typeof value === "number" && context && /^-?\d+$/.test(context.source) && !Number.isSafeInteger(value)
+      ? new Digits(context.source) : value);
 }
 
 export const isNumber = (value: Json | undefined) => typeof value === "number" || value instanceof Digits;
@@ -28,12 +39,13 @@ export function metadata(document: Json, name: string): string {
 /** JSON on one line; with an indent, a line for each member and for each item but numbers. */
 export function spell(value: Json, indent?: string): string {
   if (value instanceof Digits) return value.text;
-  if (typeof value !== "object" || value === null) return JSON.stringify(value);
+  if (typeof value !== "object" || value === null) return JSON.stringify(value ?? null);
   const isList = Array.isArray(value);
   const inner = indent === undefined || (isList && value.every(isNumber)) ? undefined : `${indent}  `;
   const parts = isList
     ? value.map((each) => spell(each, inner))
-    : Object.entries(value).map(([name, each]) => `${JSON.stringify(name)}: ${spell(each, inner)}`);
+    : Object.entries(value).filter(([, each]) => each !== undefined)
+      .map(([name, each]) => `${JSON.stringify(name)}: ${spell(each, inner)}`);
   const body = inner && parts.length ? `\n${inner}${parts.join(`,\n${inner}`)}\n${indent}` : parts.join(", ");
   return isList ? `[${body}]` : `{${body}}`;
 }

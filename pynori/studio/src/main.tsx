@@ -1,50 +1,59 @@
 // The Studio: chooses the page that the address names. Whatever comes from the server is drawn as text.
 import { render } from "preact";
-import { Foot, Head, type Health, Sidebar } from "./frame";
-import { Backups } from "./pages/Backups";
-import { Databases } from "./pages/Databases";
-import { Document } from "./pages/Document";
-import { Documents } from "./pages/Documents";
-import { Query } from "./pages/Query";
-import { KnownCollections } from "./parts/basics";
+import { useErrorBoundary, useLayoutEffect, useState } from "preact/hooks";
+import { Foot, Head, Sidebar } from "./frame";
+import { PAGES, type PageEntry, isOfDatabase } from "./pages";
+import { Notices } from "./parts/actions";
+import { Empty, Heading, KnownCollections, Problem, lazy } from "./parts/basics";
 import { route } from "./route";
-import { type Caller, type Collections, type Database, databasePath, useAnswer } from "./server";
+import { type Collections, databasePath, useAnswer } from "./server";
+import { type Caller, type Health, caller, health, isEmbedded, may } from "./session";
 
-const PAGES = new Map([
-  ["databases/documents", Documents],
-  ["databases/edit", Document],
-  ["databases/query", Query],
-  ["databases/backups", Backups],
-]);
+const POLL_MS = 5_000;
+const COMPONENTS = new Map(PAGES.map((each) => [each, lazy(each.load)]));
 
-function Workspace({ database, isNode }: { database: string; isNode: boolean }) {
-  const known = useAnswer<Collections>({ path: databasePath(database, "collections/stats") }).value;
-  const Page = PAGES.get(route.value.page) ?? Documents;
+function Content({ entry, database }: { entry?: PageEntry; database: string }) {
+  const [error] = useErrorBoundary((thrown) => console.error(thrown));
+  if (error) return <><Heading title="This page failed" /><Problem error={`${error}\nReload the page to try again.`} /></>;
+  if (entry && may(entry.needs) && (database || !isOfDatabase(entry))) {
+    const Page = COMPONENTS.get(entry)!;
+    return <Page database={database} />;
+  }
+  const reason = !entry || may(entry.needs) ? "There is no page at this address"
+    : isEmbedded.value ? "This page needs a server" : "Your certificate does not allow this page";
+  return <><Heading title="Not available" /><Empty title={reason}><p><a href="#databases">Show the databases</a></p></Empty></>;
+}
+
+function Workspace({ version }: { version?: string }) {
+  const { page, given } = route.value;
+  const entry = PAGES.find((each) => each.page === page);
+  const database = (entry && isOfDatabase(entry) && given.database) || "";
+  const known = useAnswer<Collections>(database ? { path: databasePath(database, "collections/stats") } : undefined, POLL_MS).value;
   return (
     <KnownCollections.Provider value={known}>
-      <div class="workspace">
-        <Sidebar known={known} isNode={isNode} />
-        <main><Page database={database} /></main>
+      <Head entry={entry} database={database} />
+      <div class={database ? "workspace" : "workspace whole"}>
+        {database && <Sidebar entry={entry} known={known} />}
+        <main tabIndex={-1}><Content key={`${page} ${database}`} entry={entry} database={database} /></main>
       </div>
+      <Foot version={version} />
+      <Notices />
     </KnownCollections.Provider>
   );
 }
 
 function Studio() {
-  const { database } = route.value.given;
-  const listed = useAnswer<{ Databases: Database[] }>({ path: "databases" });
-  const answered = useAnswer<Health>({ path: "health", alsoAnswers: 503 }).value;
-  const health = answered?.problems && answered; // a server that is stopping answers 503 with an error
-  const caller = useAnswer<Caller>({ path: "certificates/whoami" }).value;
-  return (
-    <>
-      <Head databases={listed.value?.Databases ?? []} />
-      {database ? <Workspace database={database} isNode={Boolean(health)} /> : (
-        <Databases answer={listed} isNode={Boolean(health)} caller={caller} />
-      )}
-      <Foot health={health} caller={caller} />
-    </>
-  );
+  const build = useAnswer<{ PynoriVersion: string; IsEmbedded?: boolean }>({ path: "build/version" });
+  const who = useAnswer<Caller | null>({ path: "certificates/whoami" });
+  const state = useAnswer<Health>(isEmbedded.value ? undefined : { path: "health", alsoAnswers: 503 }, POLL_MS).value;
+  const [isKnown, setKnown] = useState(false); // no page is drawn before it is known what the caller may see
+  useLayoutEffect(() => {
+    if (build.value) isEmbedded.value = Boolean(build.value.IsEmbedded);
+    if (who.value?.SecurityClearance) caller.value = who.value;
+    if (state?.problems) health.value = state; // a server that is stopping responds with an error
+    if ([build, who].every((each) => each.status || each.error)) setKnown(true);
+  }, [build, who, state]);
+  return isKnown ? <Workspace version={build.value?.PynoriVersion} /> : null;
 }
 
 render(<Studio />, document.getElementById("studio")!);

@@ -2,22 +2,30 @@
 // #databases/documents?&database=NAME
 import { signal } from "@preact/signals";
 
-export type Page = "databases" | "databases/documents" | "databases/edit" | "databases/query" | "databases/backups";
-type Name = "database" | "collection" | "id" | "query" | "parameters" | "start" | "size" | "view";
-export type Arguments = Partial<Record<Name, string>>;
+export type Page = string;
+export type Arguments = Record<string, string | undefined>;
 
 export const PAGE_SIZES = [100, 1_000, 10_000];
 
 function read(): { page: Page; given: Arguments } {
   const [page, ...rest] = location.hash.slice(1).split("?");
-  return { page: page as Page, given: Object.fromEntries(new URLSearchParams(rest.join("?"))) };
+  return { page: page || "databases", given: Object.fromEntries(new URLSearchParams(rest.join("?"))) };
 }
 
 export const route = signal(read());
-addEventListener("hashchange", () => (route.value = read()));
+
+/** Set while an editor has changes that leaving its page would lose. */
+export const unsaved = { isThere: false };
+
+addEventListener("beforeunload", (event) => unsaved.isThere && event.preventDefault());
+addEventListener("hashchange", (event) => {
+  if (JSON.stringify(read()) === JSON.stringify(route.value)) return;
+  if (unsaved.isThere && !confirm("Discard the unsaved changes?")) history.pushState(null, "", event.oldURL);
+  else route.value = read();
+});
 
 export function link(page: Page, given: Arguments): string {
-  return `#${page}?&${new URLSearchParams(Object.entries(given).filter(([, value]) => value))}`;
+  return `#${page}?&${new URLSearchParams(Object.entries(given).flatMap(([name, value]) => (value ? [[name, value]] : [])))}`;
 }
 
 /** A page of the current database. */
@@ -29,6 +37,12 @@ export const linkWith = (changed: Arguments) => link(route.value.page, { ...rout
 
 export function go(address: string): void {
   location.hash = address;
+  if (!unsaved.isThere) route.value = read();
+}
+
+/** Like `go`, without a new entry in the browser's history. */
+export function replace(address: string): void {
+  history.replaceState(null, "", address);
   route.value = read();
 }
 

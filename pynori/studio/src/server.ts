@@ -1,13 +1,19 @@
-// Asks the node that served the page. Nothing here changes a document.
+// Requests to the node that served the page.
 import { signal } from "@preact/signals";
 import { useEffect, useState } from "preact/hooks";
 import { shellWord } from "./format";
-import { parse } from "./json";
+import { type Json, parse, parseFigures, spell } from "./json";
 
 export interface Call {
   path: string;
-  body?: string;
-  /** A status beside 200 whose body is an answer. */
+  /** The default is GET, or POST with a body. */
+  method?: string;
+  /** An object is sent as JSON. */
+  body?: string | Blob | FormData | object;
+  headers?: Record<string, string>;
+  /** How to read the response. The default is JSON; "exact" keeps the digits of all numbers, as documents need. */
+  as?: "exact" | "text" | "blob";
+  /** A status beside 2xx whose body is a value. */
   alsoAnswers?: number;
 }
 
@@ -16,12 +22,14 @@ export interface Answer<Value> {
   value?: Value;
   error?: string;
   status?: number;
+  headers?: Headers;
 }
 
 export interface Database {
   Name: string;
   State: string;
   LoadError?: string;
+  Disabled?: boolean;
   DocumentsCount?: number;
   TotalSize?: { SizeInBytes: number };
   NodesTopology?: { Members: { NodeTag: string }[] };
@@ -32,59 +40,100 @@ export interface Collections {
   Collections: Record<string, number>;
 }
 
-/** The certificate that the browser shows to a secured server. */
-export interface Caller {
-  Name: string;
-  SecurityClearance: string;
-  NotAfter: string;
-}
-
-export const isTenant = (caller?: Caller) => caller?.SecurityClearance === "ValidUser";
-
 export const isConnected = signal(true);
 const round = signal(0);
 
 /** Ask again for all that the page shows. */
 export const refresh = () => void round.value++;
 
-export function databasePath(database: string, path: string, given: Record<string, string | number> = {}): string {
-  const query = Object.entries(given).map(([name, value]) => `${name}=${encodeURIComponent(value)}`).join("&");
-  return `databases/${encodeURIComponent(database)}/${path}${query && "?"}${query}`;
+/** The number of refreshes so far. A component that calls this is drawn again after each. */
+export const refreshes = () => round.value;
+
+type Scalar = string | number | boolean;
+type Given = Record<string, Scalar | Scalar[] | undefined>;
+
+/** A path with a query string. A list repeats its name. */
+export function pathOf(path: string, given: Given = {}): string {
+  const query = Object.entries(given)
+    .flatMap(([name, value]) => [value ?? []].flat().map((each) => `${name}=${encodeURIComponent(each)}`)).join("&");
+  return `${path}${query && "?"}${query}`;
 }
+
+export const databasePath = (database: string, path: string, given: Given = {}) =>
+  pathOf(`databases/${encodeURIComponent(database)}/${path}`, given);
 
 /** Relative to the page, so that a proxy may serve the node under a path. */
 export const urlOf = (path: string) => new URL(`../${path}`, location.href).href;
 
 const CURL = location.protocol === "https:" ? "curl --cert client.pem" : "curl";
 
-export const asCurl = ({ path, body }: Call) => `${CURL} ${shellWord(urlOf(path))}${body ? ` -d ${shellWord(body)}` : ""}`;
+const bodyOf = ({ body }: Call) =>
+  typeof body !== "object" || body instanceof Blob || body instanceof FormData ? body : spell(body as Json);
 
-export async function ask<Value>({ path, body, alsoAnswers }: Call, abort?: AbortSignal): Promise<Answer<Value>> {
+const methodOf = (call: Call) => call.method ?? (call.body === undefined ? "GET" : "POST");
+
+export function asCurl(call: Call): string {
+  const body = bodyOf(call);
+  const file = (blob: Blob) => `@${blob instanceof File ? blob.name : "file"}`;
+  const words = [CURL, ...(methodOf(call) === "GET" ? [] : ["-X", methodOf(call)]), shellWord(urlOf(call.path))];
+  for (const [name, value] of Object.entries(call.headers ?? {})) words.push("-H", shellWord(`${name}: ${value}`));
+  if (body instanceof FormData) {
+    body.forEach((value, name) =>
+      words.push(typeof value === "string" ? `--form-string ${shellWord(`${name}=${value}`)}` : `-F ${shellWord(`${name}=${file(value)}`)}`));
+  } else if (body instanceof Blob) words.push("--data-binary", shellWord(file(body)));
+  else if (body) words.push("--data-raw", shellWord(body));
+  return words.join(" ");
+}
+
+async function valueOf(response: Response, as: Call["as"]): Promise<unknown> {
+  if (as === "blob") return response.blob();
+  const text = await response.text();
+  return as === "text" ? text : !text ? null : as === "exact" ? parse(text) : parseFigures(text);
+}
+
+/** Never rejects. A response without a body has the value null. */
+export async function ask<Value>(call: Call, abort?: AbortSignal): Promise<Answer<Value>> {
   let status: number | undefined;
   try {
-    const response = await fetch(urlOf(path), { method: body ? "POST" : "GET", body, signal: abort, cache: "no-store" });
+    const response = await fetch(urlOf(call.path), {
+      method: methodOf(call), body: bodyOf(call), headers: call.headers, signal: abort, cache: "no-store",
+    });
     status = response.status;
-    const value = parse(await response.text());
-    if (response.ok || status === alsoAnswers) return { status, value: value as Value };
-    return { status, error: (value as { Message?: string }).Message || `The server responded with status ${status}.` };
+    const { headers } = response;
+    if (response.ok || status === call.alsoAnswers) return { status, headers, value: (await valueOf(response, call.as)) as Value };
+    const refusal: { Message?: string } | null = await response.json().catch(() => null);
+    return { status, headers, error: refusal?.Message || `The server responded with status ${status}.` };
   } catch {
     const error = status ? `The response, with status ${status}, cannot be read.` : "The server does not respond.";
     return { status, error };
   }
 }
 
-/** The answer to a call. A call that nobody waits for any more is cancelled, which also ends its query. */
-export function useAnswer<Value>(call: Call): Answer<Value> {
+/**
+ * The response to a call, asked again after `refresh` and, while the page is visible, every `everyMs`.
+ * A call that nobody waits for any more is cancelled, which also ends its query.
+ */
+export function useAnswer<Value>(call: Call | undefined, everyMs?: number): Answer<Value> {
   const key = JSON.stringify(call);
   const [last, setLast] = useState<{ key: string; answer: Answer<Value> }>();
   useEffect(() => {
+    if (!call) return;
     const controller = new AbortController();
-    ask<Value>(call, controller.signal).then((answer) => {
-      if (controller.signal.aborted) return;
-      isConnected.value = answer.status !== undefined;
-      setLast({ key, answer });
-    });
-    return () => controller.abort();
-  }, [key, round.value]);
-  return last?.key === key ? last.answer : {};
+    let timer: number | undefined;
+    async function poll(isFirst: boolean) {
+      if (isFirst || !document.hidden) {
+        const answer = await ask<Value>(call!, controller.signal);
+        if (controller.signal.aborted) return;
+        isConnected.value = answer.status !== undefined;
+        setLast({ key, answer });
+      }
+      if (everyMs) timer = setTimeout(poll, everyMs, false);
+    }
+    poll(true);
+    return () => {
+      controller.abort();
+      clearTimeout(timer);
+    };
+  }, [key, round.value, everyMs]);
+  return call && last?.key === key ? last.answer : {};
 }

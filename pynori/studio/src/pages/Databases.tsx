@@ -2,7 +2,8 @@
 import { counted, size } from "../format";
 import { Empty, Heading, Pending } from "../parts/basics";
 import { link } from "../route";
-import { type Answer, type Caller, type Database, isTenant, urlOf } from "../server";
+import { type Database, urlOf, useAnswer } from "../server";
+import { caller, isTenant, may } from "../session";
 
 function Card({ database }: { database: Database }) {
   const { Name, State, LoadError, DocumentsCount, TotalSize, NodesTopology } = database;
@@ -24,23 +25,17 @@ function Card({ database }: { database: Database }) {
   );
 }
 
-interface Given {
-  answer: Answer<{ Databases: Database[] }>;
-  /** A server answers, not a program that shows its own database. */
-  isNode: boolean;
-  caller?: Caller;
-}
-
-export function Databases({ answer, isNode, caller }: Given) {
+export function Databases() {
+  const answer = useAnswer<{ Databases: Database[] }>({ path: "databases" });
   const databases = answer.value?.Databases;
   const address = urlOf(encodeURIComponent(databases?.[0]?.Name ?? "Shop"));
-  const open = `pynori.open("${address}"${caller ? ', certificate="client.pem"' : ""})`;
+  const open = `pynori.open("${address}"${caller.value ? ', certificate="client.pem"' : ""})`;
   return (
-    <main class="start">
+    <div class="start">
       <Heading title="Databases" />
       {!databases ? <Pending answer={answer} /> : databases.length ? (
         <ul class="cards">{databases.map((each) => <Card key={each.Name} database={each} />)}</ul>
-      ) : isTenant(caller) ? (
+      ) : isTenant() ? (
         <Empty title="This certificate has no database">
           <p>An operator can give it access to one.</p>
         </Empty>
@@ -49,7 +44,7 @@ export function Databases({ answer, isNode, caller }: Given) {
           <p>Run the lines below, or start the server with <code>pynori serve --sample</code>.</p>
         </Empty>
       )}
-      {isNode && (
+      {may("server") && (
         <>
           <h2>Connect from Python</h2>
           <pre class="panel json">
@@ -57,6 +52,6 @@ export function Databases({ answer, isNode, caller }: Given) {
           </pre>
         </>
       )}
-    </main>
+    </div>
   );
 }

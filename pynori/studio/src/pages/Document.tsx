@@ -29,7 +29,7 @@ function Facts({ found }: { found: JsonObject }) {
 export function Document({ database }: { database: string }) {
   const { id = "" } = route.value.given;
   const path = databasePath(database, "docs", { id });
-  const answer = useAnswer<{ Results: (JsonObject | null)[] }>({ path });
+  const answer = useAnswer<{ Results: (JsonObject | null)[] }>({ path, as: "exact" });
   const found = answer.value?.Results[0];
   return (
     <>

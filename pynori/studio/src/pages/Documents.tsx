@@ -13,7 +13,7 @@ export function Documents({ database }: { database: string }) {
   const path = collection
     ? databasePath(database, "collections/docs", { name: collection, start, pageSize: size })
     : databasePath(database, "docs", { start, pageSize: size });
-  const answer = useAnswer<{ Results: JsonObject[] }>({ path });
+  const answer = useAnswer<{ Results: JsonObject[] }>({ path, as: "exact" });
   const known = useContext(KnownCollections);
   const total = collection ? new Map(Object.entries(known?.Collections ?? {})).get(collection) : known?.CountOfDocuments;
   const rows = answer.value?.Results;

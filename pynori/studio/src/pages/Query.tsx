@@ -31,7 +31,7 @@ function callOf(database: string, query: string, parameters: string): Call {
   const { start, size } = paging();
   // Start would not count from a query's own `limit`, so each page asks for all up to its end, and one more.
   const body = `{"Query": ${JSON.stringify(query)}, "QueryParameters": ${parameters}, "PageSize": ${start + size + 1}}`;
-  return { path: databasePath(database, "queries"), body };
+  return { path: databasePath(database, "queries"), body, as: "exact" };
 }
 
 function Outcome({ call }: { call: Call }) {

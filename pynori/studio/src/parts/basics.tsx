@@ -1,16 +1,19 @@
 // Small parts that all pages share.
-import { type ComponentChildren, createContext } from "preact";
+import { type ComponentChildren, type ComponentType, createContext } from "preact";
 import { useContext, useEffect, useState } from "preact/hooks";
-import { linkWithin, route } from "../route";
+import { dateOf } from "../format";
+import { linkWith, linkWithin, route } from "../route";
+import { nodeTag } from "../session";
 import type { Answer, Collections } from "../server";
 
 export const KnownCollections = createContext<Collections | undefined>(undefined);
 
 export function Heading({ title, note, children }: { title: string; note?: string; children?: ComponentChildren }) {
   const { database } = route.value.given;
+  const tag = nodeTag.value;
   useEffect(() => {
-    document.title = [title, database, "Pynori"].filter(Boolean).join(" · ");
-  }, [title, database]);
+    document.title = (tag ? `[${tag}] ` : "") + [title, database, "Pynori"].filter(Boolean).join(" · ");
+  }, [title, database, tag]);
   return (
     <div class="bar">
       <h1>{title}</h1>
@@ -26,13 +29,15 @@ export function Pending({ answer }: { answer: Answer<unknown> }) {
   return <p class="quiet waiting" role="status">Loading …</p>;
 }
 
-export function Empty({ title, children }: { title: string; children: ComponentChildren }) {
+export function Empty({ title, children }: { title: string; children?: ComponentChildren }) {
   return <div class="empty"><h2>{title}</h2>{children}</div>;
 }
 
-export function Copy({ label, text }: { label: string; text: string }) {
+export function Copy({ label, text: given }: { label: string; text: string | (() => string | undefined) }) {
   const [isCopied, setCopied] = useState(false);
   async function copy() {
+    const text = typeof given === "string" ? given : given();
+    if (text === undefined) return;
     try {
       await navigator.clipboard.writeText(text);
       setCopied(true);
@@ -45,7 +50,7 @@ export function Copy({ label, text }: { label: string; text: string }) {
 }
 
 export function Moment({ utc }: { utc: string }) {
-  const shown = new Date(utc).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
+  const shown = dateOf(utc).toLocaleString(undefined, { dateStyle: "medium", timeStyle: "medium" });
   return <time dateTime={utc} title={utc}>{shown}</time>;
 }
 
@@ -55,4 +60,53 @@ export const documentLink = (id: string) => linkWithin("databases/edit", { id })
 export function useIsId(): (text: string) => boolean {
   const names = new Set(Object.keys(useContext(KnownCollections)?.Collections ?? {}).map((each) => each.toLowerCase()));
   return (text) => names.has(/^([^/]+)\/\S{1,500}$/.exec(text)?.[1].toLowerCase() ?? "");
+}
+
+export const Problem = ({ error }: { error?: string }) => (error ? <pre class="error" role="alert">{error}</pre> : null);
+
+/** The chosen one of `names`: the address has it in `argument`, and the first is the default. */
+export const chosenTab = (names: readonly string[], argument = "view") =>
+  names.find((each) => each === route.value.given[argument]) ?? names[0];
+
+interface TabsProps {
+  names: readonly string[];
+  argument?: string;
+  label?: string;
+  counts?: Record<string, number | undefined>;
+}
+
+export function Tabs({ names, argument = "view", label = "View", counts = {} }: TabsProps) {
+  const chosen = chosenTab(names, argument);
+  return (
+    <nav class="tabs" aria-label={label}>
+      {names.map((each) => (
+        <a href={linkWith({ [argument]: each })} aria-current={each === chosen}>
+          {each}{counts[each] ? <> <span class="badge plain">{counts[each]}</span></> : null}
+        </a>
+      ))}
+    </nav>
+  );
+}
+
+/** A component whose code is fetched when it is first drawn. */
+export function lazy<Props extends object>(load: () => Promise<ComponentType<Props>>): ComponentType<Props> {
+  let Loaded: ComponentType<Props> | undefined;
+  return (props) => {
+    const [answer, setAnswer] = useState<Answer<unknown>>({});
+    useEffect(() => {
+      if (Loaded) return;
+      load().then(
+        (found) => setAnswer({ value: (Loaded = found) }),
+        () => setAnswer({ error: "This part of the Studio could not be loaded. Reload the page when the server responds." }),
+      );
+    }, []);
+    return Loaded ? <Loaded {...props} /> : <Pending answer={answer} />;
+  };
+}
+
+/** Offers a text or a blob as a file to save. */
+export function download(name: string, content: BlobPart | BlobPart[]): void {
+  const href = URL.createObjectURL(new Blob([content].flat(), { type: "application/octet-stream" }));
+  Object.assign(document.createElement("a"), { href, download: name }).click();
+  setTimeout(() => URL.revokeObjectURL(href), 60_000);
 }

@@ -1,0 +1,26 @@
+// The table of pages. The code of each is fetched when it is first opened.
+import type { ComponentType } from "preact";
+import { ADMINISTRATION } from "./pages/administration";
+import { Databases } from "./pages/Databases";
+import type { Need } from "./session";
+
+export interface PageEntry {
+  /** Its address. One that begins with "databases/" belongs to a database. */
+  page: string;
+  /** Its entry in the menu, if it has one. */
+  title?: string;
+  /** The page whose menu entry is marked while this one is open. */
+  under?: string;
+  needs: Need;
+  load: () => Promise<ComponentType<{ database: string }>>;
+}
+
+export const isOfDatabase = (entry: PageEntry) => entry.page.startsWith("databases/");
+
+export const PAGES: PageEntry[] = [
+  { page: "databases", title: "Databases", needs: "read", load: async () => Databases },
+  { page: "databases/documents", needs: "read", load: async () => (await import("./pages/Documents")).Documents },
+  { page: "databases/edit", needs: "read", load: async () => (await import("./pages/Document")).Document },
+  { page: "databases/query", title: "Query", needs: "read", load: async () => (await import("./pages/Query")).Query },
+  ...ADMINISTRATION,
+];

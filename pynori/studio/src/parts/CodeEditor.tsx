@@ -1,0 +1,95 @@
+// The editor of JSON, JavaScript and RQL. It is in a shadow root, where CodeMirror styles it by a constructed style
+// sheet: the page's Content-Security-Policy refuses the style element that it would add otherwise.
+import { type CompletionSource, acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap } from "@codemirror/autocomplete";
+import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
+import { bracketMatching } from "@codemirror/language";
+import { linter, setDiagnostics } from "@codemirror/lint";
+import { searchKeymap } from "@codemirror/search";
+import { EditorState, type Extension } from "@codemirror/state";
+import { EditorView, keymap, lineNumbers, placeholder } from "@codemirror/view";
+import { useLayoutEffect, useRef } from "preact/hooks";
+import { type Mark, jsonProblem } from "../jsonText";
+import { type Language, highlighting } from "./languages";
+
+export interface EditorProps {
+  label: string;
+  language: Language;
+  value: string;
+  /** Without it the text is read-only. */
+  onChange?: (value: string) => void;
+  /** Ctrl+Enter and Ctrl+S. */
+  onSubmit?: () => void;
+  placeholder?: string;
+  /** An error to underline. JSON is checked without it. */
+  mark?: Mark;
+  complete?: CompletionSource;
+  /** Take the height that is left, in the place of growing with the text. */
+  fills?: boolean;
+  /** The least height, in lines. */
+  lines?: number;
+}
+
+const THEME = EditorView.theme({
+  "&": { flex: "1", minWidth: "0", color: "var(--text)" },
+  "&.cm-focused": { outline: "none" },
+  ".cm-scroller": { font: "var(--code)", overflow: "auto" },
+  ".cm-content": { padding: "8px 0", caretColor: "var(--text)" },
+  ".cm-gutters": { background: "var(--page)", color: "var(--quiet)", border: "0" },
+  ".cm-placeholder": { color: "var(--quiet)" },
+  ".cm-tooltip, .cm-panels": { background: "var(--surface)", color: "var(--text)", border: "1px solid var(--line)" },
+  ".cm-tooltip.cm-tooltip-autocomplete > ul > li[aria-selected]": { background: "var(--accent)", color: "var(--surface)" },
+  ".cm-textfield, .cm-button": { background: "var(--surface)", color: "var(--text)", font: "inherit" },
+});
+
+const diagnosticsOf = (mark: Mark | undefined, length: number) => (!mark ? [] : [{
+  from: Math.max(0, Math.min(mark.from, length - 1)), to: Math.min(mark.to ?? mark.from + 1, length),
+  severity: "error" as const, message: mark.message,
+}]);
+
+function extensionsOf(now: { current: EditorProps }, onText: (text: string) => void): Extension[] {
+  const { label, language, onChange, complete } = now.current;
+  const submit = () => (now.current.onSubmit?.(), Boolean(now.current.onSubmit));
+  return [
+    THEME, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
+    placeholder(now.current.placeholder ?? ""),
+    EditorState.readOnly.of(!onChange),
+    EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
+    complete ? autocompletion({ override: [(context) => now.current.complete!(context)], icons: false }) : [],
+    language !== "json" || !onChange ? [] : linter(({ state: { doc } }) =>
+      diagnosticsOf(doc.length ? jsonProblem(doc.toString()) : undefined, doc.length), { delay: 300 }),
+    keymap.of([
+      { key: "Mod-Enter", run: submit }, { key: "Mod-s", run: submit }, { key: "Tab", run: acceptCompletion },
+      ...closeBracketsKeymap, ...defaultKeymap, ...historyKeymap, ...searchKeymap,
+    ]),
+    EditorView.updateListener.of((update) => update.docChanged && onText(update.state.doc.toString())),
+  ];
+}
+
+export function CodeEditor(props: EditorProps) {
+  const { value, mark, language, fills, lines = 3 } = props;
+  const host = useRef<HTMLDivElement>(null);
+  const view = useRef<EditorView>();
+  const shown = useRef(value);
+  const now = useRef(props);
+  now.current = props;
+
+  useLayoutEffect(() => {
+    const root = host.current!.shadowRoot ?? host.current!.attachShadow({ mode: "open" });
+    const extensions = extensionsOf(now, (text) => text !== shown.current && now.current.onChange?.((shown.current = text)));
+    view.current = new EditorView({ doc: (shown.current = value), extensions, root, parent: root });
+    return () => view.current!.destroy();
+  }, [language, Boolean(props.onChange)]);
+
+  useLayoutEffect(() => {
+    if (value === shown.current) return;
+    shown.current = value;
+    view.current!.dispatch({ changes: { from: 0, to: view.current!.state.doc.length, insert: value } });
+  }, [value]);
+
+  useLayoutEffect(() => {
+    const { state } = view.current!;
+    if (language !== "json") view.current!.dispatch(setDiagnostics(state, diagnosticsOf(mark, state.doc.length)));
+  }, [mark?.from, mark?.message]);
+
+  return <div ref={host} class={fills ? "code fills" : "code"} style={{ minHeight: `${lines * 21 + 18}px` }} />;
+}

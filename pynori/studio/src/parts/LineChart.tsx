@@ -1,0 +1,53 @@
+// Lines over time, or over any number. Dragging zooms in, and a double click zooms out.
+import { useLayoutEffect, useRef } from "preact/hooks";
+import Plot from "uplot";
+import "uplot/dist/uPlot.min.css";
+import { theme } from "../session";
+
+const COLOURS = ["#1f9d5c", "#3b82d9", "#d9730d", "#b05cc4", "#d6456b", "#1a9fb0", "#8a8f2a"];
+const DASHES = [[], [7, 3], [2, 3]];
+
+export interface ChartProps {
+  label: string;
+  /** Ascending; milliseconds since 1970 unless `xLabel` is given. */
+  x: number[];
+  xLabel?: string;
+  series: { label: string; values: (number | null)[] }[];
+  format?: (value: number) => string;
+  height?: number;
+  /** The vertical axis begins at 0, unless this is false. */
+  fromZero?: boolean;
+}
+
+const plain = (value: number) => value.toLocaleString("en", { maximumSignificantDigits: 7 });
+
+export function LineChart({ label, x, xLabel, series, format = plain, height = 180, fromZero = true }: ChartProps) {
+  const host = useRef<HTMLDivElement>(null);
+  const plot = useRef<Plot>();
+  const data: Plot.AlignedData = [x, ...series.map((each) => each.values)];
+  useLayoutEffect(() => {
+    const element = host.current!;
+    const lines = { stroke: "#8883", width: 1 };
+    const axis = { stroke: () => getComputedStyle(element).color, grid: lines, ticks: lines };
+    const made = (plot.current = new Plot({
+      width: element.clientWidth, height, ms: 1,
+      scales: {
+        x: { time: !xLabel },
+        y: fromZero ? { range: (_, least, most) => [Math.min(0, least), most > 0 ? most * 1.08 : 1] } : {},
+      },
+      axes: [axis, { ...axis, size: 68, values: (_, ticks) => ticks.map((each) => format(each)) }],
+      series: [{ label: xLabel ?? "Time" }, ...series.map((each, index): Plot.Series => ({
+        label: each.label, stroke: COLOURS[index % COLOURS.length], dash: DASHES[index % DASHES.length], width: 1.5,
+        value: (_, value) => (value == null ? "–" : format(value)),
+      }))],
+    }, data, element));
+    const observer = new ResizeObserver(() => requestAnimationFrame(() => made.setSize({ width: element.clientWidth, height })));
+    observer.observe(element);
+    return () => {
+      observer.disconnect();
+      made.destroy();
+    };
+  }, [JSON.stringify(series.map((each) => each.label)), xLabel, height, theme.value]);
+  useLayoutEffect(() => plot.current!.setData(data), [x, series]);
+  return <div ref={host} class="chart" role="img" aria-label={label} />;
+}

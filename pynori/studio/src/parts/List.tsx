@@ -1,0 +1,50 @@
+// A table of some hundred rows, whose cells hold anything. A column with `sort` can be sorted by.
+import type { ComponentChildren } from "preact";
+import { useState } from "preact/hooks";
+
+export interface ListColumn<Row> {
+  title: string;
+  cell: (row: Row) => ComponentChildren;
+  /** "number" aligns to the right, "wrap" lets long text wrap, "actions" holds buttons. */
+  kind?: "number" | "wrap" | "actions";
+  sort?: (row: Row) => number | string;
+}
+
+interface Props<Row> {
+  label: string;
+  rows: readonly Row[];
+  columns: ListColumn<Row>[];
+  /** Needed where rows come and go while a row's dialog is open. */
+  keyOf?: (row: Row) => string | number;
+  /** What stands in the place of no rows. */
+  children?: ComponentChildren;
+}
+
+export function List<Row>({ label, rows, columns, keyOf, children }: Props<Row>) {
+  const [order, setOrder] = useState<{ title: string; sign: number }>();
+  if (!rows.length && children) return <>{children}</>;
+  const by = columns.find((each) => each.title === order?.title)?.sort;
+  const sorted = by ? rows.toSorted((one, other) => order!.sign * (by(one) < by(other) ? -1 : Number(by(one) > by(other)))) : rows;
+
+  function head({ title, kind, sort }: ListColumn<Row>) {
+    const sign = order?.title === title ? order.sign : 0;
+    return (
+      <th scope="col" class={kind} aria-sort={sign ? (sign > 0 ? "ascending" : "descending") : undefined}>
+        {sort ? <button type="button" onClick={() => setOrder({ title, sign: -sign || (kind === "number" ? -1 : 1) })}>{title}</button> : title}
+      </th>
+    );
+  }
+
+  return (
+    <section class="panel list" tabIndex={0} aria-label={label}>
+      <table>
+        <thead><tr>{columns.map(head)}</tr></thead>
+        <tbody>
+          {sorted.map((row, index) => (
+            <tr key={keyOf?.(row) ?? index}>{columns.map((each) => <td class={each.kind}>{each.cell(row)}</td>)}</tr>
+          ))}
+        </tbody>
+      </table>
+    </section>
+  );
+}

@@ -1,0 +1,55 @@
+// Who the caller is, what serves the page, and what the caller may do. The server checks each request itself.
+import { computed, signal } from "@preact/signals";
+import { route } from "./route";
+
+/** The certificate that the browser shows to a secured server. */
+export interface Caller {
+  Name: string;
+  Thumbprint: string;
+  SecurityClearance: string;
+  NotAfter: string;
+  Permissions?: Record<string, string>;
+}
+
+export interface Health {
+  status: string;
+  node_tag: string;
+  problems: string[];
+}
+
+/** "server" is reading, but not from a program that shows its own database. */
+export type Need = "read" | "server" | "write" | "admin" | "operator" | "clusterAdmin";
+
+export const caller = signal<Caller | undefined>(undefined);
+export const health = signal<Health | undefined>(undefined);
+export const isEmbedded = signal(false);
+export const nodeTag = computed(() => health.value?.node_tag);
+
+export const isTenant = () => caller.value?.SecurityClearance === "ValidUser";
+
+export function may(need: Need, database = route.value.given.database): boolean {
+  if (isEmbedded.value) return need === "read";
+  if (!caller.value || need === "read" || need === "server") return true;
+  if (!isTenant()) return need !== "clusterAdmin" || caller.value.SecurityClearance !== "Operator";
+  const held = Object.entries(caller.value.Permissions ?? {}).find(([name]) => name.toLowerCase() === database?.toLowerCase())?.[1];
+  return need === "write" ? held === "ReadWrite" || held === "Admin" : need === "admin" && held === "Admin";
+}
+
+/** A preference that this browser keeps. A browser that stores nothing gives the default. */
+export function recall<Value>(name: string, otherwise: Value): Value {
+  try {
+    return JSON.parse(localStorage.getItem(`pynori/${name}`) ?? "null") ?? otherwise;
+  } catch {
+    return otherwise;
+  }
+}
+
+export function remember(name: string, value: unknown): void {
+  try {
+    localStorage.setItem(`pynori/${name}`, JSON.stringify(value));
+  } catch {
+    // Storage is full or switched off; the preference lasts as long as the page.
+  }
+}
+
+export const theme = signal(recall("theme", "system"));
