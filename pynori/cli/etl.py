@@ -17,7 +17,7 @@ from pynori.cli.server import node_with, server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
 from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable, database_path
 from pynori.runtime.encodings import BYTE_ORDER_MARK, evident_encoding
-from pynori.runtime.net.address import parse_database_address
+from pynori.runtime.net.address import SERVER, parse_database_address
 
 DATABASE = click.argument("database")
 NAME = click.argument("name")
@@ -54,7 +54,7 @@ def remote_at(database: str) -> Iterator[Remote]:
     except ValueError:
         name = ""
     if not name:
-        end(exit_codes.FAILED, "ETL runs on a server, so DATABASE must be a URL such as http://127.0.0.1:8080/Shop")
+        end(exit_codes.FAILED, f"ETL runs on a server, so DATABASE must be a URL such as {SERVER}/Shop")
     with ending_on_errors(), server_at(node_with(str(address), name)) as client:
         yield Remote(client, name)
 

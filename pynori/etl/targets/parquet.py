@@ -86,7 +86,7 @@ class ParquetTarget(Target):
     @classmethod
     def is_encrypted(cls, string: Definition) -> bool:
         found = _destinations(string)
-        return list(found) == ["S3"] and is_secure(str(found["S3"].get("CustomServerUrl") or "https://"))
+        return list(found) == ["S3"] and (not (url := found["S3"].get("CustomServerUrl")) or is_secure(str(url)))
 
     @classmethod
     def flavour(cls, task: Definition) -> str:
