@@ -6,11 +6,9 @@ from typing import Any
 
 import click
 
-from pynori import limits
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import with_query
-from pynori.runtime.scheduling import threads
 
 
 @click.group
@@ -63,11 +61,9 @@ def remove(url: str, tag: str, force: bool) -> None:
     """Remove node TAG from the cluster. If it holds shards, wait until they have moved to other nodes."""
     with server_at(url) as client:
         path = with_query("/admin/cluster/node", nodeTag=tag, force="true" if force else None)
-        moving = client.call("DELETE", path)
-        if moving:
+        while moving := client.call("DELETE", path):
             say(f"{moving['ShardsLeft']} shards have yet to move. To cancel the removal: pynori cluster keep {tag}")
-        while moving and tag in client.get_json("/cluster/topology")["Topology"]["AllNodes"]:
-            threads.sleep(limits.BACKUP_LOOK_MS)
+            path = with_query("/admin/cluster/node", nodeTag=tag, wait="true")
     say(f"node {tag} was removed")
 
 

@@ -104,6 +104,8 @@ def test_moves_keep_to_their_rate_and_a_removal_can_be_cancelled(
         with pytest.raises(OperationFailed, match="no other node runs the key-value service"):
             await a.server.nodes.remove("A")
         await a.ask("POST", "/admin/cluster/node/keep?nodeTag=B")
+        with pytest.raises(Refused, match="was cancelled"):
+            await a.ask("DELETE", "/admin/cluster/node?nodeTag=B&wait=true")
         await settled(a)
         assert len(held_by(a, "n2")) == 16 and await b.get(KEYS) == KEYS
 

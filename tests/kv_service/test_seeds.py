@@ -10,7 +10,7 @@ from pynori import limits
 from pynori.cluster.model import topology
 from pynori.errors import Unavailable
 from pynori.server.services.seeds import is_founder
-from tests.kv_service.in_process import KEYS, Cluster, Node, run
+from tests.kv_service.in_process import KEYS, Cluster, Node, run, settled
 from tests.waiting import until
 from tests.walk.stage import Refused
 
@@ -113,5 +113,27 @@ def test_a_member_that_has_lost_its_disk_serves_no_empty_store(tmp_path: Path) -
         await until(lambda: not first.kv.is_ready())
         with pytest.raises(Unavailable, match="may have lost its data directory"):
             await first.get(KEYS)
+
+    run(tmp_path, steps)
+
+
+def test_a_copy_from_before_the_others_joined_stops_serving(tmp_path: Path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        first = await cluster.add()
+        await first.put(KEYS)
+        await cluster.stop(first)
+        shutil.copytree(first.directory, tmp_path / "copy")
+        await cluster.start(first)
+        second, _ = await cluster.join(first), await cluster.join(first)
+        await settled(second)
+        await cluster.stop(first)
+        await second.put(later := dict.fromkeys(KEYS, b"later"))
+        shutil.rmtree(first.directory)
+        (tmp_path / "copy").rename(first.directory)
+        await cluster.start(first)
+        await until(lambda: not first.kv.is_ready())
+        with pytest.raises(Unavailable, match="older than the other nodes"):
+            await first.get(KEYS)
+        assert await second.get(KEYS) == later
 
     run(tmp_path, steps)

@@ -120,7 +120,7 @@ class Nodes:
             raise OperationFailed(f"node '{tag}' is the last voting member of the cluster")
         if drain and node["id"] in shard_table.members(table):
             await self._state.driver.propose("shards.leave", {"id": node["id"], "leaving": True})
-            return await self._drained(node["id"])
+            return await self.wait_for_removal(tag)
         await self._change(topology.removal(tag, node["id"]), lambda: tag not in topology.nodes(self._state.topology))
         log.info("cluster", f"node {tag} was removed")
         return 0
@@ -130,12 +130,14 @@ class Nodes:
         if (node_id := self._node(tag)["id"]) in shard_table.members(self._state.tables["cluster"]):
             await self._state.driver.propose("shards.leave", {"id": node_id, "leaving": False})
 
-    async def _drained(self, node_id: int) -> int:
+    async def wait_for_removal(self, tag: str) -> int:
+        """Of a node that is being drained. Returns as `remove`."""
         table, loop = self._state.tables["cluster"], asyncio.get_running_loop()
+        node_id = topology.nodes(self._state.topology).get(tag, {}).get("id", 0)
         deadline = loop.time() + limits.SHARD_DRAIN_WAIT_MS / 1_000
         while node := shard_table.members(table).get(node_id):
             if not node["leaving"]:
-                raise OperationFailed(f"the removal of node '{node['tag']}' was cancelled")
+                raise OperationFailed(f"the removal of node '{tag}' was cancelled")
             if loop.time() > deadline:
                 return max(1, shard_table.held_by(table, node_id))
             await asyncio.sleep(limits.SHARD_REPORT_MS / 1_000)

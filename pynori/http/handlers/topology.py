@@ -73,8 +73,9 @@ async def add_node(request: Request) -> Response:
 
 
 async def remove_node(request: Request) -> Response:
-    """Remove a node from the cluster, after its shards unless `force` is set. 202: they are still moving."""
-    left = await request.server.nodes.remove(request.required("nodetag"), drain=not request.flag("force"))
+    """Remove a node from the cluster, after its shards unless `force` is set. After 202, repeat with `wait`."""
+    nodes, tag = request.server.nodes, request.required("nodetag")
+    left = await (nodes.wait_for_removal(tag) if request.flag("wait") else nodes.remove(tag, not request.flag("force")))
     return json_response({"ShardsLeft": left}, 202) if left else Response(204)
 
 

@@ -1,7 +1,7 @@
 """The replicas of this node as one member of one cluster: the host with its files and links, fed from the table.
 
-The files are in a folder named by the node's raft id and the number of shards.
-A node that leaves its cluster gets a new id, so it keeps those files and never takes them for another cluster's.
+The files are in a folder named by the node's raft id and the number of shards. A node that leaves its cluster gets a
+new id, so it keeps those files and never takes them for another cluster's.
 """
 
 from __future__ import annotations
@@ -49,6 +49,7 @@ class Surroundings:
     rand: Rand
     directory: Path | None  # of all the node's shards; None: they are in memory
     key: Key | None
+    started_ms: float  # when the node started
 
     @property
     def shard_count(self) -> int:
@@ -187,7 +188,9 @@ class Hosting:
             self.host.doubt(None)
             self.host.engine.after_sync(self._doubt_stored)
         elif origin is Origin.REBOOTED:
-            self.host.doubt(limits.REBOOT_VOTE_WAIT_MS)
+            waited_ms = self._around.clock.monotonic_ms() - self._around.started_ms  # for the cluster's state
+            if waited_ms < limits.REBOOT_VOTE_WAIT_MS:
+                self.host.doubt(limits.REBOOT_VOTE_WAIT_MS - waited_ms)
 
     def _doubt_stored(self) -> None:
         if self.folder is not None:

@@ -42,6 +42,7 @@ from pynori.server.services.seeds import Seeds
 from pynori.shards.keys import Keys
 
 _AWAITS_UPGRADE = "the key-value service starts when every node has told its version, and none runs an older one"
+_OUTGROWN = "this node was started from a copy of its files that is older than the other nodes"
 _HAS_LEFT = "this node has the shards of a cluster that it has left"
 
 
@@ -53,6 +54,7 @@ class KvService(Service):
         ring: KeyRing | None, seeds: Seeds, cluster: ClusterService, disk_watch: DiskWatch | None,
     ) -> None:  # fmt: skip
         self._state = state
+        self._loop = asyncio.get_running_loop()
         self._settings = settings
         self._seeds = seeds
         self._cluster = cluster
@@ -60,7 +62,9 @@ class KvService(Service):
         self.table = ShardTable(state)
         views = Views(self.table, settings)
         key = None if ring is None else ring.system
-        self._around = Surroundings(state, self.table, views, settings, clock, rand, directory, key)
+        self._around = Surroundings(
+            state, self.table, views, settings, clock, rand, directory, key, clock.monotonic_ms()
+        )
         self._hosting: Hosting | None = None
         self._address = ""  # of gRPC, once the server listens there
         self._failure: Problem | None = None  # why the host is not open
@@ -68,6 +72,7 @@ class KvService(Service):
         self._writes_refused = ""
         self._earlier_leader_changes = 0  # of hosts that were closed
         self._changed = asyncio.Event()
+        self._may_register = asyncio.Event()
         self._serves = asyncio.Event()
         self._switching = asyncio.Lock()
         self._is_stopping = False
@@ -95,9 +100,7 @@ class KvService(Service):
 
     async def wait_until_serving(self, timeout_ms: float) -> None:
         """For a call that has come while this node joins its cluster. `store` then tells whether it has."""
-        with contextlib.suppress(TimeoutError):
-            async with asyncio.timeout(timeout_ms / 1_000):
-                await self._serves.wait()
+        await _within(self._serves, timeout_ms)
 
     def view(self) -> ClusterView:
         """The same object for as long as nothing changes."""
@@ -156,6 +159,7 @@ class KvService(Service):
     async def announce(self, address: str) -> None:
         """The server listens for gRPC. A node that is a cluster by itself serves keys when this returns."""
         self._address = address
+        self._may_register.set()
         self._changed.set()
         if self._seeds.is_settled and self._state.driver.is_alone:
             await self._register()
@@ -187,9 +191,7 @@ class KvService(Service):
                 self._hosting.look()
                 self._look_at_disk(self._hosting)
             pause_ms = min(2 * pause_ms, limits.DISK_RECOVERY_MS_MAX) if self._failure else limits.SHARD_LOOK_MS
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout((pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS) / 1_000):
-                    await self._changed.wait()
+            await _within(self._changed, pause_ms if self._seeds.is_settled else limits.SHARD_REPORT_MS)
             self._changed.clear()
 
     def _table_changed(self, shards: Collection[int], is_general: bool) -> None:
@@ -209,6 +211,8 @@ class KvService(Service):
         state = self._state
         if self._is_behind:
             return "this node's files may be an old copy, and it has not caught up with its cluster yet"
+        if self._loop.time() - state.driver.outgrown_at < limits.CHANNEL_SILENCE_MS / 1_000:
+            return _OUTGROWN
         # As a cluster of one, it would tell the clients of its former cluster that no key exists.
         if not self._cluster.is_ready():
             return "another cluster counts this node as a member, so it may have lost its data directory"
@@ -226,7 +230,8 @@ class KvService(Service):
 
     async def _keep_hosting(self) -> None:
         async with self._switching:
-            if self._hosting is not None and (self._hosting.is_outdated or self._hosting.host.needs_restart):
+            hosting = self._hosting
+            if hosting and (hosting.is_outdated or hosting.host.needs_restart or self._obstacle() == _OUTGROWN):
                 await self._close_hosting()
             if self._hosting is not None or self._obstacle() or self._is_stopping:
                 return
@@ -239,6 +244,7 @@ class KvService(Service):
                 return
             self._look_at_disk(self._hosting)
             self._look_at_serving()
+            self._may_register.set()
 
     async def _close_hosting(self) -> None:
         hosting, self._hosting = self._hosting, None
@@ -250,8 +256,8 @@ class KvService(Service):
     async def _stay_registered(self) -> None:
         while True:
             await self._register()
-            is_awaited = not self._serves.is_set() and not self._refusal and not self._state.was_removed
-            await asyncio.sleep((limits.SHARD_REPORT_MS if is_awaited else limits.PEER_RETRY_MS_MAX) / 1_000)
+            await _within(self._may_register, limits.PEER_RETRY_MS_MAX)
+            self._may_register.clear()
 
     async def _register(self) -> None:
         hosting, settings = self._hosting, self._settings
@@ -320,3 +326,10 @@ class KvService(Service):
     def families(self) -> Iterator[Metric]:
         yield from metrics.families(self._around, self._hosting)
         yield from self.schedules.families()
+
+
+async def _within(event: asyncio.Event, timeout_ms: float) -> None:
+    """Wait until the event is set, or the time is over."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_ms / 1_000):
+            await event.wait()
