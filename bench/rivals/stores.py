@@ -10,7 +10,9 @@ After a load, one thread overwrites `--passes` times as many random keys in batc
 batch and once without. When compaction has come to rest it reads single keys and scans of 20.
 
 Rates are operations a second. Amplification is the bytes that the process writes, the journal included, for each byte
-of keys and values. Space is the size of all files over that of the live keys and values.
+of keys and values. Space is the size of all files over that of the live keys and values. Only the synced run has
+equal durability: in the other, our journal still reaches the disk within a second, while RocksDB's stays in the page
+cache and is mostly not counted as written.
 """
 
 from __future__ import annotations

@@ -15,9 +15,10 @@ from pynori_core.base cimport (
 from pynori_core.storage cimport env_failure, env_log_append, env_log_prepare
 
 cdef enum:
-    PIECE_BYTES = 1048576          # a pending piece of this size is written without being asked for,
-    PIECE_THROTTLE_BYTES = 2097152     # writers who may wait are slowed down from here on,
-    PIECE_WAIT_BYTES = 8388608     # and do not let it grow beyond this
+    PIECE_LIMIT_BYTES_MIN = 1048576    # writers who may wait keep the pending piece below half of `flush_bytes`,
+    PIECE_LIMIT_BYTES_MAX = 8388608    # within these bounds
+    PIECE_WRITTEN_SHARE = 8        # at this part of that limit it is written without being asked for,
+    PIECE_THROTTLED_SHARE = 4      # and from this part on they are slowed down
     ENTRIES_PER_LOCK = 256         # a large batch lets readers in between
     OVERFULL_SHARE = 4             # writers who must not wait are refused at so many times `flush_bytes`
     JOURNAL_SHARE = 2              # a memory table is flushed when its journals have so many times `flush_bytes`,
@@ -103,6 +104,10 @@ cdef int entries_apply(Lsm* lsm, const uint8_t* source, const uint8_t* end, Erro
 
 # The log.
 
+cdef inline uint64_t piece_limit(const Lsm* lsm) noexcept nogil:
+    return min(max(lsm.options.flush_bytes // 2, <uint64_t>PIECE_LIMIT_BYTES_MIN), <uint64_t>PIECE_LIMIT_BYTES_MAX)
+
+
 cdef int piece_write(Lsm* lsm, ErrorDetail* error) noexcept nogil:
     """With `sync_mutex`. A piece that has failed goes first."""
     cdef int result
@@ -118,7 +123,8 @@ cdef int piece_write(Lsm* lsm, ErrorDetail* error) noexcept nogil:
     atomic_add64(&lsm.counters.syncs, 1)
     atomic_add64(&lsm.counters.logged_bytes, lsm.piece.size)
     atomic_store64(&lsm.durable, lsm.piece_position)
-    if lsm.piece.capacity > max(4 * lsm.piece.size, <size_t>PIECE_THROTTLE_BYTES) or lsm.piece.size > PIECE_WAIT_BYTES:
+    if lsm.piece.capacity > max(4 * lsm.piece.size, <size_t>PIECE_LIMIT_BYTES_MIN) \
+            or lsm.piece.size > piece_limit(lsm):
         output_release(&lsm.piece)
     output_clear(&lsm.piece)
     return OK
@@ -261,12 +267,13 @@ cdef int write_admit(Lsm* lsm, uint64_t size_bytes, int flags, ErrorDetail* erro
     """For a writer who may wait. A full disk is found here, while the batch can still be refused."""
     cdef uint64_t pending_bytes = atomic_load64(&lsm.pending_bytes)
     cdef uint64_t pressure = lsm_pressure(lsm)
+    cdef uint64_t limit = piece_limit(lsm)
+    cdef uint64_t free_bytes = limit // PIECE_THROTTLED_SHARE
     cdef int result
-    if PIECE_THROTTLE_BYTES < pending_bytes < PIECE_WAIT_BYTES:
-        pressure = max(pressure, (pending_bytes - PIECE_THROTTLE_BYTES) * LSM_PRESSURE_STALL
-                       // (PIECE_WAIT_BYTES - PIECE_THROTTLE_BYTES))
+    if free_bytes < pending_bytes < limit:
+        pressure = max(pressure, (pending_bytes - free_bytes) * LSM_PRESSURE_STALL // (limit - free_bytes))
     result = throttle(lsm, pressure, size_bytes, error) if pressure else OK
-    if result == OK and pending_bytes >= PIECE_WAIT_BYTES:
+    if result == OK and pending_bytes >= limit:
         result = lsm_sync(lsm, error)
     if result == OK and flags & LSM_SYNC:
         result = env_log_prepare(lsm.env, 8 + atomic_load64(&lsm.pending_bytes) + size_bytes, error)
@@ -302,7 +309,7 @@ cdef int write_locked(Lsm* lsm, const Output* entries, int flags, ErrorDetail* e
     if lsm.pending.size == 0:
         output_append(&lsm.pending, &before, 8)
     output_append(&lsm.pending, entries.data, entries.size)
-    if lsm.pending_bytes < PIECE_BYTES <= lsm.pending.size and not flags & LSM_SYNC:
+    if lsm.pending_bytes < piece_limit(lsm) // PIECE_WRITTEN_SHARE <= lsm.pending.size and not flags & LSM_SYNC:
         lsm_sync_start(lsm)
     atomic_store64(&lsm.pending_bytes, lsm.pending.size)
     atomic_add64(&lsm.counters.written_bytes, entries.size)
