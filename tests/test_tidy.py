@@ -16,8 +16,8 @@ UNFINISHED = re.compile(r"\b(TODO|FIXME|XXX|HACK)\b|for now\b|\bsimplified\b|Not
 WORKSHOP = re.compile(r"\b(issue|session) #?\d+\b|/work/|\bregistry\.|pypi\.org|npmjs", re.IGNORECASE)
 # The words from the column "not" of STYLE.md's glossary that have no other use in a manual.
 PRIVATE_WORDS = re.compile(
-    r"\b(anew|answer(s|ed)?|letter case|likeness|mend(s|ed)?|passed over|processor time|short cuts?|spans? of time"
-    r"|time rules|under way|verbs?|whole numbers?)\b",
+    r"(?<!`)\b(anew|answer(s|ed)?|letter case|likeness|mend(s|ed)?|passed over|processor time|short cuts?"
+    r"|spans? of time|time rules|under way|verbs?|whole numbers?)\b",
     re.IGNORECASE,
 )
 

@@ -27,7 +27,7 @@ from pynori.cli.options import options_text
 from pynori.cli.terminal import end, show
 from pynori.config import Loaded, Settings, load
 from pynori.errors import BadSetting, CannotStart, PynoriError
-from pynori.runtime import log, resources
+from pynori.runtime import log, resources, thread_report
 from pynori.runtime.net.address import Address, is_loopback, is_wildcard
 from pynori.runtime.net.sockets import require_free
 
@@ -93,6 +93,7 @@ async def _serve(loaded: Loaded) -> None:
     settings = loaded.settings
     log.configure(settings.log_level, settings.log_format, settings.node_id or "A", settings.log_directory)
     faulthandler.register(signal.SIGUSR1)  # the stacks of all threads, on stderr
+    thread_report.offer_stacks()
     for note in loaded.notes:
         log.info("settings", note)
     address = Address.parse(settings.server_url)

@@ -12,12 +12,12 @@ import sys
 from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator
 
-from prometheus_client import CollectorRegistry, generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from pynori.runtime.clock import Clock
+from pynori.runtime.exposition import exposition
 
 # Upper bounds in milliseconds; the last bucket, +Inf, is the entry behind them.
 DURATION_BOUNDS_MS = (0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0, 2500.0, 10000.0)
@@ -70,8 +70,6 @@ class Metrics(Collector):
         self._requests: dict[str, RequestCounters] = {}
         self._key_requests: dict[tuple[str, str], RequestCounters] = {}
         self._sources: list[Source] = []
-        self._registry = CollectorRegistry(auto_describe=False)
-        self._registry.register(self)
         # Present from the start, as boards and alerts expect them.
         for operation in ("put", "get", "delete"):
             self.requests(operation)
@@ -104,7 +102,7 @@ class Metrics(Collector):
 
     def render(self) -> bytes:
         """The text that `/metrics` answers, `text/plain; version=1.0.0; charset=utf-8`."""
-        return generate_latest(self._registry)
+        return exposition(self.collect())
 
     def collect(self) -> Iterator[Metric]:
         yield from self._collect_requests()

@@ -6,13 +6,19 @@ Stacks name files, lines and functions, and never a value.
 from __future__ import annotations
 
 import contextlib
+import faulthandler
 import os
+import signal
 import sys
 import threading
+import time
 import traceback
 from pathlib import Path
 from typing import Any
 
+_STACKS = "pynori-stacks"
+_STACKS_POLL_S = 0.1
+_STACKS_POLLS_MAX = 30  # a process that is stopped writes nothing
 _STATES = {"R": "running", "S": "sleeping", "D": "waiting for the disk", "T": "stopped", "t": "traced"}
 
 
@@ -46,4 +52,40 @@ def _waits_in(folder: Path) -> str | None:
     """The function of the kernel, if it tells."""
     with contextlib.suppress(OSError):
         return (folder / "wchan").read_text().removeprefix("0") or None
+    return None
+
+
+# ---- the stacks of a process that hangs
+
+
+def offer_stacks() -> None:
+    """Let SIGUSR2 write the stacks of all threads to a file in memory. That needs no event loop, GIL or disk."""
+    with contextlib.suppress(OSError, AttributeError):  # the system has no such files
+        faulthandler.register(signal.SIGUSR2, os.memfd_create(_STACKS))
+
+
+def stacks_of(process_id: int) -> bytes:
+    """Those of another process that has called `offer_stacks`; else nothing, and it gets no signal."""
+    if (path := descriptor_of(process_id, f"/memfd:{_STACKS} (deleted)")) is None:
+        return b""
+    found = b""
+    with contextlib.suppress(OSError), path.open("rb") as file:
+        file.seek(0, os.SEEK_END)
+        os.kill(process_id, signal.SIGUSR2)
+        for _ in range(_STACKS_POLLS_MAX):
+            time.sleep(_STACKS_POLL_S)
+            more = file.read()
+            if found and not more:
+                break
+            found += more
+    return found
+
+
+def descriptor_of(process_id: int, target: str) -> Path | None:
+    """The path by which a file that a process has open can be opened again."""
+    with contextlib.suppress(OSError):
+        for each in Path(f"/proc/{process_id}/fd").iterdir():
+            with contextlib.suppress(OSError):  # it was closed meanwhile
+                if os.readlink(each) == target:
+                    return each
     return None

@@ -199,6 +199,7 @@ class Server:
             self.settings, self.state, self.databases, self.metrics, self.clock, folder,
             None if ring is None else ring.system, self.problems, self._free_and_total_bytes,
         )  # fmt: skip
+        self.monitor.kv = self.kv
         self.relay = relay.Relay(self.monitor, self.tasks)
         self.channels[relay.OPERATION] = self.relay.accept
         self.log_configuration.on_change = self.monitor.traffic.adjust

@@ -7,14 +7,16 @@ whole cluster of hosts runs in a seeded simulation.
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import cache
 
+from pynori.cluster.raft.types import Membership
 from pynori.errors import InvalidArgument, PynoriError, RequestTimeout
 from pynori.runtime.rand import Rand
 from pynori.shards.control import Control
 from pynori.shards.keys import Keys, seconds_of
 from pynori.shards.machine import KeyMachine
 from pynori.shards.node import Node
-from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler, ShardStatus
+from pynori.shards.types import Disk, HostOptions, Machine, Members, Network, Placement, Scheduler, ShardStatus, Summary
 
 _SHARDS_MAX = 65_536  # a frame names a shard in two bytes
 
@@ -173,6 +175,23 @@ class Host:
                 group is not None, node.has_quorum(membership), shard in control.doubts.guards,
                 node.leader_changes[shard], control.roles.halted.get(shard, ""),
             ))  # fmt: skip
+        return found
+
+    def summary(self) -> Summary:
+        """What metrics and health checks need of `status`, without an object for each shard."""
+        node, control, found = self._node, self._control, Summary()
+        has_quorum = cache(lambda voters: node.has_quorum(Membership(frozenset(voters))))
+        for shard, record in control.replicas.records.items():
+            group = node.groups.get(shard)
+            if not (voters := tuple(record.voters) if group is None else group.membership.voters):
+                continue
+            found.roles["idle" if group is None else "leader" if group.is_leader else "follower"] += 1
+            if not has_quorum(voters):
+                found.without_quorum.append(shard)
+            if shard in control.doubts.guards:
+                found.in_doubt.append(shard)
+            if failure := control.roles.halted.get(shard):
+                found.failures[shard] = failure
         return found
 
     def counters(self) -> dict[str, int]:

@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, NamedTuple, Protocol
 
 import msgspec
@@ -95,6 +96,16 @@ class ShardStatus(NamedTuple):
     is_in_doubt: bool
     leader_changes: int
     failure: str = ""
+
+
+@dataclass(slots=True)
+class Summary:
+    """The replicas on this node: how many are leader, follower or idle, and the shards of those in trouble."""
+
+    roles: Counter[str] = field(default_factory=Counter)
+    without_quorum: list[int] = field(default_factory=list)
+    in_doubt: list[int] = field(default_factory=list)
+    failures: dict[int, str] = field(default_factory=dict)
 
 
 class Timer(Protocol):

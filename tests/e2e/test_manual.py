@@ -67,11 +67,13 @@ def test_the_examples_about_the_sample_work(serve, tmp_path: Path) -> None:
     [
         "backup",
         "cluster",
+        "diagnosis",
         "dumps",
         "encryption",
         "etl",
         "import",
         "key-value-operations",
+        "monitoring",
         "moving-data",
         "operating",
         "security",

@@ -28,6 +28,7 @@ from pynori.errors import BadRequest, Overloaded, PynoriError
 from pynori.http.connection.deadlines import ListenerLimits, check_time
 from pynori.http.connection.protocol import Connection
 from pynori.http.connection.subscription_workers import worker_protocol
+from pynori.http.core import watched
 from pynori.http.core.access import ANYBODY, Permission
 from pynori.http.core.audit import address_of
 from pynori.http.core.request import Body, Request
@@ -318,6 +319,7 @@ async def listen(server: Server, address: Address, limits: ListenerLimits | None
     listener.gates = server.databases.tenants.gates.by_name
     listener.audit = server.audit
     listener.workers = set()
+    watched.follow(server.monitor.traffic, listener.shared)
     await listener.start(address)
     server.databases.loading.users.append(listener.databases_in_use)
     return listener

@@ -54,9 +54,9 @@ FEATURES: dict[str, tuple[str, str]] = {
         "a dump or `pynori import`",
         "/admin/migrate ~/admin/smuggler ~/admin/sql-migration ~/migrate",
     ),
-    "Traffic Watch": ("the audit log or /metrics", "/admin/traffic-watch"),
+    "Traffic Watch": ("pynori diagnose requests", "/admin/traffic-watch"),
     "SNMP and RavenDB's monitoring endpoints": (
-        "/metrics", "/monitoring /admin/monitoring /admin/metrics /admin/stats ~/metrics",
+        "/metrics", "/monitoring /admin/monitoring/v1 /admin/metrics /admin/stats ~/metrics",
     ),
     "RavenDB's debug endpoints": ("/health or /metrics", "/admin/debug /debug ~/admin/debug ~/debug"),
     "the generation of C# code": (

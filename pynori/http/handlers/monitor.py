@@ -103,9 +103,12 @@ async def threads(request: Request) -> Response:
     return await _report(request, "threads")
 
 
-async def visits(request: Request) -> Response:
-    """Return how many seconds ago the last scrapes of `/metrics` and the last health probes came."""
-    return await _report(request, "visits")
+async def checklist(request: Request) -> Response:
+    """Return the facts about all nodes, databases and shards that `pynori checklist` judges."""
+    from pynori.server.monitor.readiness import of_cluster
+
+    nodes = await request.server.relay.ask_all(_question("readiness"))
+    return json_response({"Nodes": nodes, **of_cluster(request.server.monitor, request.server.backups)})
 
 
 async def package(request: Request) -> Response:

@@ -30,7 +30,7 @@ def shards_health(around: Surroundings, hosting: Hosting | None, first: dict[str
             "id": each.shard, "status": status_of(each), "is_leader": each.is_leader, "term": each.term,
             "commit_index": each.commit, "applied_index": each.applied,
         }
-        for each in ([] if hosting is None else hosting.statuses())
+        for each in ([] if hosting is None else hosting.host.status())
     ]  # fmt: skip
     if not shards or shards[0]["id"] != 0:
         shards.insert(0, first)
@@ -91,14 +91,14 @@ def _of_replicas(hosting: Hosting) -> Iterator[Problem]:
     if failure := hosting.host.failure or hosting.disk.lsm.failure():
         text = f"the shards of this node cannot be written: {failure}"
         yield Problem("shards-files", text, "Free disk space, or repair the disk.", severity=Severity.CRITICAL)
-    shards = hosting.statuses()
-    if halted := [each for each in shards if each.failure]:
-        text = f"{_named([each.shard for each in halted])} cannot be used on this node: {halted[0].failure}"
+    shards = hosting.host.summary()
+    if halted := sorted(shards.failures):
+        text = f"{_named(halted)} cannot be used on this node: {shards.failures[halted[0]]}"
         yield Problem("shards-damaged", text, REPAIR)
-    if stopped := [each.shard for each in shards if not each.has_quorum]:
+    if stopped := shards.without_quorum:
         text = f"{_named(stopped)} cannot elect a leader, because this node reaches no majority of the replicas"
         yield Problem("shards-quorum", text, "Start the nodes that are down, or repair the network.")
-    if doubted := [each.shard for each in shards if each.is_in_doubt]:
+    if doubted := shards.in_doubt:
         text = f"this node's files may be an old copy, so it does not vote in {_named(doubted)} until it has caught up"
         yield Problem("shards-old-copy", text, "Start the other nodes. If one is lost: pynori cluster resume-voting")
 

@@ -32,7 +32,7 @@ from pynori.server.kv.views import Views
 from pynori.shards.disk import LsmDisk
 from pynori.shards.host import Host
 from pynori.shards.links import Links
-from pynori.shards.types import HostOptions, Placement, ShardStatus
+from pynori.shards.types import HostOptions, Placement
 
 _OLD_COPY = "old-copy"
 
@@ -75,7 +75,6 @@ class Hosting:
         self._alive: dict[int, bool] = {}
         self._was_used = not self.is_outdated and around.table.layout is not None
         self._knows_rollback = False
-        self._statuses: list[ShardStatus] | None = None
         options = HostOptions(
             election_ms=settings.election_timeout_ms,
             snapshot_bytes_per_s=settings.rebalance_megabytes_per_second * limits.MIB,
@@ -108,16 +107,6 @@ class Hosting:
     @property
     def is_outdated(self) -> bool:
         return self.node_id != self._around.state.driver.node_id or self.shard_count != self._around.shard_count
-
-    def statuses(self) -> list[ShardStatus]:
-        """As of this turn of the event loop, in which a health check or a scrape asks several times."""
-        if self._statuses is None:
-            self._statuses = self.host.status()
-            asyncio.get_running_loop().call_soon(self._forget_statuses)
-        return self._statuses
-
-    def _forget_statuses(self) -> None:
-        self._statuses = None
 
     async def close(self) -> None:
         await self.reports.stop()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Iterator, Mapping
 from itertools import accumulate
 
@@ -10,6 +9,7 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Histo
 from pynori_core.lsm import DURATION_BOUNDS_MS
 
 from pynori.server.kv.hosting import Hosting, Surroundings
+from pynori.shards.types import Summary
 
 # name, key of the statistics, sentence
 _LSM_GAUGES = (
@@ -50,13 +50,12 @@ def families(around: Surroundings, hosting: Hosting | None) -> Iterator[Metric]:
     yield from _plain(CounterMetricFamily, _LSM_COUNTERS, statistics)
     yield from _plain(GaugeMetricFamily, _HOST_GAUGES, counters)
     yield from _plain(CounterMetricFamily, _HOST_COUNTERS, counters)
-    shards = [] if hosting is None else hosting.statuses()
-    roles = Counter("idle" if not each.is_open else "leader" if each.is_leader else "follower" for each in shards)
+    shards = Summary() if hosting is None else hosting.host.summary()
     replicas = GaugeMetricFamily("kv_shard_replicas", "Replicas of shards on this node, by role.", labels=["role"])
     for role in ("leader", "follower", "idle"):
-        replicas.add_metric([role], roles[role])
+        replicas.add_metric([role], shards.roles[role])
     yield replicas
-    table, stopped = around.table, sum(not each.has_quorum for each in shards)
+    table, stopped = around.table, len(shards.without_quorum)
     down = {id for id in table.nodes if table.is_down(id)}
     weakened = sum(not down.isdisjoint(entry["replicas"]) for entry in table.started.values()) if down else 0
     for name, value, sentence in (

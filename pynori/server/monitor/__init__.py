@@ -8,6 +8,7 @@ history    the key figures of the last hour
 queries    the slow-query log
 traffic    the live watch of requests
 service    the `Monitor`, which looks at all of these regularly
+readiness  the facts for `pynori checklist`
 reports    the JSON that routes return
 relay      the same reports from other nodes
 """

@@ -137,7 +137,8 @@ class Alerts:
             new.count += 0 if old is None else old.count
             self._is_changed = True
             write = log.info if new.severity is Severity.HINT else log.warn
-            write("alerts", f"raised {new.key}: {text}", **_fields(new))
+            fields = _fields(new)  # the text about a database may quote its documents, which may be encrypted
+            write("alerts", f"raised {new.key}" if fields else f"raised {new.key}: {text}", **fields)
         self._alerts[new.place] = new
         return new.place
 

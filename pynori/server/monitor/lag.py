@@ -19,10 +19,13 @@ from pynori.errors import PynoriError
 from pynori.indexes.index import Index
 from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime.clock import Clock
+from pynori.runtime.exposition import filled
 from pynori.runtime.problems import Problem, Severity
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
+from pynori.server.services.databases import LINK_LABELS, link_labels
+from pynori.server.tasks.etl.pipeline import Pipeline
 
 _Marks = deque[tuple[float, int]]  # when the database had which last etag, the oldest first
 
@@ -34,6 +37,7 @@ class DatabaseLag:
     opened: OpenDatabase
     indexes: list[tuple[Index, bool, float]] = field(default_factory=list)  # whether it is stale; its lag in seconds
     links: list[tuple[OutgoingLink, int, float]] = field(default_factory=list)  # its lag in etags and in seconds
+    pipelines: list[tuple[Pipeline, float]] = field(default_factory=list)  # of ETL tasks that are behind
 
     @property
     def stale_count(self) -> int:
@@ -102,6 +106,10 @@ class LagWatch(Service):
             behind = max(0, last_etag - link.accepted)
             lag = seconds((opened.group_id, link.destination.owner), link.accepted.__lt__) if behind else 0.0
             found.links.append((link, behind, max(0.0, lag - link.destination.delay_ms / 1_000)))
+        for pipeline in opened.etl.own():
+            # The first changes that a new task reads may be years old.
+            if age := pipeline.backlog().get("LagSeconds"):
+                found.pipelines.append((pipeline, min(age, seconds((opened.group_id, pipeline.key), lambda _: True))))
 
     # ------------------------------------------------------------ problems
 
@@ -109,7 +117,7 @@ class LagWatch(Service):
         found: list[Problem] = []
         for each in self.measure():
             with contextlib.suppress(PynoriError):
-                own = [*self._of_indexes(each), *self._of_links(each), *self._of_tasks(each.opened)]
+                own = [*self._of_indexes(each), *self._of_links(each), *self._of_tasks(each)]
                 found += [problem.of(each.opened.name) for problem in own]
         return found
 
@@ -135,11 +143,10 @@ class LagWatch(Service):
                 advice = "Check the network between the nodes, and the disk and the load of the destination."
                 yield Problem(f"replication-lag/{to.task_id or to.name}", text, advice)
 
-    def _of_tasks(self, opened: OpenDatabase) -> Iterator[Problem]:
+    def _of_tasks(self, database: DatabaseLag) -> Iterator[Problem]:
         """Those that are stuck without an error. One that fails is a problem of its own."""
-        for pipeline in opened.etl.own():
-            seconds = pipeline.backlog().get("LagSeconds") or 0
-            if seconds >= self._alert_seconds and opened.etl.statistics(pipeline)["State"] == "Active":
+        for pipeline, seconds in database.pipelines:
+            if seconds >= self._alert_seconds and database.opened.etl.statistics(pipeline)["State"] == "Active":
                 text = f"{pipeline.title} is {seconds:.0f} s behind"
                 advice = "Check the load and the locks of its target; `pynori etl` shows the progress."
                 yield Problem(f"task-lag/{pipeline.first_id}/{pipeline.name}", text, advice)
@@ -148,39 +155,25 @@ class LagWatch(Service):
 
     def families(self) -> Iterator[Metric]:
         found = self.measure()
-        indexes = [([each.opened.name, row[0].name], row) for each in found for row in each.indexes]
+        names = ("database", "index")
+        indexes = [({"database": e.opened.name, "index": row[0].name}, row) for e in found for row in e.indexes]
         for name, sentence, value in _INDEX_GAUGES:
-            family = GaugeMetricFamily(f"pynori_index_{name}", sentence, labels=["database", "index"])
-            for labels, row in indexes:
-                family.add_metric(labels, value(*row))
-            yield family
-        mapped = CounterMetricFamily(
-            "pynori_index_documents", "Documents that the index has processed.", labels=["database", "index"]
-        )
-        for labels, (index, _, _) in indexes:
-            mapped.add_metric(labels, index.progress.map_attempts)
-        yield mapped
+            family = GaugeMetricFamily(f"pynori_index_{name}", sentence, labels=names)
+            yield filled(family, ((labels, value(*row)) for labels, row in indexes))
+        mapped = CounterMetricFamily("pynori_index_documents", "Documents that the index has processed.", labels=names)
+        yield filled(mapped, ((labels, row[0].progress.map_attempts) for labels, row in indexes))
         yield from _link_families(found)
         yield _task_family(found)
 
 
 def _link_families(found: list[DatabaseLag]) -> Iterator[Metric]:
-    labels = ["database", "destination", "task"]
-    etags = GaugeMetricFamily(
-        "pynori_replication_lag_etags", "How many etags the other instance is behind this one.", labels=labels
-    )
-    age = GaugeMetricFamily(
-        "pynori_replication_lag_seconds",
-        "The age of the oldest change that the other instance lacks, beyond the task's delay.",
-        labels=labels,
-    )
-    for each in found:
-        for link, behind, seconds in each.links:
-            values = [each.opened.name, link.destination.name, str(link.destination.task_id or "")]
-            etags.add_metric(values, behind)
-            age.add_metric(values, seconds)
-    yield etags
-    yield age
+    links = [(link_labels(e.opened.name, link), etags, age) for e in found for link, etags, age in e.links]
+    sentence = "How many etags the other instance is behind this one."
+    family = GaugeMetricFamily("pynori_replication_lag_etags", sentence, labels=LINK_LABELS)
+    yield filled(family, ((labels, etags) for labels, etags, _ in links))
+    sentence = "The age of the oldest change that the other instance lacks, beyond the task's delay."
+    family = GaugeMetricFamily("pynori_replication_lag_seconds", sentence, labels=LINK_LABELS)
+    yield filled(family, ((labels, age) for labels, _, age in links))
 
 
 def _task_family(found: list[DatabaseLag]) -> Metric:

@@ -33,7 +33,7 @@ class Durations:
         return round(self.sum_ms / max(1, self.count), 3)
 
     def since(self, earlier: Durations) -> Durations:
-        counts = [now - then for now, then in zip(self.counts, earlier.counts, strict=True)]
+        counts = [count - before for count, before in zip(self.counts, earlier.counts, strict=True)]
         return Durations(self.bounds_ms, counts, self.sum_ms - earlier.sum_ms)
 
     def quantile_ms(self, share: float) -> float:

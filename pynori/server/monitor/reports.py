@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-from collections import deque
 from collections.abc import Callable
 from dataclasses import fields
 from datetime import timedelta
@@ -25,7 +24,7 @@ from pynori.indexes.index import Index
 from pynori.runtime import log, resources, thread_report
 from pynori.runtime.clock import wire_time
 from pynori.runtime.net.address import without_users
-from pynori.server.monitor import alerts
+from pynori.server.monitor import alerts, readiness
 from pynori.server.monitor.machine import disk_durations
 from pynori.server.monitor.service import Monitor
 
@@ -91,7 +90,7 @@ def _settings(monitor: Monitor, question: Question) -> Report:
     defaults, found = Settings(), []
     for option in OPTIONS:
         value, default = getattr(monitor.settings, option.field), getattr(defaults, option.field)
-        origin = monitor.origins.get(option.field) or ("default" if value == default else "the program")
+        origin = monitor.origin(option)
         if option.field == "log_level" and log.is_configured() and log.level() != value:
             value, origin = log.level(), "a request to /admin/logs/configuration"
         found.append({
@@ -199,19 +198,14 @@ def _metrics(monitor: Monitor, question: Question) -> Report:
     return {"Text": monitor.metrics.render().decode()}
 
 
-def _visits(monitor: Monitor, question: Question) -> Report:
-    """How many seconds ago the last scrapes and health probes came."""
-
-    def ages(times: deque[float]) -> list[float]:
-        return [round((monitor.clock.monotonic_ms() - each) / 1_000, 1) for each in reversed(times)]
-
-    return {"Scrapes": ages(monitor.scrapes), "Probes": ages(monitor.probes)}
+def _readiness(monitor: Monitor, question: Question) -> Report:
+    return readiness.of_node(monitor)
 
 
 REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
     "alerts": _alerts, "dismiss": _dismiss, "history": _history, "slow-queries": _slow_queries, "requests": _requests,
     "logs": _logs, "settings": _settings, "raft": _raft, "storage": _storage, "indexes": _indexes, "threads": _threads,
-    "metrics": _metrics, "visits": _visits,
+    "metrics": _metrics, "readiness": _readiness,
 }  # fmt: skip
 
 

@@ -7,6 +7,7 @@ import contextlib
 from collections import Counter, deque
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from prometheus_client.core import GaugeMetricFamily, Metric
 from pynori_core.documents import format_database_id
@@ -15,6 +16,7 @@ from pynori_core.writer import take_huge_documents
 from pynori import limits
 from pynori.cluster.state import ClusterState
 from pynori.config import Settings
+from pynori.config.options import Option
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.metrics import Metrics
@@ -28,6 +30,9 @@ from pynori.server.monitor.lag import LagWatch
 from pynori.server.monitor.machine import MachineWatch
 from pynori.server.monitor.queries import SlowQueries
 from pynori.server.monitor.traffic import Traffic
+
+if TYPE_CHECKING:
+    from pynori.server.kv.service import KvService
 
 _HUGE_ADVICE = "Each change rewrites and replicates the whole document. Split it, or move data into attachments."
 
@@ -45,6 +50,7 @@ class Monitor(Service):
         self.metrics = metrics
         self.clock = clock
         self.space = space
+        self.kv: KvService | None = None
         self.origins: Mapping[str, str] = {}  # of the settings, as in `Loaded`
         self.alerts = Alerts(folder, key, clock, self.group_id)
         self.lag = LagWatch(databases, clock, settings.lag_alert_seconds)
@@ -63,6 +69,11 @@ class Monitor(Service):
         """Of the database with this name; "": there is none."""
         records = self.state.records
         return records.group_id(database) if records.has(database) else ""
+
+    def origin(self, option: Option) -> str:
+        """Where the value of a setting comes from."""
+        is_default = getattr(self.settings, option.field) == option.default
+        return self.origins.get(option.field) or ("default" if is_default else "the program")
 
     async def open(self) -> None:
         self.alerts.load(self.settings.lag_alert_seconds * 1_000 + limits.MONITOR_LOOK_MS)

@@ -12,7 +12,9 @@ from pynori.cluster.membership.gossip import Gossip
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.replication.outgoing import OutgoingLink
 from pynori.runtime import resources
+from pynori.runtime.exposition import filled
 from pynori.runtime.problems import Problem
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -119,6 +121,7 @@ def server_families(databases: Databases, state: ClusterState) -> Iterator[Metri
     yield long
 
 
+LINK_LABELS = ("database", "destination", "task")  # two tasks may have one name; other instances have no task
 # name, sentence, attribute of an outgoing link
 _LINK_GAUGES = (
     ("connected", "1 while the link to another instance is open, else 0.", "is_connected"),
@@ -169,45 +172,36 @@ def _gossip_families(gossip: Gossip) -> Iterator[Metric]:
 
 
 def _replication_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
-    labels = ["database", "destination", "task"]  # two tasks may have one name; instances of the database have no task
-    families: list[tuple[GaugeMetricFamily | CounterMetricFamily, str]] = []
-    for name, sentence, attribute in _LINK_GAUGES:
-        families.append((GaugeMetricFamily(f"pynori_replication_{name}", sentence, labels=labels), attribute))
-    for name, sentence, attribute in _LINK_COUNTERS:
-        families.append((CounterMetricFamily(f"pynori_replication_{name}", sentence, labels=labels), attribute))
     resolved = CounterMetricFamily(
         "pynori_conflicts_resolved", "Conflicts that rules have resolved on this node.", labels=["database"]
     )
-    for each in opened:
-        resolved.add_metric([each.name], each.replication.resolver.resolved)
-        for link in each.replication.outgoing:
-            for family, attribute in families:
-                task = str(link.destination.task_id or "")
-                family.add_metric([each.name, link.destination.name, task], float(getattr(link, attribute)))
-    yield resolved
-    for family, _ in families:
-        yield family
+    yield filled(resolved, (({"database": each.name}, each.replication.resolver.resolved) for each in opened))
+    links = [(link_labels(each.name, link), link) for each in opened for link in each.replication.outgoing]
+    for kind, rows in ((GaugeMetricFamily, _LINK_GAUGES), (CounterMetricFamily, _LINK_COUNTERS)):
+        for name, sentence, attribute in rows:
+            family = kind(f"pynori_replication_{name}", sentence, labels=LINK_LABELS)
+            yield filled(family, ((labels, getattr(link, attribute)) for labels, link in links))
+
+
+def link_labels(database: str, link: OutgoingLink) -> dict[str, str]:
+    return {"database": database, "destination": link.destination.name, "task": str(link.destination.task_id or "")}
 
 
 def _database_families(opened: list[OpenDatabase]) -> Iterator[Metric]:
     readable = GaugeMetricFamily(
         "pynori_database_readable", "1 when the database's statistics can be read, else 0.", labels=["database"]
     )
-    families: list[tuple[GaugeMetricFamily | CounterMetricFamily, str]] = []
-    for name, sentence, field in _DATABASE_GAUGES:
-        families.append((GaugeMetricFamily(f"pynori_{name}", sentence, labels=["database"]), field))
-    for name, sentence, field in _DATABASE_COUNTERS:
-        families.append((CounterMetricFamily(f"pynori_{name}", sentence, labels=["database"]), field))
+    found = []
     for each in opened:
         try:
-            statistics = each.database.statistics()
+            found.append(({"database": each.name}, each.database.statistics()))
         except PynoriError:
             # A broken database must not hide the metrics of the others.
             readable.add_metric([each.name], 0)
-            continue
-        readable.add_metric([each.name], 1)
-        for family, field in families:
-            family.add_metric([each.name], getattr(statistics, field))
+        else:
+            readable.add_metric([each.name], 1)
     yield readable
-    for family, _ in families:
-        yield family
+    for kind, rows in ((GaugeMetricFamily, _DATABASE_GAUGES), (CounterMetricFamily, _DATABASE_COUNTERS)):
+        for name, sentence, field in rows:
+            family = kind(f"pynori_{name}", sentence, labels=["database"])
+            yield filled(family, ((labels, getattr(statistics, field)) for labels, statistics in found))

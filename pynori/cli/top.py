@@ -1,0 +1,111 @@
+"""`pynori top`: the nodes, the busiest databases and the alerts of a cluster, live in a terminal."""
+
+from __future__ import annotations
+
+import contextlib
+import itertools
+import shutil
+import sys
+from typing import Any
+
+import click
+
+from pynori import limits
+from pynori.cli.alerts import where
+from pynori.cli.columns import Cell, size, table, utc
+from pynori.cli.server import URL, server_at
+from pynori.cli.terminal import AS_JSON, print_json, show
+from pynori.client.http import HttpClient, ServerNotReachable
+from pynori.runtime.scheduling import threads
+
+Json = dict[str, Any]
+_NODE_HEADINGS = (
+    "node", "role", "req/s", "err/s", "p50 ms", "p99 ms", "CPU %", "memory", "disk free", "sync ms", "index lag s",
+    "repl. lag s",
+)  # fmt: skip
+_DATABASE_HEADINGS = ("database", "nodes", "documents", "writes/s", "stale", "index lag s", "repl. lag s", "conflicts")
+
+
+@click.command
+@URL
+@click.option("--interval", type=click.FloatRange(1, 3_600), default=2, show_default=True, help="Seconds per view.")
+@click.option("--count", type=click.IntRange(1), help="End after so many views.  [default: 1 without a terminal]")
+@AS_JSON
+def command(url: str, interval: float, count: int | None, as_json: bool) -> None:
+    """Show the load, lags and alerts of all nodes, until Ctrl-C.
+
+    If the node at --url stops responding, the view continues through another one.
+    """
+    is_live = sys.stdout.isatty() and not as_json
+    urls = [url]
+    with contextlib.suppress(KeyboardInterrupt):
+        for number in itertools.count() if is_live and count is None else range(count or 1):
+            threads.sleep(interval * 1_000 if number else 0)
+            found = _ask_any(urls, is_first=not number)
+            if as_json:
+                print_json(**found)
+            elif is_live:
+                width, height = shutil.get_terminal_size()
+                lines = [line[:width] for line in view(found, height - 1)]
+                click.clear()
+                show(*lines)
+            else:
+                show(*view(found, sys.maxsize), "")
+
+
+def _ask_any(urls: list[str], is_first: bool) -> Json:
+    """Ask the first node that responds, and put it first. Only the first view ends the program without one."""
+    for url in list(urls):
+        with server_at(url, 3 * limits.MONITOR_RELAY_MS) as client:
+            try:
+                found = _ask(client)
+            except ServerNotReachable:
+                if is_first:
+                    raise
+                continue
+        urls[:] = dict.fromkeys([url, *urls, *(each["Url"] for each in found["Nodes"])])
+        return found
+    return {"Nodes": [], "Alerts": []}
+
+
+def _ask(client: HttpClient) -> Json:
+    return {**client.get_json("/admin/monitoring/history?seconds=0"), "Alerts": client.get_json("/alerts")["Alerts"]}
+
+
+def view(found: Json, height: int) -> list[str]:
+    """At most so many lines. The databases get those that the nodes and the alerts leave."""
+    nodes = [each for each in found["Nodes"] if not each["Error"]]
+    if not nodes:
+        return ["No node responds."]
+    rate = sum(each["Latest"]["RequestsPerSecond"] for each in nodes)
+    head = f"{utc(nodes[0]['Latest']['Time'])}, {len(nodes)} of {len(found['Nodes'])} nodes, {rate:,.0f} requests/s"
+    lines = [head, "", *table(_NODE_HEADINGS, map(_node_row, found["Nodes"])), ""]
+    alerts = [f"{each['Severity'].upper()} {where(each)}: {each['Text']}" for each in found["Alerts"]]
+    lines += [*(alerts[: max(1, height // 4)] or ["No alerts."]), ""]
+    return (lines + table(_DATABASE_HEADINGS, _database_rows(nodes)))[:height]
+
+
+def _node_row(node: Json) -> list[Cell]:
+    if node["Error"]:
+        return [node["Tag"], "no response", *[None] * (len(_NODE_HEADINGS) - 2)]
+    now = node["Latest"]
+    return [
+        node["Tag"], node["Role"].lower(), now["RequestsPerSecond"], now["ErrorsPerSecond"], now["LatencyP50Ms"],
+        now["LatencyP99Ms"], now["CpuPercent"], size(now["MemoryBytes"]),
+        size(now["DiskFreeBytes"]) if node["DiskSizeBytes"] else None, now["SyncMs"], now["IndexLagSeconds"],
+        now["ReplicationLagSeconds"],
+    ]  # fmt: skip
+
+
+def _database_rows(nodes: list[Json]) -> list[list[Cell]]:
+    """The highest figures among the instances of each database, the busiest database first."""
+    instances: dict[str, dict[str, Json]] = {}
+    for node in nodes:
+        for each in node["Databases"]:
+            instances.setdefault(each["Name"], {})[node["Tag"]] = each
+    fields = ("Documents", "WritesPerSecond", "StaleIndexes", "IndexLagSeconds", "ReplicationLagSeconds", "Conflicts")
+    rows: list[list[Any]] = [
+        [name, ",".join(own), *(max(each[field] for each in own.values()) for field in fields)]
+        for name, own in instances.items()
+    ]
+    return sorted(rows, key=lambda row: (-row[3], row[0]))

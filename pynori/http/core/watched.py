@@ -1,0 +1,64 @@
+"""Records requests for the live watch and for the log levels debug and trace."""
+
+from __future__ import annotations
+
+import msgspec
+from pynori_core.http import Shared, now_us
+
+from pynori import limits
+from pynori.errors import PynoriError
+from pynori.http.core.access import Permission
+from pynori.http.core.request import Request
+from pynori.runtime import log
+from pynori.runtime.clock import wire_time
+from pynori.server.monitor.traffic import Traffic
+
+
+class _Query(msgspec.Struct, rename="pascal"):
+    query: str = ""
+
+
+def follow(traffic: Traffic, shared: Shared) -> None:
+    """Let the connections of a listener call `record` whenever requests are wanted."""
+
+    def switch() -> None:
+        shared.watcher = record if traffic.is_wanted else None
+
+    traffic.listeners.append(switch)
+    switch()
+
+
+def record(request: Request, status: int) -> None:
+    """Called with each response."""
+    server, route = request.server, request.route
+    if "/monitoring/" in route.path or route.path.endswith(("/alerts", "/admin/requests", "/admin/slow-queries")):
+        return  # a watch would see itself
+    taken_ms = round((now_us() - request.began_us) / 1_000, 3)
+    traffic = server.monitor.traffic
+    # The admin of a database sees no request of those who may not use it.
+    is_own = request.database_name and request.may(Permission.READ)
+    if rings := traffic.rings(server.monitor.group_id(request.database_name) if is_own else ""):
+        entry = {
+            "Time": wire_time(server.clock.now()), "Method": request.method,
+            "Url": request.url[: limits.MONITOR_TEXT_SIZE_MAX], "Database": request.database_name[:200],
+            "Status": status, "DurationMs": taken_ms, "Caller": request.caller.name or request.caller.address,
+            "Query": _query_of(request),
+        }  # fmt: skip
+        for ring in rings:
+            ring.add(entry)
+    is_change = request.method not in ("GET", "HEAD") and not route.operation
+    is_notable = is_change or (status >= 400 and status != 404) or taken_ms >= limits.NOTABLE_REQUEST_MS
+    if traffic.level == "trace" or (traffic.level == "debug" and is_notable):
+        fields = {"db": request.database_name} if request.database_name else {}
+        write = log.debug if is_notable else log.trace
+        write("http", f"{request.method} {route.path or 'without a route'}", status=status, ms=taken_ms, **fields)
+
+
+def _query_of(request: Request) -> str | None:
+    if not request.route.path.endswith("/queries"):
+        return None
+    try:
+        text = msgspec.json.decode(request.body, type=_Query).query if request.body else request.text("query")
+    except (msgspec.MsgspecError, UnicodeDecodeError, RecursionError, PynoriError):
+        return None
+    return text[: limits.MONITOR_TEXT_SIZE_MAX]

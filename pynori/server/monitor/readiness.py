@@ -1,0 +1,88 @@
+"""The facts by which `pynori checklist` judges whether a cluster is ready for production."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from datetime import datetime
+from typing import Any
+
+from pynori import limits
+from pynori.cluster.model import shard_table, topology
+from pynori.config import OPTIONS
+from pynori.errors import Unavailable
+from pynori.server.monitor.service import Monitor
+from pynori.server.services.backups.scheduler import Backups
+
+Facts = dict[str, Any]
+
+
+def of_node(monitor: Monitor) -> Facts:
+    """`Scrapes` and `Probes` say how many seconds ago the last ones came."""
+    settings, now_ms = monitor.settings, monitor.clock.monotonic_ms()
+
+    def ages(times: deque[float]) -> list[float]:
+        return [round((now_ms - each) / 1_000, 1) for each in reversed(times)]
+
+    trips_ms = [each.round_trip_ms for each in monitor.state.gossip.sights().values() if each.round_trip_ms is not None]
+    return {
+        "Scrapes": ages(monitor.scrapes), "Probes": ages(monitor.probes), "Disk": _disk(monitor), "Lsm": _lsm(monitor),
+        "ElectionTimeoutMs": settings.election_timeout_ms, "RoundTripMs": max(trips_ms, default=None),
+        "LogFormat": settings.log_format, "HasLogFiles": settings.log_directory is not None, "Zone": settings.zone,
+    }  # fmt: skip
+
+
+def _disk(monitor: Monitor) -> Facts | None:
+    """`TrendBytes`: how much free space has gone in the last `TrendSeconds`."""
+    if monitor.settings.run_in_memory:
+        return None
+    free_bytes, size_bytes = monitor.space()
+    monitor.look()
+    is_short = any(each.kind == "disk" and each.state != "resolved" for each in monitor.alerts.all())
+    facts = {"FreeBytes": free_bytes, "SizeBytes": size_bytes, "IsShort": is_short, "TrendBytes": 0, "TrendSeconds": 0}
+    if samples := monitor.history.samples(limits.MONITOR_SAMPLES_KEPT * limits.MONITOR_LOOK_MS / 1_000):
+        facts["TrendBytes"] = samples[0].disk_free_bytes - free_bytes
+        facts["TrendSeconds"] = round((monitor.clock.now() - datetime.fromisoformat(samples[0].time)).total_seconds())
+    return facts
+
+
+def _lsm(monitor: Monitor) -> Facts | None:
+    """With the settings that somebody has given."""
+    if monitor.kv is None:
+        return None
+    options = (each for each in OPTIONS if each.name.startswith("Lsm.") and monitor.origin(each) != "default")
+    facts = {"Settings": {each.name: getattr(monitor.settings, each.field) for each in options}, "Pressure": 0}
+    with contextlib.suppress(Unavailable):
+        facts["Pressure"] = monitor.kv.hosting().disk.lsm.statistics()["pressure"]
+    return facts
+
+
+def of_cluster(monitor: Monitor, backups: Backups) -> Facts:
+    """The voting members, and the copies and backups of each enabled database and of the shards."""
+    state = monitor.state
+    scheduled = {name for name, _ in backups.plans()}
+    failing = {each.database for each in backups.problems()}
+    databases = []
+    for key, group in state.records.topologies().items():
+        name = state.records.shared(key)["DatabaseName"]
+        nodes = [*group["Members"], *group["Promotables"], *group["Rehabs"]]
+        databases.append({"Name": name, "Nodes": nodes, "Backup": _backup(name in scheduled, name in failing)})
+    voters = list(topology.urls(state.topology, topology.MEMBER))
+    return {"Voters": voters, "Databases": databases, "Shards": _shards(monitor)}
+
+
+def _shards(monitor: Monitor) -> Facts | None:
+    table = monitor.state.tables["cluster"]
+    if not (members := shard_table.members(table)):
+        return None
+    layout = table.get(shard_table.LAYOUT)
+    schedules = [each for each in table.get(shard_table.SCHEDULES, {}).values() if not each["task"].get("Disabled")]
+    return {
+        "NodeCount": len(members),
+        "ReplicationFactor": monitor.settings.replication_factor if layout is None else layout["factor"],
+        "Backup": _backup(bool(schedules), any(each["status"].get("Error") for each in schedules)),
+    }
+
+
+def _backup(is_scheduled: bool, is_failing: bool) -> str:
+    return "failing" if is_failing else "working" if is_scheduled else "none"
