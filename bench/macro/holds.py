@@ -62,6 +62,12 @@ def over_many() -> dict[str, Request]:
 def over_large(large: dict[str, Any]) -> dict[str, Request]:
     returned = {"Type": "PATCH", "Id": "large", "Patch": PATCH, "ReturnDocument": True}
     added = {"op": "add", "path": "/Lines/5/Note", "value": 1}
+    huge = {"Text": "é" * 4_000_000, "Lines": large["Lines"]}
+    script = {"Script": "this.Huge = args.Huge", "Values": {"Huge": huge}}
+    argument = {"Type": "PATCH", "Id": "given", "Patch": PATCH, "PatchIfMissing": script}
+    operations = {"Operations": [{"op": "add", "path": "/Huge", "value": huge}, {"op": "remove", "path": "/Huge/Text"}]}
+    operation = {"Type": "JsonPatch", "Id": "people/1", "JsonPatch": operations}
+    making = {"Script": "this.Text = 'x'.repeat(10000000)"}
     maps = {
         "JavaScript": "map('Lists', list => list.Lines.map(line => ({Person: line.Person, Count: line.Count})))",
         "C#": "from list in docs.Lists from line in list.Lines select new { line.Person, line.Count }",
@@ -78,6 +84,9 @@ def over_large(large: dict[str, Any]) -> dict[str, Request]:
         "large: projection": query("from Lists select Lines[].Count"),
         "large: projection by a script": query("from Lists as l select { Counts: l.Lines.map(line => line.Count) }"),
         "large: arguments of a patch": sent("docs?id=watched", {"Patch": {**PATCH, "Values": large}}, "PATCH"),
+        "huge value: argument of a script": sent("bulk_docs", {"Commands": [argument]}),
+        "huge value: of a JSON Patch": sent("bulk_docs", {"Commands": [operation]}),
+        "huge value: made by a script": sent("docs?id=made", {"Patch": PATCH, "PatchIfMissing": making}, "PATCH"),
         "large: parameters of a query": query("from People limit 1", large=large),
     } | {
         f"large: an entry for each line, in {language}": sent(

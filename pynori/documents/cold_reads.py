@@ -1,8 +1,8 @@
 """Keeps reads that wait for the disk off the event loop, once a database is known to be larger than its memory.
 
-A read on the loop cannot tell beforehand that it will wait. So the first one does, and whoever notices calls `begin`.
-From then on a load has its documents fetched by threads (`bulk/fetching.pyx`) before it runs, unless they are known to
-be in memory. That ends when no fetch has needed the disk for a while.
+A read on the loop cannot tell beforehand that it will wait. So the first ones do, and whoever notices calls
+`note_wait`. When such waits add up, a load has its documents fetched by threads (`bulk/fetching.pyx`) before it runs,
+unless they are known to be in memory. That ends after a period in which the fetches have hardly needed the disk.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import asyncio
 from typing import TYPE_CHECKING
 
 from pynori.errors import with_our_errors
-from pynori.limits import COLD_READS_MS
+from pynori.limits import COLD_READS_MS, COLD_WAITS_MS_MIN
 
 if TYPE_CHECKING:
     from pynori_core.bulk import Fetcher
@@ -21,17 +21,28 @@ if TYPE_CHECKING:
 class ColdReads:
     """Of one database. Belongs to its event loop."""
 
-    __slots__ = ("_fetcher", "_is_closed", "_loop", "_store", "are_likely")
+    __slots__ = ("_fetcher", "_is_closed", "_loop", "_store", "_waited_ms", "are_likely")
 
     def __init__(self, store: DocumentStore) -> None:
         self._store = store
         self._loop = asyncio.get_running_loop()
         self._fetcher: Fetcher | None = None
         self._is_closed = False
+        self._waited_ms = 0.0  # on the loop, in this period
         self.are_likely = False
 
-    def begin(self) -> None:
-        """A read has waited for the disk."""
+    def note_wait(self, duration_ms: float) -> None:
+        """A read on the loop has waited for the disk."""
+        if not self._waited_ms:
+            self._loop.call_later(COLD_READS_MS / 1_000, self._forget_waits)
+        self._waited_ms += duration_ms
+        if self._waited_ms >= COLD_WAITS_MS_MIN:
+            self._begin()
+
+    def _forget_waits(self) -> None:
+        self._waited_ms = 0.0
+
+    def _begin(self) -> None:
         from pynori_core.bulk import Fetcher
 
         if self._is_closed or self.are_likely:
@@ -42,14 +53,14 @@ class ColdReads:
             except OSError:
                 return  # without a free descriptor the loop goes on reading by itself
             self._loop.add_reader(self._fetcher.descriptor, self._fetcher.finish)
-        self._fetcher.has_waited = True
+        self._fetcher.waited_ms = self._waited_ms
         self._review()
 
     def _review(self) -> None:
         fetcher = self._fetcher
-        self.are_likely = fetcher is not None and fetcher.has_waited
+        self.are_likely = fetcher is not None and fetcher.waited_ms >= COLD_WAITS_MS_MIN
         if fetcher is not None and self.are_likely:
-            fetcher.has_waited = False
+            fetcher.waited_ms = 0
             self._loop.call_later(COLD_READS_MS / 1_000, self._review)
 
     @with_our_errors

@@ -113,10 +113,15 @@ class AutoMapFeeder:
         paths = {path for _, path, _ in self._fields}.union(*self._places.values())
         return FieldPaths(list(enumerate(sorted(paths))))
 
+    @cached_property
+    def _path_names(self) -> list[str]:
+        return [path for _, path in self._all_paths.fields]
+
     def _entry(self, document: StoredDocument) -> dict[str, Any]:
         found: dict[str, list[Any]] = {}
+        names = self._path_names
         for index, value in _decode(self._all_paths.values_of(document)):
-            found.setdefault(self._all_paths.fields[index][1], []).append(value)
+            found.setdefault(names[index], []).append(value)
         entry: dict[str, Any] = {name: found[path] for name, path, _ in self._fields if path in found}
         for name, paths in self._places.items():
             place = [found.get(path, [None])[0] for path in paths]

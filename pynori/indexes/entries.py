@@ -39,6 +39,7 @@ BOOST = "#boost"
 LISTS_KEY = "lists"  # in the index's meta: the names of the fields to which an entry from here has given a list
 CREATED = (DynamicField, WithOptions)  # what CreateField gives
 _NESTED = (dict, list)
+_SCALARS = frozenset((str, float, bool, type(None)))
 INTEGER_MIN, INTEGER_MAX = -(2**63), 2**63 - 1
 
 # Decimals are texts, so that all their digits come back.
@@ -88,6 +89,9 @@ class EntryWriter:
         self._told = 0  # how many of `_options` it knows
         self._spatial: dict[str, SpatialOptions] = {}
         self._listed: set[str] | None = None  # as under LISTS_KEY, once it is read
+        # Fields that have been seen, and are only indexed: their numbers; of points, what makes the values of one.
+        self._plain: dict[str, int] = {}
+        self._points: dict[str, Callable[[float, float], dict[int, FieldInput]]] = {}
 
     def put(self, document_id: str, entries: Sequence[Entry]) -> None:
         """Replace the entries of a document."""
@@ -170,8 +174,17 @@ class EntryWriter:
     def _entry(self, entry: Entry) -> tuple[dict[int, FieldInput], dict[str, Any]]:
         taken: dict[int, FieldInput] = {}
         stored: dict[str, Any] = {}
+        plain, listed = self._plain, self._listed or ()
         for name, value in entry.items():
-            self._field(name, value, taken, stored)
+            is_list = type(value) is list and name in listed
+            one = value[0] if is_list and len(value) == 1 else value
+            number, kind = plain.get(name), type(one)
+            if number is not None and number not in taken and (kind in _SCALARS or (kind is int and abs(one) < 2**63)):
+                taken[number] = value
+            elif is_list and name in self._points and len(value) == 2 and type(value[0]) is type(value[1]) is float:
+                taken.update(self._points[name](*value))
+            else:
+                self._field(name, value, taken, stored)
         return taken, stored
 
     def _field(
@@ -206,6 +219,8 @@ class EntryWriter:
             self._place(name, value, options, taken)
         elif options.is_indexed:
             number = self._number(name, options)
+            if not options.is_stored:
+                self._plain[name] = number
             given = plain_value(value)
             taken[number] = _joined(taken[number], given) if number in taken else given
 
@@ -243,12 +258,25 @@ class EntryWriter:
             return
         for suffix, content in stored_values(many(places), spatial, places).items():
             taken[self._part(name + suffix, exact=suffix in ("", SHAPE))] = content
+        is_only_indexed = options.spatial is not None and not (options.is_stored or spatial.boxes_only)
+        if is_only_indexed and name not in self._points and name + X in self._numbers:
+            self._points[name] = self._point_values(name, spatial)
 
     def _part(self, name: str, *, exact: bool) -> int:
         found = self._numbers.get(name)
         if found is None:
             found = self._numbers[name] = self._writer.field(name, exact=exact and not name.endswith((X, Y)))
         return found
+
+    def _point_values(self, name: str, spatial: SpatialOptions) -> Callable[[float, float], dict[int, FieldInput]]:
+        """`_place` for a latitude and a longitude."""
+        from pynori.spatial.stored import stored_values
+
+        numbers = {suffix: self._numbers[name + suffix] for suffix in ("", X, Y)}
+        return lambda latitude, longitude: {
+            numbers[suffix]: content
+            for suffix, content in stored_values(spatial.point(latitude, longitude), spatial).items()
+        }
 
     def _boost(self, name: str) -> int:
         found = self._numbers.get(name + BOOST)

@@ -2,9 +2,11 @@
 
 All databases share a small pool of threads for batches, with a lower priority than the threads that serve. After a
 commit that nobody has waited for, the next one comes a little later. So a steady stream of writes costs some syncs of
-the index a second, not one for each write. A batch that fails is tried again later; when the engine no longer writes to
-the files, they are opened anew first. An index stops, and says why, when too many of its documents fail or its files
-are damaged.
+the index a second, not one for each write. While a heavy stream lasts, commits are further apart still, since each
+rewrites most of the pages that the next one will.
+
+A batch that fails is tried again later; when the engine no longer writes to the files, they are opened anew first. An
+index stops, and says why, when too many of its documents fail or its files are damaged.
 """
 
 from __future__ import annotations
@@ -15,6 +17,7 @@ import heapq
 import itertools
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from dataclasses import replace
 from weakref import WeakValueDictionary
 
@@ -119,6 +122,7 @@ class IndexWorker:
         self._task: asyncio.Task[None] | None = None
         self._stopping = False
         self._last_commit_ms = -1e9
+        self._is_streaming = False  # the last batch has caught up with many writes
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         self._sealed: BatchOutcome | None = None  # of the batch before, on its way to the disk; nobody knows of it yet
         index.wake = self.wake
@@ -153,6 +157,7 @@ class IndexWorker:
             self._woken.clear()
             while not self._stopping and self._has_work():
                 await self._keep_distance()
+                await self._let_writes_gather()
                 if self._stopping or not await self._batch():
                     break
             await self._settle()
@@ -179,6 +184,19 @@ class IndexWorker:
                         await asyncio.sleep(left_ms / 1_000)
             except TimeoutError:
                 return
+
+    async def _let_writes_gather(self) -> None:
+        """Wait on, for as long as writes keep coming and nobody waits for the index."""
+        index, end_ms = self._index, self._last_commit_ms + limits.INDEX_BATCH_INTERVAL_LOW_MS
+        if not self._is_streaming or index.definition.priority == "High":
+            return
+        with suppress(DatabaseClosed):
+            first = seen = self._database.last_etag
+            while not (self._stopping or index.hurry) and self._clock.monotonic_ms() < end_ms:
+                await asyncio.sleep(limits.INDEX_STREAM_STEP_MS / 1_000)
+                before, seen = seen, self._database.last_etag
+                if seen == before or seen - first >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
+                    return
 
     def _interval_ms(self) -> int:
         """The time between two commits that nobody waits for, by the index's priority."""
@@ -216,6 +234,7 @@ class IndexWorker:
             self._break(f"{type(error).__name__}: {error}")
             return False
         self._last_commit_ms = self._clock.monotonic_ms()
+        self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
         if self._sealed is not None:
             self._take(self._sealed)
         self._sealed = outcome

@@ -182,7 +182,8 @@ class _Calls:
 
     def _ends(self, position: int, answer: bytes | JavaScriptError) -> bool:
         """Keep an answer; False: it asks for more."""
-        self.outcomes[position] = outcome = answer if isinstance(answer, JavaScriptError) else decode_outcome(answer)
+        outcome = answer if isinstance(answer, JavaScriptError) else gil.decoded(decode_outcome, answer, (b"document",))
+        self.outcomes[position] = outcome
         if isinstance(outcome, ScriptOutcome) and (outcome.asked or outcome.asked_values):
             return False
         self._inputs[position].loaded.clear()

@@ -36,7 +36,10 @@ def test_responses_stay_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
                 await api.json("PUT", f"/databases/db/docs?id={id}", {"next": "b", "pad": "x" * 20_000}, 201)
             cold = api.server.databases.find("db").database.cold_reads
             monkeypatch.setattr(cold_reads, "COLD_READS_MS", 200)
-            cold.begin()
+            cold.note_wait(1)
+            assert not cold.are_likely
+            cold.note_wait(10)
+            assert cold.are_likely
             fetched = await read_all(api)
             await until(lambda: not cold.are_likely)
             assert fetched == await read_all(api)
@@ -51,7 +54,7 @@ def test_fetches_end_with_their_database(run, tmp_path: Path) -> None:
         database = await Database.create(tmp_path / "db", "db", DatabaseOptions())
         await asyncio.gather(*(database.put(f"a/{n}", b"{}") for n in range(300)))
         await asyncio.to_thread(database.checkpoint)
-        database.cold_reads.begin()
+        database.cold_reads.note_wait(10)
         await database.cold_reads.fetch(["a/0"], [])
         assert database.cold_reads.fetch(["a/0"], []) is None
         fetches = [database.cold_reads.fetch([f"a/{n}"], ["next"]) for n in range(300)]

@@ -9,8 +9,10 @@ import pytest
 
 from pynori.documents.database import Database, DatabaseOptions
 from pynori.errors import ConcurrencyError
+from pynori.http.batch import command_list
 from pynori.http.batch.fast_path import plain_answer, plain_batch
 from pynori.http.handlers import batches
+from pynori.runtime.scheduling import gil
 
 DOCUMENTS = [{}, {"n": [1.5, '}"']}, {"@metadata": {"@collection": "Ä", "@id": "x"}}]
 EXTRAS = [
@@ -63,11 +65,12 @@ def test_both_readers_write_and_answer_the_same(run) -> None:
 
 
 def test_a_body_in_steps_is_the_whole_body(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(batches, "LOOP_BODY_SIZE_BYTES_MAX", 0)
-    monkeypatch.setattr(batches, "STREAM_CHUNK_SIZE_BYTES", 40)
+    monkeypatch.setattr(command_list, "LOOP_BODY_SIZE_BYTES_MAX", 0)
+    monkeypatch.setattr(command_list, "STREAM_CHUNK_SIZE_BYTES", 40)
+    monkeypatch.setattr(gil, "GIL_STEP_SIZE_BYTES", 20)  # most documents bypass msgspec
     dice, compared = random.Random(2), 0
     for body in (random_body(dice) for _ in range(5_000)):
-        if (found := batches.decode_in_steps(body)) is not None:
-            assert msgspec.json.encode(found) == msgspec.json.encode(batches.decode_batch(body))
+        if (found := command_list.decode_in_steps(body)) is not None:
+            assert msgspec.json.encode(found) == msgspec.json.encode(command_list.decode_batch(body))
             compared += 1
     assert compared > 2_000

@@ -2,7 +2,15 @@ import asyncio
 from collections.abc import Callable
 from typing import final
 
-from pynori_core.documents import Batch, CommandResult, DocumentSnapshot, DocumentStore, SnapshotScan, StoredDocument, StreamItem
+from pynori_core.documents import (
+    Batch,
+    CommandResult,
+    DocumentSnapshot,
+    DocumentStore,
+    SnapshotScan,
+    StoredDocument,
+    StreamItem,
+)
 from pynori_core.expressions import Program
 
 OPERATIONS: list[str]
@@ -12,6 +20,7 @@ def write_results(results: list[CommandResult]) -> bytes: ...
 def write_scan(scan: SnapshotScan, size_max: int, before: bytes, behind: bytes) -> bytes: ...
 def put_changed(batch: Batch, documents: tuple[StoredDocument, ...], texts: tuple[bytes, ...]) -> bool: ...
 def write_counters(store: DocumentStore, id: str, names: list[str]) -> bytes: ...
+def large_objects(text: bytes, names: tuple[bytes, ...], size_bytes_min: int) -> list[tuple[int, int]]: ...
 def object_end(text: bytes, start: int) -> int: ...
 def wire_ticks_of(text: bytes) -> int: ...
 def add_dumped(batch: Batch, text: bytes, start: int, flags_with_history: int) -> int: ...
@@ -39,7 +48,7 @@ class Save:
 
 @final
 class Fetcher:
-    has_waited: bool
+    waited_ms: float
     def __init__(self, store: DocumentStore) -> None: ...
     @property
     def descriptor(self) -> int: ...

@@ -1,6 +1,6 @@
-"""Brings the pages of documents into memory, in threads that never take the GIL, so that the disk has many reads at once.
+"""Brings the pages of documents into memory, in threads that never take the GIL: the disk gets many reads at once.
 
-A fetch reads and keeps nothing else, and reports no errors: the read that follows it on the event loop meets them.
+A fetch keeps nothing, and reports no errors: the read that follows it on the event loop meets them.
 Threads are started while all others are busy, and end when they are idle.
 """
 
@@ -12,10 +12,11 @@ from pynori_core.base cimport (
     mutex_destroy, mutex_init, mutex_lock, mutex_unlock, slice_shorten, thread_join, thread_start,
 )
 from pynori_core.documents cimport (
-    Hint, IncludePath, IncludeSet, hints_find, include_add, include_collect, include_parse, include_set_init,
-    include_set_release, snapshot_find,
+    INDEX_ID, Hint, IncludePath, IncludeSet, hints_find, include_add, include_collect, include_parse, include_set_init,
+    include_set_release, monotonic_ns, snapshot_find,
 )
-from pynori_core.storage cimport PAGE_SIZE
+from pynori_core.storage cimport PAGE_SIZE, txn_prefetch
+from pynori_core.trees cimport IndexEntry, table_find
 
 cdef extern from *:
     """
@@ -46,6 +47,7 @@ cdef enum:
     FETCH_THREADS_MAX = 64             # of one database: the queue depth that it may give the disk
     FETCH_IDLE_MS = 2000
     TOUCH_STEP_BYTES = 4096
+    LOOKUP_BYTES = 512                 # counted for each id, found or not
     TOUCHED_BYTES_MAX = 4194304        # of one fetch; a larger response is streamed
 
 cdef struct Fetch:
@@ -53,7 +55,7 @@ cdef struct Fetch:
     void* future                       # a reference
     IncludeSet ids
     Output paths                       # of includes, each behind its size
-    bint has_waited                    # for the disk
+    uint64_t waited_ns                 # its duration, if it has needed the disk
 
 cdef struct FetchThread:
     Thread thread
@@ -71,7 +73,7 @@ cdef class Fetcher:
 
     cdef DocumentStore store           # entered once for each fetch under way
     cdef readonly int descriptor
-    cdef public bint has_waited        # a fetch has needed the disk since this was cleared
+    cdef public double waited_ms       # the sum of the fetches that have needed the disk
     cdef Mutex lock                    # guards the rest
     cdef Fetch* first                  # of those that wait for a thread
     cdef Fetch* last
@@ -163,7 +165,7 @@ cdef class Fetcher:
         fetch, self.done = self.done, NULL
         mutex_unlock(&self.lock)
         while fetch != NULL:
-            self.has_waited |= fetch.has_waited
+            self.waited_ms += fetch.waited_ns / 1e6
             futures.append(<object>fetch.future)
             Py_DECREF(<object>fetch.future)
             store_leave(self.store)
@@ -242,6 +244,7 @@ cdef void* fetch_main(void* argument) noexcept nogil:
 cdef void fetch_serve(Fetcher fetcher, FetchThread* thread) noexcept nogil:
     cdef long waits = disk_waits()
     cdef long waits_before
+    cdef uint64_t began_ns
     cdef Fetch* fetch
     cdef FetchThread** link
     slice_shorten()
@@ -249,9 +252,10 @@ cdef void fetch_serve(Fetcher fetcher, FetchThread* thread) noexcept nogil:
     while thread.fetch != NULL:
         fetch = thread.fetch
         mutex_unlock(&fetcher.lock)
+        began_ns = monotonic_ns()
         fetch_run(fetcher, fetch)
         waits_before, waits = waits, disk_waits()
-        fetch.has_waited = waits != waits_before
+        fetch.waited_ns = monotonic_ns() - began_ns if waits != waits_before else 0
         mutex_lock(&fetcher.lock)
         fetch_end(fetcher, fetch)
         thread.fetch = fetcher.first
@@ -275,18 +279,23 @@ cdef void fetch_run(Fetcher fetcher, Fetch* fetch) noexcept nogil:
     cdef size_t touched_bytes = 0
     cdef uint32_t index = 0
     cdef Snapshot snapshot
+    cdef IndexEntry entry
     cdef Item item
+    cdef Span key
     if snapshot_begin(fetcher.store, &snapshot) != OK:
         return
     while index < ids.count and touched_bytes < TOUCHED_BYTES_MAX:
-        if snapshot_find(&snapshot, ids.keys.data + ids.entries[index].key_offset, ids.entries[index].key_size,
-                         &item) == OK:
+        key = Span(ids.keys.data + ids.entries[index].key_offset, ids.entries[index].key_size)
+        if table_find(&snapshot.tables.items, INDEX_ID, key.data, key.size, &entry) == OK \
+                and entry.page < snapshot.txn.map_pages:
+            txn_prefetch(&snapshot.txn, entry.page, 1)  # a fault of the map would read many pages around it
+        if snapshot_find(&snapshot, key.data, key.size, &item) == OK:
             touch(item.body, item.body_size)
             touched_bytes += item.body_size
             if ids.entries[index].is_asked and fetch.paths.failure == OK:
                 includes_add(ids, &item, Span(fetch.paths.data, fetch.paths.size))
         error_clear(&snapshot.txn.error)
-        touched_bytes += TOUCH_STEP_BYTES // 8
+        touched_bytes += LOOKUP_BYTES
         index += 1
     snapshot_end(&snapshot)
 

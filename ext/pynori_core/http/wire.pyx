@@ -237,7 +237,7 @@ cdef int wire_start(Wire wire, RequestBase request) except -1:
         duration_us = wire_respond(wire, request, <Response>reply)
         if duration_us >= DISK_WAIT_US_MIN and disk_waits() != wire.shared.disk_waits:
             wire.shared.disk_waits = disk_waits()
-            wire.listener.note_disk_wait(request)
+            wire.listener.note_disk_wait(request, duration_us / 1000)
     elif type(reply) is Deferred:
         wire.current = request
         wire.deferred = <Deferred>reply

@@ -26,6 +26,7 @@ from pynori.http.batch.proposal import Proposal
 
 Step = Command  # what a database prepares
 IDENTITY_SUFFIX = "|"  # of an id that the cluster completes with its next number
+RAW_NAMES = (b"Document", b"CreateIfMissing", b"Values", b"JsonPatch")  # of the fields that may hold large objects
 NULL = msgspec.Raw(b"null")
 
 

@@ -151,7 +151,7 @@ class Patch(Scripted, tag="PATCH"):
     create_if_missing: msgspec.Raw = msgspec.Raw()
 
     def steps(self) -> Sequence[PatchCommand]:
-        create = bytes(self.create_if_missing)
+        create = bytes_of(self.create_if_missing)
         created = None if create in (b"", b"null") else create
         return (PatchCommand(self.needed_id(), *self.scripts(), created, self.change_vector),)
 
@@ -179,7 +179,7 @@ class PatchByJson(Patching, tag="JsonPatch"):
     json_patch: msgspec.Raw = msgspec.Raw()
 
     def steps(self) -> Sequence[PatchCommand]:
-        id, patch = self.needed_id(), JsonPatch.parse(bytes(self.json_patch))
+        id, patch = self.needed_id(), JsonPatch.parse(bytes_of(self.json_patch))
         return (PatchCommand(id, patch, expected_change_vector=self.change_vector),)
 
 

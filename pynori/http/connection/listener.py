@@ -222,9 +222,9 @@ class Listener:
         """Those of the requests under way."""
         return (each.current.database_name for each in self.connections if each.current is not None)
 
-    def note_disk_wait(self, request: Request) -> None:
+    def note_disk_wait(self, request: Request, duration_ms: float) -> None:
         if opened := self.server.databases.look_up(request.database_name.lower())[0]:
-            opened.database.cold_reads.begin()
+            opened.database.cold_reads.note_wait(duration_ms)
 
     def _tick(self) -> None:
         self.shared.now = now = self.loop.time()

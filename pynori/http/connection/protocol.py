@@ -93,7 +93,7 @@ class ConnectionListener(RequestListener, Protocol):
     def freshness(self, request: Request) -> bytes:
         """Fields that tell the client to ask for the topology or its configuration again."""
 
-    def note_disk_wait(self, request: Request) -> None:
+    def note_disk_wait(self, request: Request, duration_ms: float) -> None:
         """The event loop has waited for the disk, probably in the handler of this request."""
 
 

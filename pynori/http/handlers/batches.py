@@ -11,10 +11,8 @@ from functools import partial
 from itertools import islice
 from typing import Any
 
-import msgspec
-from pynori_core.base import JsonError, let_go
+from pynori_core.base import let_go
 from pynori_core.bulk import Save
-from pynori_core.encoding import ArrayFramer
 
 from pynori.documents.database import Batch, Database
 from pynori.documents.patch import DeleteCommand, PatchResult
@@ -26,7 +24,6 @@ from pynori.errors import (
     BadRequest,
     Conflict,
     InvalidArgument,
-    InvalidJson,
     LimitExceeded,
     OperationFailed,
     PreconditionFailed,
@@ -37,10 +34,10 @@ from pynori.errors import (
 )
 from pynori.http.batch.attachment_commands import MoveAttachment, PutAttachment, with_final_vectors
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
-from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Named, Patching, Put, Step, check_kinds
-from pynori.http.batch.fast_path import OPENING, plain_answer, plain_batch, read_save
+from pynori.http.batch.command_list import CommandList, parse
+from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Patching, Put, Step
+from pynori.http.batch.fast_path import plain_answer, plain_batch, read_save
 from pynori.http.core.body import BodyBroken, BufferedBody
-from pynori.http.core.body_values import KEPT_AS_TEXT, check_values
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
 from pynori.http.core.request import Request
@@ -48,32 +45,16 @@ from pynori.http.core.response import Answer, Deferred, Reply, Response, settle
 from pynori.http.core.stopping import StoredWaits
 from pynori.http.handlers import cluster_batches, request_ids
 from pynori.http.handlers.identities import write_identified
-from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX, STREAM_CHUNK_SIZE_BYTES
+from pynori.limits import BATCH_COMMANDS_MAX, GIL_STEP_ITEMS, LOOP_BODY_SIZE_BYTES_MAX
 from pynori.runtime.durations import timespan_ms
 from pynori.runtime.scheduling import gil
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.text.filters import lower
 
-
-class CommandList(msgspec.Struct, rename="pascal"):
-    """The body of a batch."""
-
-    commands: list[AnyCommand]
-    transaction_mode: str | None = None
-
-
-class NameList(msgspec.Struct, rename="pascal"):
-    """The names of a batch's commands."""
-
-    commands: list[Named]
-
-
 WAIT_FOR_INDEXES = "waitforindexestimeout"
 WAIT_FOR_REPLICAS = "waitforreplicastimeout"
 MAJORITY = "majority"
 BYTES_LITERAL = re.compile(r"b(['\"])(.*)\1")
-decode_batch = msgspec.json.Decoder(CommandList).decode
-decode_names = msgspec.json.Decoder(NameList).decode
 
 
 def post(request: Request) -> Reply:
@@ -446,43 +427,3 @@ def single_answers(commands: Sequence[AnyCommand], results: Sequence[Any]) -> Re
 
 def batch_answer(shapes: Iterable[dict[str, Any]]) -> Response:
     return Response(201, b"".join((b'{"Results":', gil.encoded(shapes), b"}")))
-
-
-def decode_in_steps(body: bytes) -> CommandList | None:
-    """A long body, some commands at a time. None: it is short, wrong, or does not begin with its commands."""
-    opening = OPENING.match(body)
-    if opening is None or len(body) <= LOOP_BODY_SIZE_BYTES_MAX:
-        return None
-    framer, done = ArrayFramer(), opening.end()
-    commands: list[AnyCommand] = []
-    try:
-        for start in range(done, len(body), STREAM_CHUNK_SIZE_BYTES):
-            if end := framer.scan(body[start : start + STREAM_CHUNK_SIZE_BYTES]):
-                text = body[done : start + end].lstrip()
-                commands += decode_batch(b"".join((b'{"Commands":[', text[1:], b"]}"))).commands
-                done = start + end
-        if b'"Commands"' in body[done:]:
-            return None
-        return CommandList(commands, decode_batch(b'{"Commands":[' + body[done:]).transaction_mode)
-    except (JsonError, msgspec.DecodeError):
-        return None
-
-
-def parse(body: bytes) -> CommandList:
-    """The batch in a body. Raises: InvalidJson, InvalidArgument, BadRequest, LimitExceeded."""
-    check_values(body, KEPT_AS_TEXT)
-    try:
-        try:
-            batch = decode_in_steps(body) or decode_batch(body)
-        except msgspec.ValidationError:
-            check_kinds(decode_names(body).commands)
-            raise
-    except msgspec.ValidationError as error:
-        raise InvalidArgument(f'the batch must have the form {{"Commands": [...]}}: {error}') from None
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        raise InvalidJson(f"the request body is not valid JSON: {error}") from None
-    if len(batch.commands) > BATCH_COMMANDS_MAX:
-        raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
-    if batch.transaction_mode not in (None, "SingleNode", "ClusterWide"):
-        raise BadRequest(f"'TransactionMode' must be SingleNode or ClusterWide, got '{batch.transaction_mode[:40]}'")
-    return batch

@@ -20,7 +20,7 @@ from pynori.documents.patch import (
 from pynori.documents.requests import Results
 from pynori.documents.view import is_large_document
 from pynori.errors import InvalidArgument, InvalidJson
-from pynori.http.batch.batch_command import ScriptBody
+from pynori.http.batch.batch_command import RAW_NAMES, ScriptBody
 from pynori.http.core.conditions import needs_version, with_version
 from pynori.http.core.request import Request
 from pynori.http.core.response import Deferred, Reply, Response, encode_json
@@ -51,7 +51,7 @@ def json_patch(request: Request) -> Reply:
 
 def script_command(request: Request) -> PatchCommand:
     try:
-        body = decode_patch(request.body)
+        body = gil.decoded(decode_patch, request.body, RAW_NAMES)
     except msgspec.ValidationError as error:
         raise InvalidArgument(f'the patch must have the form {{"Patch": {{"Script": ...}}}}: {error}') from None
     except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:

@@ -12,8 +12,10 @@ import msgspec
 from pynori_core.base import bytes_of
 
 from pynori.limits import GIL_STEP_ITEMS, GIL_STEP_SIZE_BYTES
+from pynori.runtime.rand import SystemRand
 
 Item = TypeVar("Item")
+MARK_SIZE_BYTES = 38  # of the object that stands for a large one: {"32 random digits":0}
 
 
 async def run(is_long: bool, work: Callable[[], Item]) -> Item:
@@ -43,6 +45,40 @@ def encoded(items: Iterable[Any]) -> bytes:
     """The JSON of an array."""
     inside = b",".join(bytes_of(memoryview(msgspec.json.encode(step))[1:-1]) for step in in_steps(items))
     return b"".join((b"[", inside, b"]"))
+
+
+def decoded(decode: Callable[[bytes], Item], text: bytes, raw_names: tuple[bytes, ...]) -> Item:
+    """`decode(text)` for structs whose fields of these names are `msgspec.Raw`. Large objects there bypass msgspec."""
+    if len(text) <= GIL_STEP_SIZE_BYTES:
+        return decode(text)
+    from pynori_core.bulk import large_objects
+
+    view, pieces, done = memoryview(text), list[bytes | memoryview](), 0
+    kept: dict[bytes, msgspec.Raw] = {}
+    for start, end in large_objects(text, raw_names, GIL_STEP_SIZE_BYTES // 2):
+        mark = b'{"%b":0}' % SystemRand().random_bytes(16).hex().encode()
+        kept[mark] = msgspec.Raw(view[start:end])
+        pieces += view[done:start], mark
+        done = end
+    if not kept:
+        return decode(text)
+    made = decode(b"".join([*pieces, view[done:]]))
+    _put_back(made, kept)
+    return decode(text) if kept else made  # one of them was not the value of such a field
+
+
+def _put_back(value: object, kept: dict[bytes, msgspec.Raw]) -> None:
+    """Replace the marks in a struct by what they stand for, and take that out of `kept`."""
+    if isinstance(value, list):
+        for each in value:
+            _put_back(each, kept)
+    elif isinstance(value, msgspec.Struct):
+        for name in value.__struct_fields__:
+            field = getattr(value, name)
+            if isinstance(field, msgspec.Raw) and len(field) == MARK_SIZE_BYTES and bytes(field) in kept:
+                msgspec.structs.force_setattr(value, name, kept.pop(bytes(field)))
+            else:
+                _put_back(field, kept)
 
 
 def joined_object(members: Mapping[str, bytes]) -> bytes:
