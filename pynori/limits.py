@@ -493,6 +493,11 @@ MEMBERSHIP_POLL_MS: Final = 10
 PROMOTION_ENTRIES_MAX: Final = 64  # a node that lacks fewer entries has caught up, and becomes a member
 NODE_TAG_SIZE_MAX: Final = 4
 CLUSTER_NODES_MAX: Final = 64
+# How far the numbers of a re-formed cluster jump, to pass those that its lost majority may have given.
+REFORM_INDEX_GAP: Final = 1_000_000_000
+REFORM_TERM_GAP: Final = 10_000
+REFORM_IDENTITY_GAP: Final = 10_000
+BACKGROUND_PAUSE_MS_MAX: Final = 200  # throttled work looks this often whether its limit has changed, or it is to end
 CLUSTER_REMOVED_KEPT: Final = 64  # removed nodes that the cluster remembers, to tell them and to reuse their tags
 
 # ---- the cluster: who can be reached (SWIM)

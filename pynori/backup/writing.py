@@ -29,6 +29,7 @@ from pynori.errors import with_our_errors
 from pynori.runtime.clock import SystemClock
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
+from pynori.runtime.scheduling.background import background_of
 from pynori.security.keys import Key
 
 _now_ms = SystemClock().monotonic_ms
@@ -92,6 +93,11 @@ class Backup:
             check()
             sink(data)
             self.size_bytes += len(data)
+            background = background_of(self._source.database_id)
+            background.charge(len(data))
+            while wait_ms := background.charge():
+                threads.sleep(min(wait_ms, limits.BACKGROUND_PAUSE_MS_MAX))
+                check()
 
         file, buffer = FileWriter(counted, self._key), bytearray(limits.BACKUP_PIECE_SIZE_BYTES)
         with ExitStack() as stack:

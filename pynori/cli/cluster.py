@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from pynori.cli import maintenance, reform
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import say, show
 from pynori.client.http import with_query
@@ -136,6 +137,10 @@ def resume_voting(url: str) -> None:
     with server_at(url) as client:
         was_abstaining = client.call("POST", "/admin/cluster/resume-voting")["WasAbstaining"]
     say("the node votes again" if was_abstaining else "the node was already voting")
+
+
+for subcommand in (*maintenance.OF_CLUSTER, reform.command):
+    command.add_command(subcommand)
 
 
 def _is_live(status: Any) -> bool:

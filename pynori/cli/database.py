@@ -6,7 +6,7 @@ from typing import Any
 
 import click
 
-from pynori.cli import exit_codes
+from pynori.cli import exit_codes, maintenance
 from pynori.cli.keys import given_key, key_option
 from pynori.cli.server import URL, server_at
 from pynori.cli.terminal import end, print_json, say, show
@@ -157,6 +157,10 @@ def verify(url: str, name: str, repair: bool, missing: str | None, as_json: bool
     counts = ", ".join(f"{count:,} items on {tag}" for tag, count in found["Items"].items())
     repaired = f"{len(found['Repaired']):,} items were repaired" if found["Repaired"] else counts
     say(f"the members of {name} are equal: {repaired}")
+
+
+for subcommand in maintenance.OF_DATABASE:
+    command.add_command(subcommand)
 
 
 def _difference(difference: dict[str, Any]) -> str:

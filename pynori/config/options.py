@@ -65,6 +65,8 @@ class Settings:
     limit_query_megabytes: int = 0
     limit_script_megabytes: int = 0
     limit_size_megabytes: int = 0
+    limit_background_megabytes: int = 0
+    limit_priority: str = "Normal"
     embedding_url: str | None = None
     embedding_model: str | None = None
     embedding_key_file: Path | None = None
@@ -614,6 +616,21 @@ OPTIONS: tuple[Option, ...] = (
         ("limit-size-mb",),
         "The storage quota of one database. It refuses documents when data, journals and indexes reach this size.",
         "megabytes",
+    ),
+    Option(
+        "Limits.MaxBackgroundMbPerSecond",
+        "limit_background_megabytes",
+        _limit(1),
+        ("limit-background-mb",),
+        "The disk throughput that the indexing, backups and scrubbing of one database may use together.",
+        "megabytes a second",
+    ),
+    Option(
+        "Limits.Priority",
+        "limit_priority",
+        _one_of("High", "Normal", "Low"),
+        ("limit-priority",),
+        "The rank of a database when several compete for the CPUs.",
     ),
     Option(
         "Embedding.Url",

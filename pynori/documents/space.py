@@ -36,7 +36,7 @@ class SpaceReport:
     def of(cls, store: DocumentStore, directory: Path | None, *, collections: bool = False) -> SpaceReport:
         """The report of this moment; with `collections` every row is read."""
         found = space(store, collections)
-        files = {} if directory is None else {entry.name: entry.stat().st_size for entry in directory.iterdir()}
+        files = {} if directory is None else {entry.name: entry.stat().st_size for entry in _files(directory)}
         return cls(
             files, found["trees"], found["collections"], found["file_bytes"], found["structure_bytes"],
             found["free_bytes"], found["version_bytes"],
@@ -67,3 +67,8 @@ class SpaceReport:
                     line += f", {counts[f'{name}s']} {name}s of {counts[f'{name}_bytes']:,}"
             made.append(line)
         return made
+
+
+def _files(directory: Path) -> list[Path]:
+    """With the journals, wherever they are."""
+    return [*(each for each in directory.iterdir() if not each.is_dir()), *directory.glob("journals/journal.*")]

@@ -33,10 +33,12 @@ from pynori.indexes.progress import IndexingError
 from pynori.indexes.settings import WorkSettings
 from pynori.runtime import log
 from pynori.runtime.clock import Clock, wire_time
+from pynori.runtime.scheduling.background import background_of
 from pynori.runtime.scheduling.jobs import Job
 from pynori.runtime.scheduling.threads import stand_back
 
 RANKS = {"High": 0, "Normal": 1, "Low": 2}
+_PAGE_SIZE_BYTES = 8_192
 STOPS = "the index is stopping"
 
 
@@ -62,15 +64,21 @@ class IndexThreads:
         """The threads of one database's indexes whose batches may wait for child processes or a model for minutes."""
         return self._for_scripts.setdefault(owner, IndexThreads(self._script_executor))
 
-    async def run(self, call: Callable[[], BatchOutcome], priority: str, job: Job | None = None) -> BatchOutcome:
-        """job: the call is a step of it. Its `close` ends the wait for a thread with OperationCanceled."""
+    async def run(
+        self, call: Callable[[], BatchOutcome], priority: str, job: Job | None = None, database_id: str = ""
+    ) -> BatchOutcome:
+        """job: the call is a step of it. Its `close` ends the wait for a thread with OperationCanceled.
+
+        The priority of the database counts before that of the index.
+        """
         if job is not None:
             call = functools.partial(job.step, call)
         if self._free:
             self._free -= 1
         else:
             turn = asyncio.get_running_loop().create_future()
-            heapq.heappush(self._waiting, (RANKS[priority], next(self._numbers), turn))
+            rank = RANKS[priority] - len(RANKS) * background_of(database_id).priority
+            heapq.heappush(self._waiting, (rank, next(self._numbers), turn))
             if job is not None:
                 job.close = lambda: None if turn.done() else turn.set_exception(OperationCanceled(STOPS))
             try:
@@ -123,6 +131,7 @@ class IndexWorker:
         self._stopping = False
         self._last_commit_ms = -1e9
         self._is_streaming = False  # the last batch has caught up with many writes
+        self._written_bytes: int | None = None  # by the index's store, as last charged
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         self._sealed: BatchOutcome | None = None  # of the batch before, on its way to the disk; nobody knows of it yet
         index.wake = self.wake
@@ -158,6 +167,7 @@ class IndexWorker:
             while not self._stopping and self._has_work():
                 await self._keep_distance()
                 await self._let_writes_gather()
+                await self._keep_rate()
                 if self._stopping or not await self._batch():
                     break
             await self._settle()
@@ -197,6 +207,19 @@ class IndexWorker:
                 before, seen = seen, self._database.last_etag
                 if seen == before or seen - first >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
                     return
+    async def _keep_rate(self) -> None:
+        """Wait until the database's limit on background I/O has paid for what the index has written."""
+        background, store = background_of(self._database.id), self._index.store
+        if not background.bytes_per_s or store is None:
+            self._written_bytes = None
+            return
+        counters, before = store.statistics(), self._written_bytes
+        # The new pages of a large batch bypass journal and checkpoint, so the growth of the file counts too.
+        pages = counters["checkpoint_pages"] + counters["file_pages"] - counters["free_pages"]
+        self._written_bytes = written_bytes = counters["journal_bytes"] + pages * _PAGE_SIZE_BYTES
+        background.charge(0 if before is None else max(0, written_bytes - before))
+        while not self._stopping and (wait_ms := background.charge()):
+            await asyncio.sleep(min(wait_ms, limits.BACKGROUND_PAUSE_MS_MAX) / 1_000)
 
     def _interval_ms(self) -> int:
         """The time between two commits that nobody waits for, by the index's priority."""
@@ -220,7 +243,7 @@ class IndexWorker:
                 threads = self._threads.for_scripts(self._job.owner)
                 outcome = await threads.run(call, index.definition.priority, self._job)
             else:
-                outcome = await self._threads.run(call, index.definition.priority)
+                outcome = await self._threads.run(call, index.definition.priority, None, self._database.id)
         except (EngineError, PynoriError, OSError, MemoryError) as error:
             if index.references is not None:
                 index.references.drop()

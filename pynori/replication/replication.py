@@ -51,6 +51,7 @@ class Replication:
         self._receivers: frozenset[str] = frozenset()
         self._progress: set[asyncio.Event] = set()  # set for the saves that wait when a receiver has accepted more
         self._pause = ""  # why the links of tasks send nothing; "": they send
+        self.is_paused: Callable[[Destination], bool] = lambda destination: False  # asked by `link_to`
         self._tasks = Tasks()
         self._closed = False
 
@@ -94,16 +95,18 @@ class Replication:
                     self._database, destination, self._hello, self._clock, self._accepted, self._tls, self.lineage
                 )
                 self._outgoing[destination] = link
-                if not destination.is_internal:
-                    link.pause(self._pause)
+        self._pause_links()
 
     def pause_tasks(self, reason: str) -> None:
         """Stop the links of tasks for a reason, or let them go on, for ""."""
         if reason != self._pause:
             self._pause = reason
-            for destination, link in self._outgoing.items():
-                if not destination.is_internal:
-                    link.pause(reason)
+            self._pause_links()
+
+    def _pause_links(self) -> None:
+        for destination, link in self._outgoing.items():
+            of_tasks = "" if destination.is_internal else self._pause
+            link.pause("is paused by an operator" if self.is_paused(destination) else of_tasks)
 
     def _keep_deletions_for(self, receivers: frozenset[str]) -> None:
         before, self._receivers = self._receivers, receivers

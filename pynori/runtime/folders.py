@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Final
 
 DELETED: Final = ".deleted-"
+JOURNALS, JOURNALS_OWNER = "journals", "database"  # the links of `journal_folders.py`
 
 
 def sync_directory(directory: Path) -> None:
@@ -30,12 +31,21 @@ def remove_folder(folder: Path) -> None:
     """Remove a folder with all that it holds; one that is absent is no error. Blocks."""
     if not folder.exists():
         return
+    journals = own_journals(folder)
     marks = (folder.with_name(f"{DELETED}{folder.name}.{number}") for number in count())
     mark = next(each for each in marks if not os.path.lexists(each))
     if folder.is_symlink() or not _renamed(folder, mark):
         mark.symlink_to(folder.name)
     sync_directory(folder.parent)
     finish_removal(mark)
+    if journals is not None:
+        shutil.rmtree(journals, ignore_errors=True)
+
+
+def own_journals(folder: Path) -> Path | None:
+    """The folder on another disk that has an environment's journals, unless they are those of its original."""
+    link = folder / JOURNALS
+    return link.resolve() if link.is_symlink() and (link / JOURNALS_OWNER).resolve() == folder.resolve() else None
 
 
 def _renamed(folder: Path, name: Path) -> bool:

@@ -15,7 +15,7 @@ import shutil
 from pathlib import Path
 from typing import Final
 
-from pynori.runtime.folders import sync_directory
+from pynori.runtime.folders import own_journals, sync_directory
 
 REPLACING: Final = ".replacing"
 _OBSOLETE: Final = "obsolete"  # in that folder: the names of the old files that no new one overwrites
@@ -32,8 +32,19 @@ def exchange(first: str, second: str) -> None:
 def replace_files(folder: Path, new: Path) -> None:
     """Give a closed environment the files of `new`, a folder beside it. Blocks. Raises: OSError.
 
-    Afterwards `new` either is gone or holds all that `folder` held; the caller removes it.
+    Afterwards `new` either is gone or holds all that `folder` held; the caller removes it. Journals that are on
+    another disk are replaced there.
     """
+    if (journals := own_journals(folder)) is not None:
+        from pynori.runtime.journal_folders import move_journals
+
+        move_journals(new, journals.parent, folder)
+    _replace(folder, new)
+    if journals is not None:
+        shutil.rmtree(journals, ignore_errors=True)
+
+
+def _replace(folder: Path, new: Path) -> None:
     try:
         exchange(str(folder), str(new))
         return

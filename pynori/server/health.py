@@ -31,7 +31,8 @@ def quick(server: Server) -> tuple[int, bytes]:
 def ready(server: Server) -> tuple[int, bytes]:
     """Status and body of `/readyz`: as `quick`, and unavailable also where a restart would not help."""
     server.monitor.probes.append(server.clock.monotonic_ms())
-    return live(server) if all(each.is_ready() for each in server.services) else (503, b"UNAVAILABLE")
+    is_ready = all(each.is_ready() for each in server.services) and not server.cluster.is_drained
+    return live(server) if is_ready else (503, b"UNAVAILABLE")
 
 
 def full(server: Server) -> dict[str, Any]:

@@ -21,14 +21,14 @@ from pynori.shards.replicas import NODE_STORE, Replicas
 from pynori.shards.roles import Roles
 from pynori.shards.types import Members
 
-_DOUBT_KEY = b"doubt"
+DOUBT_KEY = b"doubt"
 
 
 class Doubts:
     def __init__(self, node: Node, replicas: Replicas, roles: Roles) -> None:
         self._node, self._engine, self._replicas, self._roles = node, node.engine, replicas, roles
         self.guards: dict[int, VoteGuard] = {}
-        self.is_stored = node.disk.get(NODE_STORE, _DOUBT_KEY) is not None
+        self.is_stored = node.disk.get(NODE_STORE, DOUBT_KEY) is not None
         self._question = 0
         self._unheard: dict[int, set[int]] = {}  # by raft id, the shards that it has not told about
         self._named: set[int] = set()  # shards in which somebody takes this node for a member
@@ -40,7 +40,7 @@ class Doubts:
             return
         if wait_ms is None:
             self.is_stored = True
-            node.disk.batch.put(NODE_STORE, _DOUBT_KEY, b"")
+            node.disk.batch.put(NODE_STORE, DOUBT_KEY, b"")
             self._engine.after_sync(lambda: None)
         self._question, self._unheard, self._named = node.new_number(), {}, set()
         for shard in range(len(self._engine.groups)):
@@ -126,5 +126,5 @@ class Doubts:
                 self._rejoin(group)
         if self.is_stored and not self.guards:
             self.is_stored = False
-            node.disk.batch.delete(NODE_STORE, _DOUBT_KEY)
+            node.disk.batch.delete(NODE_STORE, DOUBT_KEY)
             self._engine.touch(None)

@@ -106,11 +106,12 @@ class Host:
     def resume_voting(self) -> None:
         self._control.doubts.end()
 
-    def hand_over(self) -> None:
-        """Give all leads away, and take none any more."""
-        self._node.is_leaving = True
+    def hand_over(self, is_leaving: bool = True) -> None:
+        """Give all leads away, and take none any more; with False, take them again."""
+        self._node.is_leaving = is_leaving
         self._control.flags_changed()
-        self._control.moves.give_away()
+        if is_leaving:
+            self._control.moves.give_away()
 
     def close(self) -> None:
         """Fail the calls that wait. The disk and the network stay open."""

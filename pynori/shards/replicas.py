@@ -25,8 +25,8 @@ from pynori.shards.node import ENTRY, Node, log_key
 FORMAT = 1
 NODE_STORE = 0
 _IDENTITY_KEY = b"identity"
-_RECORD_PREFIX, _PROGRESS_PREFIX = b"r", b"p"
-_PROGRESS = struct.Struct("<5Q")  # applied index, its shard time, the shard time and time of day of writing, log size
+RECORD_PREFIX, PROGRESS_PREFIX = b"r", b"p"
+PROGRESS = struct.Struct("<5Q")  # applied index, its shard time, the shard time and time of day of writing, log size
 
 
 class Record(msgspec.Struct, array_like=True):
@@ -55,7 +55,7 @@ class Replicas:
         """Raises: CannotStart for files of another node or format."""
         self._node, self._engine, self._disk = node, node.engine, node.disk
         self._check_identity()
-        with closing(self._disk.scan(NODE_STORE, _RECORD_PREFIX, b"s")) as cursor:
+        with closing(self._disk.scan(NODE_STORE, RECORD_PREFIX, b"s")) as cursor:
             self.records = {int.from_bytes(key[1:], "big"): _decode_record(value) for key, value, _ in cursor}
         self._applied_closed: dict[int, int] = {}
         self._rounds_then = 0  # at the last sweep
@@ -90,8 +90,8 @@ class Replicas:
         return self._applied_closed[shard]
 
     def _progress(self, shard: int) -> tuple[int, int, int, int, int]:
-        stored = self._disk.get(NODE_STORE, _PROGRESS_PREFIX + shard.to_bytes(2, "big"))
-        return (0, 0, 0, 0, 0) if stored is None else _PROGRESS.unpack(stored)
+        stored = self._disk.get(NODE_STORE, PROGRESS_PREFIX + shard.to_bytes(2, "big"))
+        return (0, 0, 0, 0, 0) if stored is None else PROGRESS.unpack(stored)
 
     def open(self, shard: int) -> Group:
         node, record = self._node, self.records.get(shard)
@@ -143,7 +143,7 @@ class Replicas:
             group.term, group.vote, group.store - group.log_store - 1, group.before, group.before_term,
             sorted(membership.voters), sorted(membership.learners),
         )  # fmt: skip
-        self._disk.batch.put(NODE_STORE, _RECORD_PREFIX + group.shard.to_bytes(2, "big"), _encode(record))
+        self._disk.batch.put(NODE_STORE, RECORD_PREFIX + group.shard.to_bytes(2, "big"), _encode(record))
         self._engine.touch(group)
 
     def cut(self, group: Group, index: int) -> None:

@@ -54,6 +54,9 @@ cdef extern from "pynori_disk.h" nogil:
     int munmap(void* address, size_t size) noexcept
     cdef struct stat_result "stat":
         long long st_size
+        unsigned long long st_dev, st_ino
+    long readlinkat(int directory, const char* name, char* target, size_t size) noexcept
+    int fstatat(int directory, const char* name, stat_result* status, int flags) noexcept
     int fstat(int descriptor, stat_result* status) noexcept
     cdef struct statvfs_result "statvfs":
         unsigned long f_frsize
@@ -85,11 +88,17 @@ cdef enum EntryKind:               # of a directory in which an environment is t
 
 cdef struct RealDisk:
     int directory                  # descriptor
+    int journals                   # of the journals' directory; the same one, unless a link leads elsewhere
     int lock                       # descriptor of the lock file, or -1
     ForkMark fork_mark             # closes a child's copy of it
     bint unsettled                 # still under its temporary name
     bint in_place                  # the directory was there before: only the data file has a temporary name
     char path[4096]                # the directory's final path
+
+cdef struct SplitListing:          # of one of two directories
+    DiskListCallback callback
+    void* context
+    bint of_journals
 
 cdef struct MemoryName:
     int descriptor                 # -1: free entry
@@ -264,6 +273,35 @@ cdef int disk_space(Disk* disk, uint64_t* free_bytes) noexcept nogil:
 
 # The real disk.
 
+cdef bint is_journal_name(const char* name) noexcept nogil:
+    return strncmp(name, b"journal.", 8) == 0
+
+
+cdef int directory_of(RealDisk* real, const char* name) noexcept nogil:
+    return real.journals if is_journal_name(name) else real.directory
+
+
+cdef int follow_journals(RealDisk* real, ErrorDetail* error) noexcept nogil:
+    """Open the directory that the link `journals` names. Its link `database` must lead back, or this is a copy."""
+    cdef char target[4096]
+    cdef stat_result own, owner
+    cdef long size = readlinkat(real.directory, b"journals", target, PATH_MAX_BYTES - 1)
+    cdef int descriptor
+    if size < 0:
+        return OK if errno == ENOENT or errno == EINVAL else disk_error(error, errno, b"read", b"journals", 0)
+    target[size] = 0
+    descriptor = openat(real.directory, b"journals", O_RDONLY | O_DIRECTORY | O_CLOEXEC)
+    if descriptor < 0:
+        error_set(error, E_IO, "the journals in %s cannot be opened: %s", target, strerror(errno))
+        return E_IO
+    real.journals = descriptor
+    if (fstat(real.directory, &own) != 0 or fstatat(descriptor, b"database", &owner, 0) != 0
+            or own.st_dev != owner.st_dev or own.st_ino != owner.st_ino):
+        error_set(error, E_IO, "the journals belong to another folder: the link %s/database must lead here", target)
+        return E_IO
+    return OK
+
+
 cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
     cdef int mode = O_CLOEXEC | (O_RDONLY if flags & DISK_READ_ONLY else O_RDWR)
@@ -277,11 +315,11 @@ cdef int real_open(Disk* disk, const char* name, int flags, DiskFile** file) noe
     if real.unsettled and real.in_place and strcmp(name, DATA_NAME) == 0:
         entry = UNSETTLED_NAME
         mode &= ~O_EXCL            # `create_in_place` has made it
-    descriptor = openat(real.directory, entry, mode | direct, 0o600)
+    descriptor = openat(directory_of(real, entry), entry, mode | direct, 0o600)
     if descriptor < 0 and direct != 0 and errno == EINVAL:
         direct = 0                 # this file system knows no direct writes; a creation left nothing behind
-        unlinkat(real.directory, entry, 0) if flags & DISK_CREATE else 0
-        descriptor = openat(real.directory, entry, mode, 0o600)
+        unlinkat(directory_of(real, entry), entry, 0) if flags & DISK_CREATE else 0
+        descriptor = openat(directory_of(real, entry), entry, mode, 0o600)
     if descriptor < 0:
         return errno
     if strncmp(name, b"run.", 4) == 0:
@@ -341,20 +379,35 @@ cdef void real_unlock(Disk* disk) noexcept nogil:
 
 cdef int real_rename(Disk* disk, const char* source, const char* target) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
-    return 0 if renameat(real.directory, source, real.directory, target) == 0 else errno
+    return 0 if renameat(directory_of(real, source), source, directory_of(real, target), target) == 0 else errno
 
 
 cdef int real_unlink(Disk* disk, const char* name) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
-    return 0 if unlinkat(real.directory, name, 0) == 0 else errno
+    return 0 if unlinkat(directory_of(real, name), name, 0) == 0 else errno
 
 
 cdef int real_sync_dir(Disk* disk) noexcept nogil:
-    return sync_descriptor((<RealDisk*>disk.extra).directory, 1)
+    cdef RealDisk* real = <RealDisk*>disk.extra
+    cdef int result = sync_descriptor(real.directory, 1)
+    return result if result != 0 or real.journals == real.directory else sync_descriptor(real.journals, 1)
 
 
 cdef int real_list(Disk* disk, DiskListCallback callback, void* context) noexcept nogil:
-    return path_list((<RealDisk*>disk.extra).directory, b".", callback, context)
+    cdef RealDisk* real = <RealDisk*>disk.extra
+    cdef SplitListing listing = SplitListing(callback, context, False)
+    cdef int result
+    if real.journals == real.directory:
+        return path_list(real.directory, b".", callback, context)
+    result = path_list(real.directory, b".", list_some, &listing)
+    listing.of_journals = True
+    return result or path_list(real.journals, b".", list_some, &listing)
+
+
+cdef void list_some(void* argument, const char* name) noexcept nogil:
+    cdef SplitListing* listing = <SplitListing*>argument
+    if is_journal_name(name) == listing.of_journals:
+        listing.callback(listing.context, name)
 
 
 cdef int path_list(int start, const char* path, DiskListCallback callback, void* context) noexcept nogil:
@@ -427,6 +480,8 @@ cdef void disk_free(Disk* disk) noexcept nogil:
 cdef void real_release(Disk* disk) noexcept nogil:
     cdef RealDisk* real = <RealDisk*>disk.extra
     real_unlock(disk)
+    if real.journals != real.directory:
+        close_descriptor(real.journals)
     close_descriptor(real.directory)
     disk_free(disk)
 
@@ -482,6 +537,11 @@ cdef int disk_open_real(const char* directory, const char* allow_filesystem, Dis
             error_set(error, E_NOT_FOUND, "%s: no such directory", directory)
             return E_NOT_FOUND
         return disk_error(error, result, b"open", directory, 0)
+    real.journals = real.directory
+    result = follow_journals(real, error)
+    if result != OK:
+        real_release(made)
+        return result
     made.open = real_open
     made.spill = real_spill
     made.lock = real_lock
@@ -495,6 +555,8 @@ cdef int disk_open_real(const char* directory, const char* allow_filesystem, Dis
     made.release = real_release
     unsafe = unsafe_filesystem(real.directory, &lasting)
     made.lasting = lasting
+    if unsafe == NULL and real.journals != real.directory:
+        unsafe = unsafe_filesystem(real.journals, &lasting)
     if unsafe != NULL and (allow_filesystem == NULL or strcmp(unsafe, allow_filesystem) != 0):
         error_set(error, E_UNSAFE_FILESYSTEM, "%s is on file system type '%s', which is not safe for a database; "
                   "allow it by name to use it anyway", directory, unsafe)

@@ -15,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Sequence, Set
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
 from typing import Any
@@ -271,10 +271,11 @@ class Driver:
             raise NoLeader("the cluster has no leader, so its membership cannot change") from None
         self._pump()
 
-    def step_down(self) -> bool:
+    def step_down(self, among: Set[int] | None = None) -> bool:
         """Hand the lead to the voter that is behind the least; False when this node does not lead, or reaches none."""
         connected = self.transport.connected()
         voters = (each for each in self._node.membership.voters if each != self.node_id and connected.get(each))
+        voters = (each for each in voters if among is None or each in among)
         known = {each: count for each in voters if (count := self.behind(each)) is not None}
         if not (self._node.is_leader and known):
             return False

@@ -162,9 +162,11 @@ class Store:
             self._put_start(txn, index, 1, membership)
             txn.tree(_STATE_TREE).put(_NODE_KEY, msgspec.json.encode(node))
 
-    def write(self, work: Round) -> None:
+    def write(self, work: Round, *, clears_log: bool = False) -> None:
         """Make a round durable in one transaction, or raise and leave everything as it was."""
         with self._env.write() as txn:
+            if clears_log:
+                self._clear_log(txn)
             state, log = txn.tree(_STATE_TREE), txn.tree(_LOG_TREE, integer=True)
             if work.entries:
                 first = work.entries[0].index

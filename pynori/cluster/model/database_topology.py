@@ -6,7 +6,10 @@ It is the field `Topology` of a database's record. The instances of a database a
 - A *Promotable* is new and has yet to get everything. A *Rehab* is a Member that has fallen. One Member, the mentor,
   feeds each of them. They serve no clients and run no tasks, and become the last Member when they have everything. When
   all Members are gone, only a Rehab may be called back.
-- A *retired* Rehab is one too many: it only sends what it has.
+- A *retired* Rehab is one too many: it only sends what it has. A *drained* one is fed and sends, and stays a Rehab.
+
+Two fields exist only while they are in use. `Moves` has, by the tag of an instance, that of the Promotable which is to
+replace it. `PausedReplication` lists the nodes whose links are paused, or ALL_NODES.
 
 `Stamp.Index`, the raft index of the last change, tells which of two topologies of a group is the newer one.
 
@@ -28,6 +31,8 @@ MEMBERS, PROMOTABLES, REHABS = "Members", "Promotables", "Rehabs"
 ROLES = {MEMBERS: "Member", PROMOTABLES: "Promotable", REHABS: "Rehab"}
 WAITING = "WaitingForFirstPromotion"  # what a Promotable is shown to do until the supervisor knows more
 RETIRED = "Retired"  # of a Rehab that is one too many: it sends what it has, and goes then
+DRAINED = "Drained"
+ALL_NODES = "*"
 
 
 def new(members: Sequence[str], ids: tuple[str, str], is_dynamic: bool) -> Topology:
@@ -78,10 +83,10 @@ def mentor(topology: Mapping[str, Any], tag: str) -> str | None:
 def destinations(topology: Mapping[str, Any], tag: str) -> list[str]:
     """The siblings that the instance on `tag` sends to.
 
-    A Member: all other Members, and those whose mentor it is. A retired one: the Members. Others: nobody.
+    A Member: all other Members, and those whose mentor it is. A retired or drained one: the Members. Else nobody.
     """
     if tag not in topology["Members"]:
-        return list(topology["Members"]) if is_retired(topology, tag) else []
+        return list(topology["Members"]) if is_retired(topology, tag) or is_drained(topology, tag) else []
     fed = [each for each in (*topology["Promotables"], *topology["Rehabs"]) if mentor(topology, each) == tag]
     return [*(each for each in topology["Members"] if each != tag), *fed]
 
@@ -91,7 +96,39 @@ def is_retired(topology: Mapping[str, Any], tag: str) -> bool:
     return tag in topology["Rehabs"] and topology["PromotablesStatus"].get(tag) == RETIRED
 
 
+def is_drained(topology: Mapping[str, Any], tag: str) -> bool:
+    return tag in topology["Rehabs"] and topology["PromotablesStatus"].get(tag) == DRAINED
+
+
+def moves(topology: Mapping[str, Any]) -> dict[str, str]:
+    return dict(topology.get("Moves", {}))
+
+
+def paused(topology: Mapping[str, Any]) -> list[str]:
+    return list(topology.get("PausedReplication", ()))
+
+
 # ---------------------------------------------------------------- changes
+
+
+def with_field(topology: Mapping[str, Any], name: str, value: Collection[str]) -> Topology:
+    """Set a field that is left out while it is empty."""
+    return {**topology, name: value} if value else {field: each for field, each in topology.items() if field != name}
+
+
+def move(topology: Mapping[str, Any], source: str, target: str) -> Topology:
+    """A new instance on `target`. When it is a Member, the supervisor retires the one on `source`."""
+    return with_field(add(topology, target, grows=False), "Moves", {**moves(topology), source: target})
+
+
+def drain(topology: Mapping[str, Any], tag: str) -> Topology:
+    """Of a Member or a Rehab."""
+    changed = topology if tag in topology["Rehabs"] else demote(topology, tag, "")
+    return set_status(changed, tag, DRAINED, "its node is drained")
+
+
+def undrain(topology: Mapping[str, Any], tag: str) -> Topology:
+    return set_status(topology, tag, WAITING, "its node was drained") if is_drained(topology, tag) else dict(topology)
 
 
 def add(topology: Mapping[str, Any], tag: str, asked_mentor: str | None = None, grows: bool = True) -> Topology:
@@ -152,9 +189,8 @@ def demote(topology: Mapping[str, Any], tag: str, reason: str) -> Topology:
 
 def retire(topology: Mapping[str, Any], tag: str) -> Topology:
     """A Member that is one too many: clients and siblings leave it, while it hands over what it has."""
-    return set_status(
-        demote(topology, tag, ""), tag, RETIRED, "there are enough members; it is removed once it has sent everything"
-    )
+    changed = topology if tag in topology["Rehabs"] else demote(topology, tag, "")
+    return set_status(changed, tag, RETIRED, "there are enough members; it is removed once it has sent everything")
 
 
 def recall(topology: Mapping[str, Any], tag: str) -> Topology:

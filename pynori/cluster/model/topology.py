@@ -21,6 +21,7 @@ from pynori.cluster.raft.membership import ChangeKind, MembershipChange, NodeCha
 from pynori.errors import InvalidArgument, LimitExceeded
 
 MEMBER, PROMOTABLE, WATCHER = "Member", "Promotable", "Watcher"
+DRAINED = "drained"  # a field that is true in a node which is to serve no clients and lead nothing
 KEY = ("cluster", "topology")
 
 Node = dict[str, Any]
@@ -53,6 +54,10 @@ def tag_of(topology: Mapping[str, Any], node_id: int) -> str:
 def urls(topology: Mapping[str, Any], *roles: str) -> dict[str, str]:
     """Addresses by tag, of all nodes or of those with one of the roles."""
     return {tag: node["url"] for tag, node in nodes(topology).items() if not roles or node["role"] in roles}
+
+
+def drained(topology: Mapping[str, Any]) -> list[str]:
+    return [tag for tag, node in nodes(topology).items() if node.get(DRAINED)]
 
 
 def next_tag(topology: Mapping[str, Any]) -> str:

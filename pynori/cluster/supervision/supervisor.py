@@ -18,6 +18,7 @@ group at a time:
    lately. Then the leader's link is broken, and clients may well reach the node. Rules 1 to 3 do not take such a node
    to be silent. That holds for as long as the replacement period, or the rehab period if that is longer, since its disk
    may fill meanwhile and nobody learns of it. It does not hold for an instance that had told that it cannot serve.
+7. When the target of a move has become a Member, the source is retired and deleted as in rule 5, in any group.
 
 When other nodes take a node to have failed, that does not shorten its period: the periods are how long a restart may
 take. The reason of a later decision tells what the others have said.
@@ -64,7 +65,7 @@ class Periods:
 class Decision:
     """One thing that is done, and why."""
 
-    kind: str  # Promote, Demote, Rotate, Reorder, Status, Add, Retire, Recall, Delete
+    kind: str  # Promote, Demote, Rotate, Reorder, Status, Add, Retire, Recall, Delete, Cancel
     tag: str
     reason: str
 
@@ -140,10 +141,11 @@ class _Group:
         self.rotate()
         self.promote_the_complete()
         self.restore_order()
-        if self.topology["DynamicNodesDistribution"]:
+        self.finish_moves()
+        if self.topology["DynamicNodesDistribution"] and not groups.moves(self.topology):
             self.replace_the_lost()
             self.retire_a_surplus()
-            self.delete_the_retired()
+        self.delete_the_retired()
         self.change.topology = self.topology
 
     def is_settled(self) -> bool:
@@ -151,6 +153,7 @@ class _Group:
         topology = self.topology
         return (
             not topology["Promotables"] and not topology["Rehabs"] and not topology["PriorityOrder"]
+            and "Moves" not in topology
             and len(topology["Members"]) <= topology["ReplicationFactor"]
             and (not topology["DynamicNodesDistribution"] or len(topology["Members"]) == topology["ReplicationFactor"])
             and all(self.is_fresh(tag) for tag in topology["Members"])
@@ -255,7 +258,7 @@ class _Group:
 
     def promote_the_complete(self) -> None:
         for tag in (*self.topology["Promotables"], *self.topology["Rehabs"]):
-            if self.is_retired(tag):
+            if self.is_retired(tag) or groups.is_drained(self.topology, tag):
                 continue
             lack = self.lack(tag)
             if lack is None:
@@ -282,6 +285,16 @@ class _Group:
             )
 
     # ---- groups that may move
+
+    def finish_moves(self) -> None:
+        for source, target in groups.moves(self.topology).items():
+            left, there = groups.moves(self.topology), groups.instances(self.topology)
+            del left[source]
+            ended = groups.with_field(self.topology, "Moves", left)
+            if source not in there or target not in there or self.is_gone(target):
+                self.done(ended, "Cancel", source, f"its move to node {target} cannot be finished")
+            elif target in self.topology["Members"] and source not in self.topology["Promotables"]:
+                self.done(groups.retire(ended, source), "Retire", source, f"it has moved to node {target}")
 
     def replace_the_lost(self) -> None:
         there = groups.instances(self.topology)

@@ -2,7 +2,8 @@
 
 A thread that wakes while all processors are busy waits for the kernel's next tick, several times in one request. So
 while other databases are in use too, the long queries and large writes of a database take turns on half of the
-processors. A turn ends after QUERY_TURN_MS at the latest: then long work goes on beside the next one.
+processors. A turn ends after QUERY_TURN_MS at the latest: then long work goes on beside the next one. A database of
+high priority takes no turns, and one of low priority has one at a time.
 """
 
 from __future__ import annotations
@@ -15,6 +16,7 @@ from weakref import WeakValueDictionary
 
 from pynori.limits import QUERY_NEIGHBOUR_MS, QUERY_TURN_MS
 from pynori.runtime.resources import processors
+from pynori.runtime.scheduling.background import HIGH, LOW, background_of
 
 
 class Turns:
@@ -42,9 +44,9 @@ class Turns:
     async def take(self, owner: str) -> Callable[[], None]:
         """Wait for a turn of a database; returns what ends it."""
         self.note(owner)
-        if not self.is_shared:
+        if not self.is_shared or (priority := background_of(owner).priority) == HIGH:
             return lambda: None
-        free = self._free.setdefault(owner, asyncio.Semaphore(self._count))
+        free = self._free.setdefault(owner, asyncio.Semaphore(1 if priority == LOW else self._count))
         await free.acquire()
         has_ended = False
 

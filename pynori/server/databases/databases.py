@@ -212,8 +212,11 @@ class Databases(OpenDatabases):
                     await self.files.forget_key(name)
         return raft_index
 
-    async def add_instance(self, name: str, node: str | None, asked_mentor: str | None) -> str:
-        """Give a database an instance on one more node, by default on the one with the fewest; returns its tag."""
+    async def add_instance(self, name: str, node: str | None, asked_mentor: str | None, source: str = "") -> str:
+        """Give a database an instance on one more node, by default on the one with the fewest; returns its tag.
+
+        source: the node whose instance goes when the new one is complete.
+        """
         self._refuse_restoring(name)
         state = self._state
         nodes = topology.nodes(state.topology)
@@ -227,6 +230,8 @@ class Databases(OpenDatabases):
                 raise InvalidArgument(f"Database '{name}' already exists on all the nodes of the cluster")
             loads = [each["Topology"] for each in map(state.records.get, state.records.names()) if each is not None]
             chosen = node or database_topology.place(1, [], free, state.away(), loads)[0]
+            if source:
+                return database_topology.move(known, source, chosen)
             return database_topology.add(known, chosen, asked_mentor)
 
         before = state.records.instances(name)

@@ -74,7 +74,7 @@ class Hosting:
         self._peers: dict[int, str] = {}
         self._alive: dict[int, bool] = {}
         self._was_used = not self.is_outdated and around.table.layout is not None
-        self._knows_rollback = False
+        self._knows_rollback = self._is_drained = False
         options = HostOptions(
             election_ms=settings.election_timeout_ms,
             snapshot_bytes_per_s=settings.rebalance_megabytes_per_second * limits.MIB,
@@ -89,7 +89,7 @@ class Hosting:
     async def open(cls, around: Surroundings) -> Hosting:
         """Raises: StorageFailed, EngineError, OSError."""
         node_id, count = around.state.driver.node_id, around.shard_count
-        folder = None if around.directory is None else around.directory / f"{node_id:014x}-{count}"
+        folder = None if around.directory is None else folder_of(around.directory, node_id, count)
         is_member = not around.state.driver.is_alone and held_by(around.state.tables["cluster"], node_id) > 0
         was_used = around.table.layout is not None
         disk, origin = await asyncio.get_running_loop().run_in_executor(None, _open_files, around, folder, is_member)
@@ -159,6 +159,12 @@ class Hosting:
             if is_alive != self._alive.get(id, True):
                 self.host.set_alive(id, is_alive)
             self._alive[id] = is_alive
+        drained = topology.drained(state.topology)
+        # With another node down or drained, some shard may have no other replica that can lead.
+        is_drained = drained == [state.node_tag] and bool(others) and all(self._alive[id] for id in others)
+        if is_drained != self._is_drained:
+            self._is_drained = is_drained
+            self.host.hand_over(is_drained)
         guard = state.driver.guard
         is_rolled_back = guard.is_active and guard.is_certain
         if is_rolled_back and not self._knows_rollback:
@@ -184,7 +190,15 @@ class Hosting:
     def _doubt_stored(self) -> None:
         if self.folder is not None:
             with contextlib.suppress(OSError):
-                (self.folder.parent / _OLD_COPY).unlink()
+                forget_old_copy(self.folder.parent)
+
+
+def folder_of(directory: Path, node_id: int, shard_count: int) -> Path:
+    return directory / f"{node_id:014x}-{shard_count}"
+
+
+def forget_old_copy(directory: Path) -> None:
+    (directory / _OLD_COPY).unlink(missing_ok=True)
 
 
 def has_former_files(directory: Path, node_id: int) -> bool:

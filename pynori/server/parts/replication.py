@@ -11,7 +11,8 @@ from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager, AsyncExitStack
 from typing import Any
 
-from pynori.cluster.model.database_topology import destinations
+from pynori.cluster.model import topology
+from pynori.cluster.model.database_topology import ALL_NODES, destinations, paused
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.cluster.state.high_water import HighWater
@@ -89,6 +90,8 @@ class DatabaseReplication(Replication, Part):
         self._is_holder = node in holders
         if receivers:
             self.lineage.on_publish(self.lineage.published)
+        held = set(paused(record["Topology"]))
+        self.is_paused = lambda to: bool(held & {ALL_NODES, node}) or (to.is_internal and to.name in held)
         self.link_to(wanted, ConflictRules.of_record(record), receivers, holders - {node})
         self._end_recovery(False)
 
@@ -121,10 +124,14 @@ class DatabaseReplication(Replication, Part):
         return super().accept(hello)
 
     def _check_group(self, hello: Mapping[str, Any]) -> None:
-        """Raises: Forbidden, for a caller that means another database of the same name."""
+        """Raises: Forbidden, for a caller that means another database of the same name, or has left the cluster."""
         if hello.get("group") != self._group:
             name, node = self._database.name, hello.get("node")
             raise Forbidden(f"database '{name}' of node {node} is not the same as the database of that name here")
+        known, node, url = self._state.topology, str(hello.get("node")), hello.get("url")
+        has_left = any((each["tag"], each["url"]) == (node, url) for each in topology.removed(known))
+        if has_left and topology.urls(known).get(node) != url:
+            raise Forbidden(f"node {node} at {url} was removed from the cluster")
 
     # ------------------------------------------------------------ being fed again
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from pynori.cluster.model import database_topology as groups
 from pynori.documents.database import Database
 from pynori.errors import PynoriError
 from pynori.parts.part import Part, Record
@@ -14,11 +15,14 @@ class ReplicationHealth(Part):
         self._database = database
         self._replication = replication
         self._rehabs: dict[str, str] = {}  # by tag, why the instance is not a member
+        self._paused: list[str] = []
 
     def follow(self, record: Record) -> None:
         topology = record["Topology"]
         reasons = topology.get("DemotionReasons") or {}
-        self._rehabs = {tag: reasons.get(tag) or "it has to catch up" for tag in topology["Rehabs"]}
+        fallen = [tag for tag in topology["Rehabs"] if not groups.is_drained(topology, tag)]
+        self._rehabs = {tag: reasons.get(tag) or "it has to catch up" for tag in fallen}
+        self._paused = groups.paused(topology)
 
     def problems(self) -> list[Problem]:
         return [*self._of_instances(), *self._of_links(), *self._of_conflicts()]
@@ -31,6 +35,10 @@ class ReplicationHealth(Part):
 
     def _of_links(self) -> list[Problem]:
         found = []
+        if self._paused:
+            nodes = "" if groups.ALL_NODES in self._paused else f" to and from node {', '.join(self._paused)}"
+            advice = f"Writes are not copied meanwhile. Run: pynori database resume-replication {self._database.name}"
+            found.append(Problem("replication-paused", f"its replication{nodes} is paused", advice))
         for link in self._replication.outgoing:
             if failure := link.lasting_failure:
                 to = link.destination

@@ -11,6 +11,7 @@ from prometheus_client.core import GaugeMetricFamily, Metric
 
 from pynori import limits
 from pynori.cluster.membership.swim_types import Liveness
+from pynori.cluster.model import topology
 from pynori.cluster.state import ClusterState
 from pynori.errors import Forbidden, PynoriError, lacks_space
 from pynori.runtime import log
@@ -44,6 +45,26 @@ class ClusterService(Service):
             raise
 
     async def run(self) -> None:
+        await asyncio.gather(self._expire_values(), self._yield_lead())
+
+    @property
+    def is_drained(self) -> bool:
+        return self._state.node_tag in topology.drained(self._state.topology)
+
+    async def _yield_lead(self) -> None:
+        """A drained node hands the lead to a member that is not drained."""
+        state, changed = self._state, asyncio.Event()
+        state.listen_to_nodes(changed.set)
+        while True:
+            changed.clear()
+            if self.is_drained and state.driver.is_leader:
+                nodes = topology.nodes(state.topology).values()
+                state.driver.step_down({each["id"] for each in nodes if not each.get(topology.DRAINED)})
+                await asyncio.sleep(limits.PEER_RETRY_MS_MAX / 1_000)
+            else:
+                await changed.wait()
+
+    async def _expire_values(self) -> None:
         """Remove the compare-exchange values that have expired, while this node leads."""
         while True:
             await asyncio.sleep(self._expiry_seconds)
@@ -67,6 +88,9 @@ class ClusterService(Service):
             text = "a cluster counts this node as a member, but its data directory is empty"
             advice = "Mount the node's disk, or remove the node from the cluster and add it again."
             found.append(Problem("lost-state", text, advice, severity=Severity.CRITICAL))
+        if self.is_drained:
+            advice = f"When its maintenance is over, run: pynori cluster undrain {self._state.node_tag}"
+            found.append(Problem("drained", "this node is drained", advice, severity=Severity.HINT))
         failed = [tag for tag, sight in self._state.gossip.sights().items() if sight.state is Liveness.FAILED]
         advice = "Start it, repair the network, or remove it from the cluster."
         found += [Problem(f"node/{tag}", f"node {tag} does not respond", advice) for tag in failed]

@@ -22,6 +22,7 @@ from pynori.errors import DAMAGE_LISTENERS, PynoriError
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem
+from pynori.runtime.scheduling.background import background_of
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
 from pynori.server.databases.open_database import OpenDatabase
@@ -142,7 +143,8 @@ class Scrubber(Service):
                 state.damaged = list(found)
             if page == 0:
                 break
-            await asyncio.sleep(self._step_ms / 1_000)
+            owed_ms = background_of(opened.database.id).charge(pages * PAGE_SIZE_BYTES)
+            await asyncio.sleep(max(self._step_ms, owed_ms) / 1_000)
         state.damaged = found
         state.passes += 1
         self._has_met.set()

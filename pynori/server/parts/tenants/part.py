@@ -22,6 +22,7 @@ from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.problems import Problem, Severity
+from pynori.runtime.scheduling.background import BY_DATABASE_ID, Background
 from pynori.runtime.scheduling.gates import Gate, Gates
 from pynori.runtime.scheduling.tasks import Tasks
 from pynori.server.parts.tenants.settings import Limit, Limits, default_limits, limits_of
@@ -49,6 +50,7 @@ class DatabaseLimits(Part):
         self._values = ValuesSize(state, group_id(record))
         self._tenants = tenants
         self._clock = clock
+        self._background = Background(clock.monotonic_ms)
         self._tasks = Tasks()
         self._is_watching = False
         self._size_bytes = 0  # as last measured
@@ -60,12 +62,17 @@ class DatabaseLimits(Part):
         self._tenants.gates.follow(self.name, self.limits[Limit.CONNECTIONS], self.limits[Limit.REQUESTS])
         self._database.query_memory.size_bytes_max = self.limits[Limit.QUERY_MEMORY] * MIB
         self._limit_scripts(self.limits[Limit.SCRIPT_MEMORY] * MIB)
+        self._background.bytes_per_s = self.limits[Limit.BACKGROUND] * MIB
+        self._background.priority = self.limits[Limit.PRIORITY]
+        BY_DATABASE_ID[self._database.id] = self._background
         self._judge_size()
         if any(self.limits.values()) and not self._is_watching:
             self._is_watching = True
             self._tasks.start(f"limits of {self.name}", self._watch())
 
     async def close(self) -> None:
+        if BY_DATABASE_ID.get(self._database.id) is self._background:
+            del BY_DATABASE_ID[self._database.id]
         await self._tasks.cancel()
         self._limit_scripts(0)
 

@@ -9,6 +9,7 @@ from enum import StrEnum
 from pynori.config import OPTIONS, Settings
 from pynori.errors import InvalidArgument
 from pynori.runtime.scheduling import gates
+from pynori.runtime.scheduling.background import PRIORITIES
 
 PREFIX = "limits."
 
@@ -21,6 +22,8 @@ class Limit(StrEnum):
     QUERY_MEMORY = "Limits.MaxQueryMemoryInMb"
     SCRIPT_MEMORY = "Limits.MaxScriptMemoryInMb"
     SIZE = "Limits.MaxSizeInMb"
+    BACKGROUND = "Limits.MaxBackgroundMbPerSecond"
+    PRIORITY = "Limits.Priority"  # a value of PRIORITIES
 
 
 Limits = Mapping[Limit, int]  # 0: none
@@ -28,7 +31,7 @@ _OPTIONS = {each.name.lower(): each for each in OPTIONS if each.name.lower().sta
 
 
 def default_limits(settings: Settings) -> Limits:
-    return {Limit(each.name): getattr(settings, each.field) for each in _OPTIONS.values()}
+    return {Limit(each.name): _number(getattr(settings, each.field)) for each in _OPTIONS.values()}
 
 
 def stated_limits(settings: Mapping[str, object] | None) -> dict[str, str]:
@@ -58,6 +61,10 @@ def limits_of(settings: Mapping[str, object] | None, defaults: Limits) -> Limits
     return limits
 
 
+def _number(value: int | str) -> int:
+    return PRIORITIES[value] if isinstance(value, str) else value
+
+
 def _is_limit(name: str) -> bool:
     return name.strip().lower().startswith(PREFIX)
 
@@ -67,6 +74,6 @@ def _parse(name: str, text: str) -> tuple[Limit, int]:
     if option is None:
         raise InvalidArgument(f"a limit must be one of {', '.join(Limit)}, got '{name[:100]}'")
     try:
-        return Limit(option.name), option.kind.parse(text)
+        return Limit(option.name), _number(option.kind.parse(text))
     except ValueError:
         raise InvalidArgument(f"the setting {option.name} must be {option.kind.allowed}, got '{text[:40]}'") from None

@@ -17,6 +17,7 @@ from pynori.cluster.state import ClusterState
 from pynori.documents.database import Database
 from pynori.indexes.index import Index
 from pynori.limits import LIMIT_VALUES_STEP, LIMIT_VALUES_STEP_SIZE_BYTES
+from pynori.runtime.journal_folders import journal_folder
 
 JOURNAL_SHARE = 4
 PAGE_SIZE_BYTES = 8192  # ext/FORMAT.md
@@ -66,7 +67,7 @@ def _pages_bytes(statistics: Mapping[str, int]) -> int:
 
 def _journal_bytes(folder: str) -> int:
     size_bytes = 0
-    for file in Path(folder).glob("journal.*"):
+    for file in journal_folder(Path(folder)).glob("journal.*"):
         with contextlib.suppress(FileNotFoundError):  # it has been recycled
             size_bytes += file.stat().st_size
     return size_bytes

@@ -1,0 +1,311 @@
+"""The subcommands of `pynori cluster` and `pynori database` that move, pause and repair parts of a running cluster."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, BinaryIO
+
+import click
+import msgspec
+
+from pynori.cli import exit_codes
+from pynori.cli.server import URL, node_with, server_at
+from pynori.cli.terminal import end, say, show, show_bytes
+from pynori.client.http import HttpClient, RequestFailed, database_path, with_query
+from pynori.cluster.model import change_vectors
+from pynori.runtime.scheduling import threads
+
+CALL_WAIT_MS = 3_600_000  # the server changes every database before it responds
+HAND_OVER_WAIT_MS = 30_000
+LOOK_MS = 250
+WAIT = click.option("--wait/--no-wait", default=True, show_default=True, help="Wait until the copies are complete.")
+NODE = click.option("--node", metavar="TAG", help="Only this node. By default, every node that holds the database.")
+JSON_FILE = click.File("rb")
+
+
+@click.command()
+@URL
+@click.argument("tag")
+@click.argument("address")
+@click.option("--force", is_flag=True, help="Give up the databases and shards that cannot be recovered without it.")
+@WAIT
+def replace(url: str, tag: str, address: str, force: bool, wait: bool) -> None:
+    """Replace the lost node TAG with the empty node at ADDRESS, for all its databases and shards.
+
+    The new node gets the same tag. If the command is interrupted, run it again.
+    """
+    with server_at(url, CALL_WAIT_MS) as client:
+        path = with_query("/admin/cluster/node/replace", nodeTag=tag, url=address, force=str(force).lower())
+        _show_moves(client.call("POST", path)["Moves"])
+        if wait:
+            _until(lambda: tag not in client.get_json("/cluster/topology")["Topology"]["Promotables"])
+            _wait_for_databases(client)
+    say(f"node {tag} is at {address} now. Shards move by themselves; `pynori shard status` shows them.")
+
+
+@click.command()
+@URL
+@click.option("--without", metavar="TAG", help="Move all databases off this node, for example before you remove it.")
+@click.option("--dry-run", is_flag=True, help="Only show the moves.")
+@WAIT
+def spread(url: str, without: str | None, dry_run: bool, wait: bool) -> None:
+    """Make the copies that databases lack, and balance the databases over the nodes.
+
+    An instance is deleted only after its replacement is complete, and the other members have all its writes.
+    """
+    with server_at(url, CALL_WAIT_MS) as client:
+        path = with_query("/admin/cluster/spread", without=without, **{"dry-run": str(dry_run).lower()})
+        _show_moves(moves := client.call("POST", path)["Moves"])
+        if wait and not dry_run:
+            _wait_for_databases(client)
+            left = [name for name, nodes in _groups(client).items() if without in nodes["Status"]]
+            if left:
+                end(exit_codes.PARTLY_DONE, f"node {without} keeps {', '.join(left)}: no other node can take them")
+    say(f"{len(moves)} moves" + (" are needed" if dry_run else " are done" if wait else " have begun"))
+
+
+@click.command()
+@URL
+@click.argument("tag")
+def drain(url: str, tag: str) -> None:
+    """Move the clients, tasks and leads of node TAG to other nodes. It keeps its data, and goes on replicating."""
+    with server_at(url, CALL_WAIT_MS) as client:
+        kept = client.call("POST", with_query("/admin/cluster/drain", nodeTag=tag))["StillServed"]
+    if kept:
+        end(exit_codes.PARTLY_DONE, f"node {tag} is drained, but is the only available member of {', '.join(kept)}")
+    say(f"node {tag} is drained. To end that: pynori cluster undrain {tag}")
+
+
+@click.command()
+@URL
+@click.argument("tag")
+def undrain(url: str, tag: str) -> None:
+    """Let the drained node TAG serve again."""
+    with server_at(url, CALL_WAIT_MS) as client:
+        client.call("POST", with_query("/admin/cluster/drain", nodeTag=tag, value="false"))
+    say(f"node {tag} serves again as soon as it has caught up")
+
+
+@click.command("pause-replication")
+@URL
+@click.argument("name")
+@click.option("--node", metavar="TAG", help="Only the links to and from this node.")
+def pause_replication(url: str, name: str, node: str | None) -> None:
+    """Pause the replication of database NAME, between its members and to other databases."""
+    _pause(url, name, node, True)
+
+
+@click.command("resume-replication")
+@URL
+@click.argument("name")
+@click.option("--node", metavar="TAG", help="Only end the pause of this node.")
+def resume_replication(url: str, name: str, node: str | None) -> None:
+    """Resume the replication of database NAME."""
+    _pause(url, name, node, False)
+
+
+@click.command("move-task")
+@URL
+@click.argument("name")
+@click.argument("task")
+@click.argument("node")
+@click.option("--pin", is_flag=True, help="No other node takes over while that one is down.")
+@click.option("--type", "kind", help="The type of the task, such as Backup, if several have the name.")
+def move_task(url: str, name: str, task: str, node: str, pin: bool, kind: str | None) -> None:
+    """Move a backup, replication or ETL TASK, or a subscription, of database NAME to NODE."""
+    with server_at(node_with(url, name)) as client:
+        path = database_path(name, "/admin/tasks/move")
+        client.call("POST", with_query(path, taskName=task, node=node, pin=str(pin).lower(), type=kind))
+    say(f"node {node} runs '{task}'")
+
+
+@click.command()
+@URL
+@click.argument("name")
+@NODE
+def checkpoint(url: str, name: str, node: str | None) -> None:
+    """Write the committed changes of database NAME from the journals to the data file now."""
+    for tag, address in _instances(url, name, node).items():
+        with server_at(address, CALL_WAIT_MS) as client:
+            client.call("POST", database_path(name, "/admin/checkpoint"))
+        say(f"node {tag} has made a checkpoint")
+
+
+@click.command("move-journals")
+@URL
+@click.argument("name")
+@click.argument("folder", required=False)
+@NODE
+def move_journals(url: str, name: str, folder: str | None, node: str | None) -> None:
+    """Move the journals of database NAME into FOLDER on each node; without FOLDER, back beside the data file.
+
+    One instance after the other is closed for the time of the copy.
+    """
+    for tag, address in _instances(url, name, node).items():
+        with server_at(address, CALL_WAIT_MS) as client:
+            moved = client.call("PUT", database_path(name, "/admin/journals", {"folder": folder}))
+        show(f"{tag:4} {moved['Path']}")
+
+
+@click.command("limit")
+@URL
+@click.argument("name")
+@click.option(
+    "--priority", type=click.Choice(["high", "normal", "low"]), help="Its rank among the databases of a node."
+)
+@click.option(
+    "--background-mb",
+    type=click.IntRange(0),
+    help="Megabytes a second for indexing, backups and scrubbing; 0: no limit.",
+)
+def set_limits(url: str, name: str, priority: str | None, background_mb: int | None) -> None:
+    """Set the priority of database NAME or its limit on background I/O, and show its limits."""
+    given = {"Limits.Priority": priority, "Limits.MaxBackgroundMbPerSecond": background_mb}
+    changed = {key: str(value) for key, value in given.items() if value is not None}
+    with server_at(node_with(url, name)) as client:
+        stored = client.get_json(with_query("/admin/databases", name=name))["Settings"]
+        settings = {key: value for key, value in stored.items() if key.lower() not in map(str.lower, changed)} | changed
+        if changed:
+            client.call("PUT", database_path(name, "/admin/configuration/settings"), settings)
+    show(*(f"{key} = {value}" for key, value in settings.items() if key.lower().startswith("limits.")))
+
+
+@click.command("try-merge")
+@URL
+@click.argument("name")
+@click.argument("script", type=click.Path(exists=True, dir_okay=False, path_type=Path))
+@click.argument("versions", nargs=-1, type=JSON_FILE)
+@click.option("--id", help="Take the versions of this document, which is in conflict, instead of files.")
+@click.option("--tombstone", is_flag=True, help="One more version is a deletion.")
+def try_merge(
+    url: str, name: str, script: Path, versions: tuple[BinaryIO, ...], id: str | None, tombstone: bool
+) -> None:
+    """Run the merge script in the file SCRIPT on VERSIONS, which are JSON files. Nothing is stored in database NAME."""
+    if bool(versions) == bool(id):
+        raise click.UsageError("name either the files of the versions or --id")
+    try:
+        source = script.read_text("utf-8-sig")
+        documents = [msgspec.json.decode(each.read().decode("utf-8-sig"), type=msgspec.Raw) for each in versions]
+    except ValueError as error:
+        end(exit_codes.FAILED, f"the script must be UTF-8 text, and each version a JSON object: {error}")
+    with server_at(node_with(url, name)) as client:
+        if id:
+            found = client.get_json(with_query(database_path(name, "/replication/conflicts"), docId=id))["Results"]
+            if len(found) < 2:
+                end(exit_codes.NOT_FOUND, f"document '{id}' is not in conflict")
+            documents = [each["Doc"] for each in found if each["Doc"] is not None]
+            tombstone |= len(documents) < len(found)
+        body = {"Script": source, "Documents": documents, "HasTombstone": tombstone}
+        path = database_path(name, "/admin/replication/conflicts/solver/test")
+        tried = msgspec.json.decode(client.request("POST", path, msgspec.json.encode(body)), type=_Tried)
+    for line in tried.output:
+        say(line)
+    if not tried.is_resolved:
+        say("the script leaves the conflict to the next rule")
+    elif tried.is_tombstone:
+        say("the script deletes the document")
+    else:
+        show_bytes(msgspec.json.format(tried.result) + b"\n")
+
+
+class _Tried(msgspec.Struct, rename="pascal"):
+    result: msgspec.Raw
+    is_tombstone: bool
+    is_resolved: bool
+    output: list[str]
+
+
+@click.command()
+@URL
+@click.argument("name")
+@click.argument("node")
+@click.option("--force", is_flag=True, help="Go on even if the instance has writes that no other member has.")
+def repair(url: str, name: str, node: str, force: bool) -> None:
+    """Replace the damaged files of database NAME on NODE with a new copy from another member."""
+    (address,) = _instances(url, name, node).values()
+    with server_at(url) as client:
+        siblings = [each for each in _groups(client)[name.lower()]["Members"] if each["NodeTag"] != node]
+    if not siblings:
+        end(exit_codes.FAILED, f"{name} has no other member. Restore a backup, or run pynori salvage.")
+    with server_at(address) as damaged, server_at(siblings[0]["NodeUrl"]) as sound:
+        _vector(sound, name)
+        try:
+            own = _vector(damaged, name)
+        except RequestFailed:
+            own = {}  # it does not open
+        has_all = _until(lambda: force or change_vectors.covers(_vector(sound, name), own), HAND_OVER_WAIT_MS)
+        if not has_all:
+            end(exit_codes.FAILED, f"node {node} has writes that {sound.url} lacks. To give them up, add --force.")
+    with server_at(url, CALL_WAIT_MS) as client:
+        client.call("DELETE", "/admin/databases", {"DatabaseNames": [name], "HardDelete": True, "FromNodes": [node]})
+        client.call("PUT", with_query("/admin/databases/node", name=name, node=node, mentor=siblings[0]["NodeTag"]))
+        _until(lambda: any(each["NodeTag"] == node for each in _groups(client)[name.lower()]["Members"]))
+    say(f"node {node} has a new copy of {name}")
+
+
+OF_CLUSTER = (replace, spread, drain, undrain)
+OF_DATABASE = (
+    pause_replication, resume_replication, move_task, checkpoint, move_journals, set_limits, try_merge, repair,
+)  # fmt: skip
+
+
+def _pause(url: str, name: str, node: str | None, pauses: bool) -> None:
+    with server_at(url) as client:
+        path = with_query(database_path(name, "/admin/replication/pause"), node=node, value=str(pauses).lower())
+        paused = client.call("POST", path)["Paused"]
+    nodes = "" if "*" in paused else f" to and from node {', '.join(paused)}"
+    say(f"the replication of {name}{nodes} is paused" if paused else f"the replication of {name} is running")
+
+
+def _show_moves(moves: list[dict[str, Any]]) -> None:
+    for each in moves:
+        show(f"{each['Database']:24} {'from ' + each['From'] if each['From'] else 'a new copy'} to {each['To']}")
+
+
+def _groups(client: HttpClient) -> dict[str, Any]:
+    """The nodes of each database that is enabled, by lower-case name."""
+    found = client.get_json("/databases")["Databases"]
+    return {each["Name"].lower(): each["NodesTopology"] for each in found if not each["Disabled"]}
+
+
+def _instances(url: str, name: str, only: str | None) -> dict[str, str]:
+    """The URLs of the nodes that hold a database, by tag."""
+    with server_at(url) as client:
+        found = client.get_json(with_query("/topology", name=name))
+    urls = {each["ClusterTag"]: each["Url"] for each in (*found["Nodes"], *found["Promotables"])}
+    if only is not None and only not in urls:
+        end(exit_codes.NOT_FOUND, f"node '{only}' has no instance of {name}; these have one: {', '.join(urls)}")
+    return urls if only is None else {only: urls[only]}
+
+
+def _vector(client: HttpClient, name: str) -> change_vectors.Counts:
+    return change_vectors.read(client.get_json(database_path(name, "/stats"))["DatabaseChangeVector"] or "")
+
+
+def _wait_for_databases(client: HttpClient) -> None:
+    """Until none has an instance that is new or leaving. What they wait for is told when it changes."""
+    told: set[str] = set()
+
+    def is_settled() -> bool:
+        waiting = {
+            f"{name} on node {tag}: {status['LastError'] or 'it is being copied'}"
+            for name, nodes in _groups(client).items()
+            for tag, status in nodes["Status"].items()
+            if status["LastStatus"] == "Retired" or any(each["NodeTag"] == tag for each in nodes["Promotables"])
+        }
+        for line in sorted(waiting - told):
+            say(line)
+        told.update(waiting)
+        return not waiting
+
+    if client.get_json("/admin/cluster/observer/decisions")["Suspended"]:
+        say("the supervisor is suspended, so this waits until you run: pynori cluster resume")
+    _until(is_settled)
+
+
+def _until(holds: Callable[[], bool], wait_ms: float = float("inf")) -> bool:
+    while not (is_so := holds()) and wait_ms > 0:
+        threads.sleep(LOOK_MS)
+        wait_ms -= LOOK_MS
+    return is_so

@@ -1,0 +1,118 @@
+"""`pynori cluster reform DATA_DIR`: make a stopped node a cluster of one, when the majority is lost for good."""
+
+from __future__ import annotations
+
+import asyncio
+from contextlib import AsyncExitStack, closing
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+import click
+
+from pynori.cli import exit_codes
+from pynori.cli.files import DIRECTORY, using
+from pynori.cli.keys import key_of, key_option
+from pynori.cli.terminal import end, say, show
+from pynori.errors import InvalidArgument
+
+if TYPE_CHECKING:
+    from pynori.cluster.state.reforming import Reformation
+
+SHOWN_MAX = 20  # numbers of shards in one line
+
+
+@click.command("reform")
+@DIRECTORY
+@click.option(
+    "--shards-from", "others", multiple=True, type=click.Path(exists=True, file_okay=False, path_type=Path),
+    help="A copy of another survivor's data directory; repeatable. Each shard is taken from where it is newest.",
+)  # fmt: skip
+@click.option("--yes", is_flag=True, help="Change the files. Without it, the command only reports what it would do.")
+@key_option("--master-key-file", "The master key of the node, if it has one.")
+def command(directory: Path, others: tuple[Path, ...], yes: bool) -> None:
+    """Make the stopped node in DIRECTORY a cluster of one, when the majority of its cluster is lost for good.
+
+    All other nodes are removed from the cluster, and turn passive if they return. Changes that had not reached this
+    node are lost. Run it on one node only.
+    """
+    from pynori.cluster.consensus.store import Store
+    from pynori.cluster.state.reforming import plan_reformation
+    from pynori.server.process.data_directory import DataDirectory
+
+    for each in (directory, *others):
+        if not (each / "System").is_dir():
+            end(exit_codes.NOT_FOUND, f"{each} is not the data directory of a server")
+    with using(directory):
+        held = DataDirectory.acquire(directory)
+        try:
+            with closing(Store.open(held.system, key_of(held.system))) as store:
+                plan = plan_reformation(store)
+                lost = asyncio.run(_reform_shards(directory, others, plan, yes))
+                _report(plan, lost)
+                if yes:
+                    store.write(plan.round, clears_log=True)
+        finally:
+            held.release()
+    say(f"node {plan.tag} is a cluster of one now. Start it." if yes else "Nothing was changed. To go on, add --yes.")
+
+
+async def _reform_shards(directory: Path, others: tuple[Path, ...], plan: Reformation, writes: bool) -> list[int]:
+    """Returns the shards of which no replica is left."""
+    from pynori.server.kv.hosting import folder_of, forget_old_copy
+    from pynori.server.process.data_directory import SHARDS
+    from pynori.shards.disk import LsmDisk
+    from pynori.shards.reforming import copy_replica, make_only_voter, reach_of
+
+    if not plan.started or not plan.keeps_shards:
+        return plan.started
+    own = folder_of(directory / SHARDS, plan.node_id, plan.shard_count)
+    if not own.is_dir():
+        raise InvalidArgument(f"the node's shards are missing: there is no folder {own}. Use another survivor.")
+    folders = [own, *(_shards_of(each, plan) for each in others)]
+    async with AsyncExitStack() as stack:
+        disks: list[LsmDisk] = []
+        for folder in folders:
+            disks.append(LsmDisk.open(folder, key_of(folder)))
+            stack.push_async_callback(disks[-1].close)
+        lost = []
+        for shard in plan.started:
+            reaches = [reach_of(disk, shard) or (-1, -1) for disk in disks]
+            if max(reaches) < (0, 0):
+                lost.append(shard)
+            elif writes and (newest := reaches.index(max(reaches))):
+                copy_replica(disks[newest], disks[0], shard)
+        if writes:
+            make_only_voter(disks[0], plan.node_id, plan.started)
+            forget_old_copy(own.parent)
+    return lost
+
+
+def _shards_of(directory: Path, plan: Reformation) -> Path:
+    """The folder with the shards of another node of the same cluster. Raises: InvalidArgument."""
+    from pynori.cluster.consensus.store import SMALL_TABLES, Store
+    from pynori.server.kv.hosting import folder_of
+    from pynori.server.process.data_directory import SHARDS
+
+    with closing(Store.open(directory / "System", key_of(directory / "System"))) as store:
+        node = store.load(SMALL_TABLES).node
+    if node is None or node["topology_id"] != plan.topology_id:
+        raise InvalidArgument(f"{directory} belongs to another cluster")
+    if not (folder := folder_of(directory / SHARDS, node["id"], plan.shard_count)).is_dir():
+        raise InvalidArgument(f"{directory} has no shards")
+    return folder
+
+
+def _report(plan: Reformation, lost: list[int]) -> None:
+    lines = {
+        "nodes that are removed": plan.removed,
+        "databases that are kept": plan.complete,
+        "databases that are kept, but had not caught up": plan.behind,
+        "databases that have no files on this node": plan.absent,
+    }
+    show(f"node {plan.tag} knows the cluster's state up to index {plan.known_index}")
+    show(*(f"{what}: {', '.join(names)}" for what, names in lines.items() if names))
+    if plan.started:
+        show(f"shards that are kept: {len(plan.started) - len(lost)} of {len(plan.started)}")
+    if lost:
+        more = f" and {len(lost) - SHOWN_MAX} more" if len(lost) > SHOWN_MAX else ""
+        show(f"shards that start empty: {', '.join(map(str, lost[:SHOWN_MAX]))}{more}")

@@ -1,0 +1,112 @@
+"""Makes the state of a stopped node that of a cluster of one, when the majority of its cluster is lost for good.
+
+The node applies all that its log holds, since any of it may have been committed. The other nodes are then recorded as
+removed, so one that returns is told so and turns passive. The lost majority may have gone further than this node knows.
+Therefore raft indexes, terms and counters jump, and no number that clients have seen is given again.
+
+A database without an instance here keeps its record, with this node as its member and without files.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from pynori import limits
+from pynori.cluster.commands import databases, nodes
+from pynori.cluster.commands.view import View
+from pynori.cluster.consensus.state_machine import StateMachine
+from pynori.cluster.consensus.store import SMALL_TABLES, Round, Store
+from pynori.cluster.model import database_topology, shard_table, topology
+from pynori.cluster.model.records import group_id, instances
+from pynori.cluster.raft.types import HardState, Membership
+from pynori.errors import OperationFailed
+
+
+@dataclass(slots=True)
+class Reformation:
+    """What a re-formation changes. Nothing is stored before `Store.write` gets the `round`."""
+
+    tag: str
+    node_id: int
+    topology_id: str
+    known_index: int  # of the last entry in the log
+    removed: list[str]
+    complete: list[str]  # the databases of which this node was a member
+    behind: list[str]  # those of which it was a rehab or a promotable
+    absent: list[str]
+    shard_count: int  # 0: the key-value service was not used
+    started: list[int]  # the shards that were in use
+    keeps_shards: bool  # False: this node did not run the key-value service
+    round: Round
+
+
+def plan_reformation(store: Store) -> Reformation:
+    """Blocks. Raises: OperationFailed when the node has no cluster."""
+    loaded = store.load(SMALL_TABLES)
+    last = max(loaded.applied, loaded.entries[-1].index if loaded.entries else 0)
+    index, term = last + limits.REFORM_INDEX_GAP, loaded.hard_state.term + limits.REFORM_TERM_GAP
+    view = View(loaded.tables, {}, store, term)
+    if tail := [each for each in loaded.entries if each.index > loaded.applied]:
+        view.changes = StateMachine(loaded, store, 0, lambda change, index: Membership()).apply(tail).changes
+    known = view.get(*topology.KEY)
+    if loaded.node is None or known is None or not topology.tag_of(known, loaded.node["id"]):
+        raise OperationFailed("the node is not a member of a cluster, so there is nothing to re-form")
+    tag, node_id = loaded.node["tag"], loaded.node["id"]
+    by_role: dict[str | None, list[str]] = {"Member": [], "Rehab": [], "Promotable": [], None: []}
+    for key in sorted(view.keys("records")):
+        record = view.record(key)
+        by_role[database_topology.role(record["Topology"], tag)].append(record["DatabaseName"])
+        _keep_database(view, key, tag, index)
+    for key in view.keys("identities"):
+        view.put("identities", key, view.get("identities", key) + limits.REFORM_IDENTITY_GAP)
+    others = {each: node for each, node in topology.nodes(known).items() if each != tag}
+    for each, node in others.items():
+        nodes.change_membership(view, topology.removal(each, node["id"]), index)
+    url = topology.nodes(known)[tag]["url"]
+    nodes.change_membership(view, topology.addition(tag, node_id, url, topology.MEMBER), index)
+    layout = view.get("cluster", shard_table.LAYOUT)
+    started = sorted(int(key.removeprefix(shard_table.SHARD)) for key in view.keys("cluster", shard_table.SHARD))
+    keeps_shards = _keep_shards(view, node_id, index)
+    work = Round(
+        hard_state=HardState(term, 0, index), applied=index, applied_term=term, changes=view.changes,
+        membership=Membership(frozenset((node_id,))), before=(index, term), first_index=index + 1,
+    )  # fmt: skip
+    return Reformation(
+        tag, node_id, loaded.node["topology_id"], last, list(others), by_role["Member"],
+        by_role["Rehab"] + by_role["Promotable"], by_role[None], 0 if layout is None else layout["shards"], started,
+        keeps_shards, work,
+    )  # fmt: skip
+
+
+def _keep_database(view: View, key: str, tag: str, index: int) -> None:
+    """The replication factor stays, so that new nodes can be given the missing copies."""
+    record = view.record(key)
+    alone = {**record["Topology"], "Members": [tag], "Promotables": [], "Rehabs": [], "PriorityOrder": []}
+    alone |= {"PredefinedMentors": {}, "DemotionReasons": {}, "PromotablesStatus": {}}
+    alone = database_topology.with_field(database_topology.with_field(alone, "Moves", {}), "PausedReplication", [])
+    if tag not in instances(record):  # so that it does not count as a new instance, which would be made empty
+        record = {**record, "Topology": database_topology.add(record["Topology"], tag)}
+    databases.put_topology(view, record, alone, index)
+    count = view.get("cluster_transactions", group_id(record)) or 0
+    view.put("cluster_transactions", group_id(record), count + limits.REFORM_INDEX_GAP)
+
+
+def _keep_shards(view: View, node_id: int, index: int) -> bool:
+    """Place all shards on this node. If it does not run the service, the service begins again without keys."""
+    own = (view.get("cluster", shard_table.NODES) or {}).get("nodes", {}).get(str(node_id))
+    if own is None:
+        for key in set(view.keys("cluster", shard_table.PREFIX)) - {shard_table.SCHEDULES}:
+            view.delete("cluster", key)
+        return False
+    own = {**own, "state": shard_table.ALIVE, "leaving": False}
+    view.put("cluster", shard_table.NODES, {"nodes": {str(node_id): own}, "etag": index})
+    if (layout := view.get("cluster", shard_table.LAYOUT)) is not None:
+        plan = shard_table.plan_value({node_id: own["zone"]}, [[node_id]] * layout["shards"])
+        view.put("cluster", shard_table.PLAN, {**plan, "etag": index})
+    for key in view.keys("cluster", shard_table.SHARD):
+        entry = view.get("cluster", key)
+        alone = {name: [node_id] for name in ("founders", "replicas", "holders")}
+        view.put(
+            "cluster", key, entry | alone | {"goal": None, "step": entry["step"] + 1, "leader": node_id, "etag": index}
+        )
+    return True

@@ -1,0 +1,125 @@
+"""What an operator changes in a running cluster: where databases and tasks are, replication, checkpoints, journals."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+from pynori.cluster.model import database_topology
+from pynori.cluster.model.database_topology import ALL_NODES, Topology
+from pynori.cluster.model.records import Record
+from pynori.cluster.state.cluster_state import LEVEL
+from pynori.errors import InvalidArgument, OperationFailed
+from pynori.http.core.request import Request
+from pynori.http.core.response import Response, json_response
+from pynori.http.handlers.databases import record_of
+from pynori.runtime.journal_folders import journal_folder, move_journals
+from pynori.server.databases import relocation
+from pynori.server.databases.ongoing import TASK_TYPES, check_versions, find_task, own_task
+
+
+async def replace_node(request: Request) -> Response:
+    """Replace the lost node `nodeTag` with the empty one at `url`, for all its databases and shards."""
+    server, tag, url = request.server, request.required("nodetag"), request.required("url")
+    request.note(force=request.flag("force"))
+    moves = await relocation.replace_node(server.state, server.nodes, server.databases, tag, url, request.flag("force"))
+    return _moves(request, moves)
+
+
+async def spread(request: Request) -> Response:
+    """Make the copies that databases lack, and balance them over the nodes. `without` names a node to be emptied."""
+    server = request.server
+    request.note(without=request.text("without"))
+    moves = await relocation.spread(server.state, server.databases, request.text("without"), request.flag("dry-run"))
+    return _moves(request, moves)
+
+
+def _moves(request: Request, moves: list[relocation.Move]) -> Response:
+    request.note(moves=[list(each) for each in moves])
+    shapes = [{"Database": each.database, "From": each.source or None, "To": each.target} for each in moves]
+    return json_response({"Moves": shapes})
+
+
+async def drain(request: Request) -> Response:
+    """Move the clients, tasks and leads of node `nodeTag` to other nodes; with `value=false`, end that."""
+    kept = await relocation.drain(request.server.state, request.required("nodetag"), request.flag("value", True))
+    return json_response({"StillServed": kept})
+
+
+async def pause_replication(request: Request) -> Response:
+    """Pause all replication of the database, or that to and from `node`; with `value=false`, resume it."""
+    state, node, pauses = request.server.state, request.text("node"), request.flag("value", True)
+    state.require_upgraded("pausing replication", LEVEL)
+
+    def change(known: Topology) -> Topology:
+        paused = set(database_topology.paused(known))
+        if node and node not in {*database_topology.instances(known), *paused} - {ALL_NODES}:
+            raise InvalidArgument(f"node '{node[:40]}' has no instance of the database")
+        if pauses:
+            paused.add(node or ALL_NODES)
+        else:
+            paused = paused - {node} if node else set()
+        return database_topology.with_field(known, "PausedReplication", sorted(paused))
+
+    index = await state.records.change_topology(request.database_name, change)
+    return json_response(
+        {"RaftCommandIndex": index, "Paused": database_topology.paused(record_of(request)["Topology"])}
+    )
+
+
+async def move_task(request: Request) -> Response:
+    """Make `node` the mentor of the task or subscription `taskName`. `type` decides between tasks of the same name."""
+    state, name, node = request.server.state, request.required("taskname"), request.required("node")
+    record, wanted = record_of(request), request.text("type")
+    if node not in (members := record["Topology"]["Members"]):
+        raise InvalidArgument(f"the node must be a member of the database ({', '.join(members)}), got '{node[:40]}'")
+    kinds = {each.name: each for each in TASK_TYPES if find_task(record, each, 0, name) is not None}
+    subscriptions = request.open_database().subscriptions
+    found = [*kinds, *(["Subscription"] if subscriptions.store.get(name) is not None else [])]
+    found = [each for each in found if wanted in ("", each)]
+    if len(found) != 1:
+        some = f"tasks of the types {' and '.join(found)}" if found else "no task"
+        raise InvalidArgument(f"the database has {some} with the name '{name[:100]}'")
+    mentor: dict[str, Any] = {"MentorNode": node, "PinToMentorNode": request.flag("pin")}
+
+    def change(stored: Record) -> None:
+        own_task(stored, kinds[found[0]], 0, name).update(mentor)
+        check_versions(state, stored)
+
+    if found[0] in kinds:
+        await state.records.update(request.database_name, change)
+    else:
+        await subscriptions.update({"Name": name, **mentor}, "")
+    return json_response({"RaftCommandIndex": state.raft_index, "TaskType": found[0], "ResponsibleNode": node})
+
+
+async def checkpoint(request: Request) -> Response:
+    """Write all committed changes of this node's instance from its journals to its data file."""
+    await asyncio.to_thread(request.open_database().database.checkpoint)
+    return json_response({"NodeTag": request.server.node_tag})
+
+
+async def put_journals(request: Request) -> Response:
+    """Move the journals of this node's instance into `folder`, or without one back beside the data file."""
+    databases, given = request.server.databases, request.text("folder")
+    root = Path(given) if given else None
+    request.note(folder=given)
+    if root is not None and not (root.is_absolute() and root.is_dir()):
+        raise InvalidArgument(f"'folder' must be the absolute path of a folder on the node, got '{given[:200]}'")
+    data = request.server.data_directory
+    if root is not None and data is not None and root.resolve().is_relative_to(data.databases.resolve()):
+        raise InvalidArgument(f"'folder' must be outside of {data.databases}, got '{given[:200]}'")
+    async with databases.turn(request.database_name):
+        found = databases.find(request.database_name)
+        if (directory := found.database.directory) is None:
+            raise OperationFailed("the database is in memory, so it has no journals on a disk")
+        databases.withdraw(found.name)
+        try:
+            await found.close()
+            await asyncio.to_thread(move_journals, directory, root)
+        except OSError as error:
+            raise OperationFailed(f"the journals cannot be moved: {error}") from error
+        finally:
+            await databases.open(found.name)
+    return json_response({"NodeTag": request.server.node_tag, "Path": str(journal_folder(directory))})

@@ -1,0 +1,45 @@
+"""The priority of a database among the others of its node, and the rate of its background I/O.
+
+Indexing, backups and scrubbing charge the bytes that they have moved, and pause until the rate has paid for them. So
+the limit holds on average, and one step may exceed it.
+"""
+
+from __future__ import annotations
+
+import threading
+from collections.abc import Callable
+from typing import Final
+
+HIGH, NORMAL, LOW = 1, 0, -1
+PRIORITIES: Final = {"High": HIGH, "Normal": NORMAL, "Low": LOW}
+
+
+class Background:
+    """Of one database. Any thread may use it. bytes_per_s: 0 is no limit."""
+
+    def __init__(self, now_ms: Callable[[], float] = lambda: 0.0) -> None:
+        self.priority = NORMAL
+        self.bytes_per_s = 0
+        self._now_ms = now_ms
+        self._lock = threading.Lock()
+        self._owed_bytes = 0.0
+        self._paid_ms = now_ms()
+
+    def charge(self, size_bytes: int = 0) -> float:
+        """Count bytes that were moved. Returns the milliseconds until all are paid for, at the present rate."""
+        if not (rate := self.bytes_per_s / 1_000):
+            self._owed_bytes = 0.0
+            return 0.0
+        with self._lock:
+            now_ms = self._now_ms()
+            self._owed_bytes = max(0.0, self._owed_bytes - (now_ms - self._paid_ms) * rate) + size_bytes
+            self._paid_ms = now_ms
+            return self._owed_bytes / rate
+
+
+_UNLIMITED: Final = Background()
+BY_DATABASE_ID: Final[dict[str, Background]] = {}  # of the databases that a server has open
+
+
+def background_of(database_id: str) -> Background:
+    return BY_DATABASE_ID.get(database_id, _UNLIMITED)

@@ -1,0 +1,99 @@
+"""Makes a stopped node the only voter of shards whose other replicas are lost for good. See FORMAT.md.
+
+The log stays, and the node commits all of it at its next start. Membership changes that it has not applied become empty
+entries. The term jumps, so that no version is given again which the lost replicas may have given. All functions block.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from contextlib import closing
+
+import msgspec
+
+from pynori import limits
+from pynori.shards.disk import LsmDisk
+from pynori.shards.doubts import DOUBT_KEY
+from pynori.shards.node import ENTRY, log_key
+from pynori.shards.replicas import NODE_STORE, PROGRESS, PROGRESS_PREFIX, RECORD_PREFIX, Record
+
+_EMPTY, _MEMBERSHIP = 1, 2  # kinds of entries
+
+
+def reach_of(disk: LsmDisk, shard: int) -> tuple[int, int] | None:
+    """Term and index of the last entry of a replica; None: the files have no state of the shard."""
+    record = _record(disk, shard)
+    if record is None or not record.voters:
+        return None
+    with closing(disk.scan(_log_store(shard), b"", b"", reverse=True)) as cursor:
+        for key, entry, _ in cursor:
+            if len(key) == 8:
+                return ENTRY.unpack_from(entry)[0], int.from_bytes(key, "big")
+    return record.before_term, record.before
+
+
+def copy_replica(source: LsmDisk, target: LsmDisk, shard: int) -> None:
+    """Replace a replica with that of other files. Until its record is written, which comes last, it counts as blank."""
+    _clear(target, shard)
+    size_bytes = 0
+    for store in range(_log_store(shard), _log_store(shard + 1)):
+        with closing(source.scan(store, b"", b"")) as cursor:
+            for key, value, _ in cursor:
+                target.batch.put(store, key, value)
+                size_bytes += len(key) + len(value) + limits.SHARD_ITEM_OVERHEAD_BYTES
+                if size_bytes >= limits.SHARD_PART_SIZE_BYTES:
+                    _write(target, sync=False)
+                    size_bytes = 0
+    for key in (_key(PROGRESS_PREFIX, shard), _key(RECORD_PREFIX, shard)):
+        if (stored := source.get(NODE_STORE, key)) is not None:
+            target.batch.put(NODE_STORE, key, stored)
+    _write(target, sync=False)
+
+
+def make_only_voter(disk: LsmDisk, node_id: int, shards: Iterable[int]) -> None:
+    """A shard without a state here becomes an empty one. All of it is durable when this returns."""
+    for shard in shards:
+        record = _record(disk, shard) or Record(0, 0, 0, 0, 0, [], [])
+        if record.voters:
+            _cancel_changes(disk, shard)
+        else:
+            _clear(disk, shard)
+        record.term, record.vote = record.term + limits.REFORM_TERM_GAP, 0
+        record.voters, record.learners = [node_id], []
+        disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(record))
+    disk.batch.delete(NODE_STORE, DOUBT_KEY)
+    _write(disk, sync=True)
+
+
+def _cancel_changes(disk: LsmDisk, shard: int) -> None:
+    progress = disk.get(NODE_STORE, _key(PROGRESS_PREFIX, shard))
+    applied = 0 if progress is None else PROGRESS.unpack(progress)[0]
+    with closing(disk.scan(_log_store(shard), log_key(applied + 1), b"")) as cursor:
+        for key, entry, _ in cursor:
+            if len(key) == 8 and (head := ENTRY.unpack_from(entry))[3] == _MEMBERSHIP:
+                disk.batch.put(_log_store(shard), key, ENTRY.pack(*head[:3], _EMPTY))
+
+
+def _clear(disk: LsmDisk, shard: int) -> None:
+    for store in range(_log_store(shard), _log_store(shard + 1)):
+        disk.batch.delete_range(store, b"", b"")
+    disk.batch.delete(NODE_STORE, _key(PROGRESS_PREFIX, shard))
+    disk.batch.put(NODE_STORE, _key(RECORD_PREFIX, shard), msgspec.msgpack.encode(Record(0, 0, 0, 0, 0, [], [])))
+
+
+def _write(disk: LsmDisk, sync: bool) -> None:
+    disk.lsm.write(disk.batch, sync=sync)
+    disk.batch.clear()
+
+
+def _record(disk: LsmDisk, shard: int) -> Record | None:
+    stored = disk.get(NODE_STORE, _key(RECORD_PREFIX, shard))
+    return None if stored is None else msgspec.msgpack.decode(stored, type=Record)
+
+
+def _key(prefix: bytes, shard: int) -> bytes:
+    return prefix + shard.to_bytes(2, "big")
+
+
+def _log_store(shard: int) -> int:
+    return 1 + 3 * shard

@@ -1,0 +1,152 @@
+"""Each procedure of docs/disasters.md, followed as it is written, recovers a real cluster."""
+
+import contextlib
+import socket
+from datetime import UTC, datetime
+from pathlib import Path
+
+from tests.e2e.test_manual import page, perform
+from tests.kv_service.nodes import KeyValueStage
+from tests.recovery.pages import follow
+from tests.waiting import wait_until
+from tests.walk.stage import Refused
+
+KEYS = {b"key-%d" % each: b"%d" % each for each in range(60)}
+DOCUMENTS = 20
+WAIT_S = 90
+
+
+class Unseeded(KeyValueStage):
+    """Its nodes join only when they are added."""
+
+    def line(self, node: int) -> list[str]:
+        words = super().line(node)
+        if "--seed-nodes" in words:
+            del words[(at := words.index("--seed-nodes")) : at + 2]
+        return [*words, "--total-shards", "8", "--rehab-after", "60"]
+
+
+@contextlib.contextmanager
+def shop(*nodes: int):
+    stage = Unseeded("disasters", quiet=True, founders=1)
+    try:
+        stage.start(*nodes)
+        stage.join(*nodes)
+        assert stage.form()
+        stage.create(1, "Shop", 3, ["A", "B", "C"])
+        stage.ask(1, "POST", "/databases/Shop/admin/revisions/config", {"Default": {"Disabled": False}})
+        order = {"@metadata": {"@collection": "Orders"}}
+        commands = [{"Type": "PUT", "Id": "orders|", "Document": order} for _ in range(DOCUMENTS)]
+        stage.ask(1, "POST", "/databases/Shop/bulk_docs", {"Commands": commands})
+        has_orders(stage, 1, 2, 3)
+        yield stage
+    finally:
+        stage.end()
+    assert not stage.failures
+
+
+def has_orders(stage, *nodes, count=DOCUMENTS):
+    def counted(node):
+        return stage.ask(node, "GET", "/databases/Shop/collections/stats")["Collections"].get("Orders", 0)
+
+    wait_until(lambda: all(counted(node) == count for node in nodes), WAIT_S, (Refused,))
+
+
+def shards_are_on(stage, count):
+    def holds():
+        found = stage.shards(1)
+        return not found["ShardsToMove"] and all(len(each["Replicas"]) == count for each in found["Shards"])
+
+    wait_until(lambda: len(stage.shards(1)["Nodes"]) == count and holds(), WAIT_S)
+
+
+def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -> None:
+    with shop(1, 2, 3) as stage:
+        stage.put_all([1], KEYS)
+        stage.start(4)
+        assert "is not lost" in stage.command(1, "cluster", "replace", "C", stage.url(4), code=1)
+        stage.kill(3)
+        wait_until(lambda: not stage.cluster(1)["Status"]["C"]["Connected"])
+        follow(stage, tmp_path, "disasters", "Replace a lost node")
+        assert sorted(stage.group(1, "Shop")["Member"]) == ["A", "B", "C"]
+        has_orders(stage, 4)
+        wait_until(lambda: all("node4" in each["Replicas"] for each in stage.shards(1)["Shards"]), WAIT_S)
+        shards_are_on(stage, 3)
+
+        stage.create(1, "Elsewhere", 1, ["B"])
+        held = stage.ask(1, "PUT", "/databases/Shop/cmpxchg?key=k&index=0", {"Object": 1})
+        stage.kill(1)
+        unseen = stage.ask(2, "PUT", "/databases/Shop/cmpxchg?key=unseen&index=0", {"Object": 1})
+        stage.kill(2, 4)
+        follow(stage, tmp_path, "disasters", "Re-form a cluster", 0, 1, data=("/var/lib/pynori", stage.directory(1)))
+        stage.start(1)
+        has_orders(stage, 1)
+        assert stage.get_all([1], KEYS) == KEYS
+        stage.put_all([1], {b"later": b"1"})
+        changed = stage.ask(1, "PUT", f"/databases/Shop/cmpxchg?key=k&index={held['Index']}", {"Object": 2})
+        assert changed["Successful"] and changed["Index"] > unseen["Index"]
+        stage.refused("a database without files", lambda: stage.get(1, "Elsewhere", "a"), "missing")
+        stage.ask(1, "DELETE", "/admin/databases", {"DatabaseNames": ["Elsewhere"], "HardDelete": True})
+
+        stage.start(2, 4, 5)  # the old majority returns
+        wait_until(lambda: all(len(stage.cluster(node)["Topology"]["AllNodes"]) <= 1 for node in (2, 4)), WAIT_S)
+        stage.refused("a write to an old node", lambda: stage.put(2, "Shop", "a", {}), "not found")
+        follow(stage, tmp_path, "disasters", "Re-form a cluster", 2)
+        has_orders(stage, 5)
+        shards_are_on(stage, 2)
+        assert stage.get_all([5], [*KEYS, b"later"]) == KEYS | {b"later": b"1"}
+
+
+def test_shards_are_taken_from_a_second_survivor() -> None:
+    stage = Unseeded("survivors", quiet=True, founders=1)
+    stage.words[0] = ("--replication-factor", "1")
+    try:
+        stage.start(1, 2)
+        stage.join(1, 2)
+        assert stage.form()
+        stage.put_all([1], KEYS)
+        assert "in use" in stage.command(1, "cluster", "reform", stage.directory(1), "--yes", code=1)
+        stage.kill(1, 2)
+        assert "start empty" in stage.command(1, "cluster", "reform", stage.directory(1))
+        said = stage.command(1, "cluster", "reform", stage.directory(1), "--shards-from", stage.directory(2), "--yes")
+        assert "kept: 8 of 8" in said
+        stage.command(1, "cluster", "reform", stage.directory(2), "--yes")
+        stage.start(1, 2)
+        assert stage.get_all([1], KEYS) == KEYS
+        assert 0 < len(stage.get_all([2], KEYS)) < len(KEYS)
+        stage.put_all([2], KEYS)
+    finally:
+        stage.end()
+    assert not stage.failures
+
+
+def test_damage_is_repaired_and_a_deletion_is_undone(tmp_path: Path) -> None:
+    with shop(1, 2, 3) as stage:
+        stage.stop(2)
+        data = stage.directory(2) / "Databases" / "Shop" / "data.pynori"
+        data.write_bytes(b"\xff" * data.stat().st_size)
+        stage.start(2)
+        follow(stage, tmp_path, "disasters", "Repair a damaged database")
+        has_orders(stage, 2)
+
+        stage.command(1, "backup", f"{stage.url(1)}/Shop", stage.backups)
+        time = ("2026-03-09T10:42:00Z", datetime.now(UTC).isoformat().replace("+00:00", "Z"))
+        for block, replaced in enumerate(({}, {"backups": ("/var/backups/shop", stage.backups)})):
+            stage.ask(1, "DELETE", "/databases/Shop/queries", {"Query": "from Orders"})
+            has_orders(stage, 1, 2, 3, count=0)
+            follow(stage, tmp_path, "disasters", "Undo a mass deletion", block, time=time, **replaced)
+            has_orders(stage, 1, 2, 3)
+
+
+def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        url = f"https://127.0.0.1:{free.getsockname()[1]}"
+    commands = page("disasters").split("## Lost credentials")[1].split("```sh")[1].split("```")[0]
+    before = f"""
+        pynori certificate create certificates
+        rm certificates/admin.*
+        pynori serve --url {url} --settings certificates/settings.json --data-dir a &
+        ready {url}
+        export PYNORI_CLIENT_AUTHORITY=certificates/authority.crt
+    """
+    perform(before + commands + "pynori database create Shop --certificate rescue.pem", url, tmp_path)

@@ -1,0 +1,163 @@
+"""Each command of docs/maintenance.md has its effect on a real cluster, and stands in the audit log."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from pynori.cluster.model import database_topology as groups
+from pynori.runtime.scheduling.background import Background
+from pynori.server.databases.relocation import plan_spread
+from tests.recovery.pages import follow
+from tests.recovery.test_disasters import KEYS, WAIT_S, Unseeded
+from tests.waiting import wait_until
+from tests.walk.stage import Refused
+
+
+@pytest.fixture(scope="module")
+def stage():
+    made = Unseeded("maintenance", quiet=True, founders=1)
+    made.words[1] = (f"--Security.AuditLog.FolderPath={made.backups.with_name('audit')}",)
+    try:
+        made.start(1, 2, 3)
+        made.join(1, 2, 3)
+        assert made.form()
+        made.create(1, "Shop", 3, ["A", "B", "C"])
+        yield made
+    finally:
+        made.end()
+    assert not made.failures
+
+
+def is_audited(stage, action):
+    lines = [json.loads(line) for each in stage.backups.with_name("audit").glob("*.*l*") for line in each.open()]
+    return any(each.get("action", "").endswith(action) and each["outcome"] == "done" for each in lines)
+
+
+def arrives(stage, source, target, id, db="Shop"):
+    stage.put(source, db, id, {"n": id})
+    wait_until(lambda: stage.get(target, db, id), WAIT_S, (Refused,))
+
+
+def test_a_drained_node_leads_nothing_and_still_replicates(stage, tmp_path: Path) -> None:
+    stage.put_all([1], KEYS)
+    follow(stage, tmp_path, "maintenance", "Drain a node", 0)
+    wait_until(lambda: stage.cluster(2)["Leader"] in ("B", "C") and not stage.health(1)["leader_shards"], WAIT_S)
+    arrives(stage, 1, 2, "from-drained")
+    arrives(stage, 2, 1, "to-drained")
+    assert stage.group(1, "Shop")["Rehab"] == ["A"] and stage.status(1, "/readyz") == 503
+    assert stage.get_all([1], KEYS) == KEYS
+    follow(stage, tmp_path, "maintenance", "Drain a node", 1)
+    wait_until(lambda: "A" in stage.group(1, "Shop")["Member"] and stage.health(1)["leader_shards"], WAIT_S)
+    assert stage.status(1, "/readyz") == 200 and is_audited(stage, "/drain")
+
+
+def test_databases_move_to_a_new_node_and_off_it(stage, tmp_path: Path) -> None:
+    for name in ("One", "Two"):
+        stage.create(1, name, 1, ["A"])
+        stage.put(1, name, "a", {"n": name})
+    stage.start(4)
+    stage.join(1, 4)
+    follow(stage, tmp_path, "maintenance", "Spread databases onto new nodes", 0)
+    held = [tag for name in ("One", "Two", "Shop") for tags in stage.group(1, name).values() for tag in tags]
+    assert len(held) == 5 and "D" in held and held.count("A") < 3
+    follow(stage, tmp_path, "maintenance", "Spread databases onto new nodes", 1)
+    for name in ("One", "Two"):
+        (tag,) = stage.group(1, name)["Member"]
+        assert stage.field(" ABC".index(tag), name, "a", "n") == name
+    assert sorted(stage.group(1, "Shop")["Member"]) == ["A", "B", "C"] and is_audited(stage, "/spread")
+    stage.stop(4)
+
+
+def test_paused_replication_and_a_merge_script(stage, tmp_path: Path) -> None:
+    def states(node):
+        links = stage.ask(node, "GET", "/databases/Shop/replication/active-connections")["OutgoingConnections"]
+        return {each["State"] for each in links if not each["ConnectedAt"]} if len(links) == 2 else set()
+
+    follow(stage, tmp_path, "maintenance", "Pause replication", 0)
+    wait_until(lambda: states(1) == states(2) == {"Paused"})
+    for node in (1, 2):
+        stage.put(node, "Shop", "carts/1", {"Items": [node]})
+    assert stage.field(1, "Shop", "carts/1", "Items") == [1] and stage.health(1)["status"] == "degraded"
+    follow(stage, tmp_path, "maintenance", "Pause replication", 1)
+    wait_until(lambda: stage.ask(1, "GET", "/databases/Shop/stats")["CountOfConflicts"])
+    follow(stage, tmp_path, "maintenance", "Try a merge script")
+    merged = stage.command(1, "database", "try-merge", "Shop", tmp_path / "merge.js", "--id", "carts/1")
+    assert sorted(json.loads(merged)["Items"]) == [1, 2]
+    body = {"Script": "output(hasTombstone); return resolveToTombstone", "Documents": [{}], "HasTombstone": True}
+    tried = stage.ask(1, "POST", path := "/databases/Shop/admin/replication/conflicts/solver/test", body)
+    assert tried == {"Result": None, "IsTombstone": True, "IsResolved": True, "Output": ["true"]}
+    stage.refused(
+        "a version that is not an object", lambda: stage.ask(1, "POST", path, body | {"Documents": [1]}), "object"
+    )
+    assert is_audited(stage, "/pause") and is_audited(stage, "/solver/test")
+
+
+def test_tasks_move(stage, tmp_path: Path) -> None:
+    backup = {"Name": "nightly", "FullBackupFrequency": "0 3 1 1 *", "MentorNode": "A"}
+    backup["LocalSettings"] = {"FolderPath": str(stage.backups)}
+    stage.ask(1, "POST", "/databases/Shop/admin/periodic-backup", backup)
+    stage.ask(1, "PUT", "/databases/Shop/subscriptions", {"Name": "feed", "Query": "from Orders", "MentorNode": "A"})
+    follow(stage, tmp_path, "maintenance", "Move a task")
+    stage.ask(1, "POST", "/databases/Shop/admin/tasks/move?taskName=feed&node=C")
+    tasks = stage.ask(1, "GET", "/databases/Shop/tasks")["OngoingTasks"]
+    assert {each["TaskName"]: each["ResponsibleNode"]["NodeTag"] for each in tasks} == {"nightly": "B", "feed": "C"}
+    assert is_audited(stage, "/tasks/move")
+
+
+def test_journals_elsewhere_survive_a_kill_and_a_compaction(stage, tmp_path: Path) -> None:
+    (disk := tmp_path / "disk").mkdir()
+    folder = stage.directory(1) / "Databases" / "Shop"
+    follow(stage, tmp_path, "maintenance", "Put journals on another disk", disk=("/mnt/journals", disk))
+    stage.put(1, "Shop", "before", {})
+    operation = stage.ask(1, "POST", "/admin/compact", {"DatabaseName": "Shop"})["OperationId"]
+    wait_until(lambda: stage.ask(1, "GET", f"/operations/state?id={operation}")["Status"] == "Completed")
+    stage.put(1, "Shop", "large", {"text": bytes(range(256)).hex() * 4_000})
+    assert not list(folder.glob("journal.*")) and len(list(disk.iterdir())) == 3
+    stage.kill(1)
+    copy = shutil.copytree(folder, tmp_path / "copy", symlinks=True)
+    assert "belong to another folder" in stage.command(1, "check", copy, code=1)
+    stage.start(1)
+    wait_until(lambda: stage.get(1, "Shop", "before") and stage.get(1, "Shop", "large"), WAIT_S, (Refused,))
+    stage.put(1, "Shop", "after", {})
+    before = stage.metric(1, "pynori_checkpoints_total", database="Shop")
+    follow(stage, tmp_path, "maintenance", "Force a checkpoint")
+    assert stage.metric(1, "pynori_checkpoints_total", database="Shop") > before
+    stage.command(1, "database", "repair", "Shop", "B")
+    stage.command(1, "database", "move-journals", "Shop")
+    assert not list(disk.iterdir()) and stage.get(1, "Shop", "after")
+    assert is_audited(stage, "/journals") and is_audited(stage, "/checkpoint")
+
+
+def test_limits_are_set_beside_other_settings(stage, tmp_path: Path) -> None:
+    stage.ask(1, "PUT", "/databases/Shop/admin/configuration/settings", {"Limits.MaxSizeInMb": 9_000})
+    follow(stage, tmp_path, "maintenance", "Priority and background I/O")
+    expected = {"Limits.MaxSizeInMb": 9_000, "Limits.Priority": -1, "Limits.MaxBackgroundMbPerSecond": 20}
+    assert {name: stage.metric(1, "pynori_limit", limit=name) for name in expected} == expected
+    stage.put(1, "Shop", "teas/1", {"n": 1, "@metadata": {"@collection": "Teas"}})
+    asked = {"Query": "from Teas where n = 1", "WaitForNonStaleResults": True}
+    assert stage.ask(1, "POST", "/databases/Shop/queries", asked)["Results"]
+
+
+def test_background_work_pays_for_its_bytes() -> None:
+    now = [0.0]
+    background = Background(lambda: now[0])
+    assert background.charge(10**9) == 0
+    background.bytes_per_s = 1_000
+    now[0] = 60_000  # idle time earns nothing
+    assert background.charge(3_000) == 3_000
+    now[0] += 1_000
+    assert background.charge() == 2_000
+    background.bytes_per_s = 2_000
+    assert background.charge() == 1_000
+
+
+@pytest.mark.parametrize(("count", "factor", "nodes"), [(10, 1, "ABCD"), (7, 2, "ABCDE"), (40, 3, "ABCDEFG")])
+def test_a_plan_balances_and_then_has_nothing_to_do(count: int, factor: int, nodes: str) -> None:
+    topologies = {f"db{each}": groups.new(list(nodes[:factor]), ("", ""), False) for each in range(count)}
+    for move in plan_spread(topologies, nodes):
+        topologies[move.database] = groups.move(topologies[move.database], move.source, move.target)
+    held = [tag for each in topologies.values() for tag in groups.instances(each) if tag not in groups.moves(each)]
+    assert len(held) == count * factor and max(map(held.count, nodes)) - min(map(held.count, nodes)) <= 1
+    assert not plan_spread(topologies, nodes)
