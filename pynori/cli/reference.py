@@ -11,6 +11,7 @@ from pynori.cli import exit_codes
 from pynori.cli.backup_tasks import WithSubcommands, subcommands
 from pynori.cli.main import VERBS, cli
 from pynori.cli.terminal import show
+from pynori.runtime.net.address import SERVER
 
 HEAD = """\
 <!-- Generated from the help of the commands. Regenerate it with: python -m pynori.cli.reference > docs/cli.md -->
@@ -22,6 +23,10 @@ Subcommands that connect to a server read its URL from `--url` or `PYNORI_URL`.
 """
 TLS_NAMES = ("certificate", "certificate_key", "certificate_password", "authority")
 OPTIONS_HEAD = ("| option | meaning |", "| --- | --- |")
+COMMON_ROWS = (
+    f"| `--url TEXT` | The URL of the server, or of any node of the cluster. Default: `{SERVER}`. |",
+    "| `--json` | Print one JSON document. |",
+)
 
 
 def page() -> str:
@@ -31,7 +36,7 @@ def page() -> str:
     lines += ["", "## Exit codes", "", "| code | meaning |", "| --- | --- |"]
     lines += [f"| {code} | {meaning} |" for code, meaning in exit_codes.MEANINGS.items()]
     commands = _children(cli)
-    lines += ["", "## TLS options", "", *OPTIONS_HEAD]
+    lines += ["", "## Common options", "", *OPTIONS_HEAD, *COMMON_ROWS, "", "### TLS options", "", *OPTIONS_HEAD]
     lines += [_row(each) for each in commands["query"].params if isinstance(each, click.Option) and _is_tls(each)]
     for name, command in commands.items():
         lines += _section(f"pynori {name}", command, "##")
@@ -49,12 +54,14 @@ def _children(command: click.Command) -> dict[str, click.Command]:
 def _section(path: str, command: click.Command, level: str) -> Iterator[str]:
     usage = " ".join(command.collect_usage_pieces(click.Context(command)))
     options = [each for each in command.params if isinstance(each, click.Option) and not each.hidden]
-    tls = " (also takes the [TLS options](#tls-options))" if any(map(_is_tls, options)) else ""
-    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{tls}")
+    common = [f"`{each.opts[0]}`" for each in options if _row(each) in COMMON_ROWS]
+    common += ["the TLS options"] if any(map(_is_tls, options)) else []
+    also = f" ([common options](#common-options): {', '.join(common)})" if common else ""
+    yield from ("", f"{level} {path}", "", f"`{f'{path} {usage}'.rstrip()}`{also}")
     for paragraph in inspect.cleandoc(command.help or "").split("\n\n"):
         is_verbatim = paragraph.startswith("\b\n")
         yield from ("", "```text", paragraph[2:], "```") if is_verbatim else ("", paragraph)
-    if rows := [_row(each) for each in options if not _is_tls(each)]:
+    if rows := [_row(each) for each in options if not _is_tls(each) and _row(each) not in COMMON_ROWS]:
         yield from ("", *OPTIONS_HEAD, *rows)
     for name, child in _children(command).items():
         yield from _section(f"{path} {name}", child, "###")
