@@ -31,6 +31,8 @@ MUTANTS = {
     "an old copy of the shards is trusted": Mutant(
         "pynori.server.kv.hosting",
         (("        hosting._doubt(origin)\n", ""), ("if is_rolled_back and not self._knows_rollback:", "if False:")),
+        "the shards open only with a majority of the cluster, which seldom leaves them a wrong one; "
+        "test_an_old_copy_of_the_shards_makes_no_majority finds it",
     ),
     "a node is removed before its shards have moved": one(
         "pynori.server.kv.coordinator",

@@ -1,5 +1,6 @@
 """What an operator sees of the key-value service: settings, health, metrics, a full disk, and damaged files."""
 
+import asyncio
 import contextlib
 import os
 import re
@@ -14,7 +15,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from pynori.config import load
-from pynori.errors import BadSetting, DiskFull
+from pynori.errors import BadSetting, DiskFull, NoLeader, RequestTimeout
 from tests.faults.tools import volume
 from tests.kv_service.in_process import KEYS, Cluster, Node, outcome_of, run
 from tests.waiting import until
@@ -192,5 +193,29 @@ def test_damaged_shards_are_found_and_copied_again(tmp_path: Path) -> None:
         await cluster.stop(b)
         await c.put(more := {key + b"+": value for key, value in KEYS.items()})
         assert await c.get(KEYS | more) == KEYS | more
+
+    run(tmp_path, steps)
+
+
+def test_an_old_copy_of_the_shards_makes_no_majority(tmp_path: Path) -> None:
+    """It meets only the node that has missed the same writes. The shards wait for the third one."""
+
+    async def steps(cluster: Cluster) -> None:
+        a, b, c = await cluster.of(3)
+        await a.put(KEYS)
+        await asyncio.gather(cluster.stop(b), cluster.stop(c))
+        shutil.copytree(c.directory / "Shards", tmp_path / "copy")
+        await cluster.start(c)
+        await a.put(later := dict.fromkeys(KEYS, b"later"))
+        await asyncio.gather(cluster.stop(a), cluster.stop(c))
+        shutil.rmtree(c.directory / "Shards")
+        (tmp_path / "copy").rename(c.directory / "Shards")
+        await cluster.start(b, c)
+        with pytest.raises((NoLeader, RequestTimeout)):
+            await outcome_of(lambda done: b.kv.store.get(b"key-1", done, 3_000))
+        assert "shards-old-copy" in c.problems()
+        await cluster.start(a)
+        await until(lambda: "shards-old-copy" not in c.problems())
+        assert await b.get(KEYS) == later
 
     run(tmp_path, steps)
