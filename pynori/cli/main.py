@@ -37,6 +37,7 @@ VERBS: dict[str, tuple[str, str]] = {
     "collect": ("collect", "Write a zip with the state of a cluster, without secrets or documents."),
     "doctor": ("doctor", "Measure this machine, and say what to expect and to change."),
     "checklist": ("checklist", "Check a running cluster against the production checklist."),
+    "drill": ("drill", "Start local nodes, inject faults under load, and check the results."),
     "check": ("check", "Verify the files of a closed database."),
     "compact": ("compact", "Reclaim the free space in the files of a closed database."),
     "salvage": ("salvage", "Recover the documents of a database that does not open."),

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from tests.cluster.history import NEVER, Operation, violations
+from pynori.drill.exchange_history import NEVER, Operation, violations
 
 
 def write(begin: float, end: float, value: object, expected: int, index: int, succeeded: bool = True) -> Operation:

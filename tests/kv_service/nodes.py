@@ -1,32 +1,33 @@
 """Server processes with the key-value service, which find each other by their seeds.
 
-Nodes reach each other through relays in this process, so a cut needs no rights: a relay holds the bytes of one
-direction back, as a network does that drops packets. Clients reach the nodes directly.
+Nodes reach each other through relays in this process, so a cut needs no rights. Clients reach the nodes directly.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
+import random
 import threading
+import time
 import urllib.request
-from collections.abc import Collection, Coroutine
+from collections.abc import Collection, Coroutine, Iterator
 from typing import Any
 
 from prometheus_client.parser import text_string_to_metric_families
 
+from pynori.drill.key_clients import Clients, Reply, Request
+from pynori.drill.keys import send
+from pynori.drill.relays import Relays
 from pynori.rpc import methods
 from pynori.rpc.channel import Channel
-from pynori.rpc.messages import ClusterView, DeleteRequest, GetRequest, PutRequest, Version
+from pynori.rpc.messages import ClusterView, GetRequest, PutRequest
 from pynori.rpc.schema import Method
-from pynori.rpc.status import RpcError, Status
+from pynori.rpc.status import RpcError
 from pynori.runtime.net.address import Address
-from tests.kv_service.clients import Reply, Request
 from tests.walk.stage import Stage, free_port
 
 CALLERS = 32
-_CALLER = re.compile(rb'Pynori-Hello: .*"url": "http://127\.0\.0\.(\d+):')
 
 
 class KeyValueStage(Stage):
@@ -35,10 +36,10 @@ class KeyValueStage(Stage):
     def __init__(self, name: str, quiet: bool = False, founders: int = 3, has_relays: bool = False) -> None:
         super().__init__(name, quiet)
         self.words: dict[int, tuple[str, ...]] = {}  # further settings by node; 0: for all
-        self.cuts: set[tuple[int, int]] = set()  # from which node nothing comes to which
+        self._relays = Relays()
+        self.cuts = self._relays.cuts  # to be changed in place
         self._founders = range(1, founders + 1)
         self._rpc_port, self._relay_port = free_port(), free_port() if has_relays else 0
-        self._relays: dict[int, asyncio.Server] = {}
         self._channels: dict[int, Channel] = {}
         self.loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self.loop.run_forever, name="clients", daemon=True)
@@ -53,8 +54,8 @@ class KeyValueStage(Stage):
             words += ("--seed-nodes", ",".join(map(self.rpc_address, self._founders)))
         if self._relay_port:
             words += ("--public-url", f"http://127.0.0.{node}:{self._relay_port}")
-            if node not in self._relays:
-                self._relays[node] = self.run(self._listen(node))
+            public = Address("http", f"127.0.0.{node}", self._relay_port)
+            self.run(self._relays.open(node, public, Address.parse(self.url(node))))
         return [*super().line(node), *words, *self.words.get(0, ()), *self.words.get(node, ())]
 
     def form(self, *nodes: int) -> bool:
@@ -77,7 +78,7 @@ class KeyValueStage(Stage):
         self.loop.close()
 
     async def _close(self) -> None:
-        for each in (*self._channels.values(), *self._relays.values()):
+        for each in (*self._channels.values(), self._relays):
             each.close()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         for task in others:
@@ -159,54 +160,23 @@ class KeyValueStage(Stage):
 
     async def send(self, node: int, request: Request, timeout_s: float) -> Reply | None:
         """One try of the clients whose histories are checked."""
-        call, key = self.channel(node).call, request.key
-        if_match = request.if_match and Version(*request.if_match)
-        try:
-            if request.kind == "get":
-                got = await call(methods.GET, GetRequest(key), timeout_s)
-                return Reply("done", got.value, _pair(got.version)) if got.version else Reply("done")
-            if request.kind == "put":
-                put = await call(methods.PUT, PutRequest(key, request.value, 0, request.token, if_match), timeout_s)
-                return Reply("done", None, _pair(put.version))
-            deleted = await call(methods.DELETE, DeleteRequest(key, request.token, if_match), timeout_s)
-            return Reply("done", None, _pair(deleted.version)) if deleted.tombstoned else Reply("missed")
-        except RpcError as error:
-            assert error.status != Status.INTERNAL, error
-            return Reply("refused") if error.status == Status.FAILED_PRECONDITION else None
+        return await send(self.channel(node), request, timeout_s)
 
     # ---- the relays
 
     def isolate(self, node: int) -> None:
         self.cuts |= {way for other in range(1, 10) for way in ((node, other), (other, node))}
 
-    async def _listen(self, node: int) -> asyncio.Server:
-        async def relay(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            with contextlib.suppress(OSError, EOFError, asyncio.CancelledError), contextlib.closing(writer):
-                head = await reader.readuntil(b"\r\n\r\n")
-                caller = int(found[1]) if (found := _CALLER.search(head)) else 0
-                await self._passes(caller, node)
-                address = Address.parse(self.url(node))
-                far_reader, far_writer = await asyncio.open_connection(address.host, address.port)
-                far_writer.write(head)
-                await asyncio.gather(
-                    self._pump(reader, far_writer, caller, node), self._pump(far_reader, writer, node, caller)
-                )
 
-        return await asyncio.start_server(relay, f"127.0.0.{node}", self._relay_port)
-
-    async def _pump(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter, source: int, target: int) -> None:
-        with contextlib.closing(writer):
-            with contextlib.suppress(OSError):
-                while data := await reader.read(2**18):
-                    await self._passes(source, target)
-                    writer.write(data)
-                    await writer.drain()
-            await self._passes(source, target)
-
-    async def _passes(self, source: int, target: int) -> None:
-        while (source, target) in self.cuts:
-            await asyncio.sleep(0.05)
-
-
-def _pair(version: Version) -> tuple[int, int]:
-    return version.term, version.index
+@contextlib.contextmanager
+def working(stage: KeyValueStage, nodes: Collection[int], seed: int, pause_s: float = 0.01) -> Iterator[Clients]:
+    """Six clients that call these nodes during the block."""
+    chance = random.Random(seed)
+    clients = Clients(lambda request: stage.send(chance.choice(list(nodes)), request, 1.5), time.monotonic, chance, 12)
+    running = [asyncio.run_coroutine_threadsafe(clients.work(pause_s), stage.loop) for _ in range(6)]
+    try:
+        yield clients
+    finally:
+        clients.is_stopping = True
+        for each in running:
+            each.result()

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from pynori_core.rpc import shard_of
 
-from tests.kv_service.clients import Request
+from pynori.drill.key_clients import Request
 from tests.kv_service.world import Plan, World, made
 
 PUTS_PER_S = 10  # at each node

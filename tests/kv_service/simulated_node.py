@@ -11,11 +11,11 @@ from pathlib import Path
 from typing import Any
 from unittest import mock
 
+from pynori.drill.key_clients import Reply, Request
 from pynori.errors import PreconditionFailed, PynoriError
 from pynori.runtime.rand import SeededRand
 from pynori.shards.memory_disk import MemoryDisk
 from pynori.shards.types import HostOptions
-from tests.kv_service.clients import Reply, Request
 from tests.simulation import storage
 from tests.simulation.node import Node
 

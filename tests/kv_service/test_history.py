@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from tests.cluster.history import NEVER
-from tests.kv_service.history import ABSENT, Call, violations
+from pynori.drill.exchange_history import NEVER
+from pynori.drill.key_history import ABSENT, Call, violations
 
 KEY = b"k"
 FIRST = Call("put", KEY, 0, 1, b"a", index=5)

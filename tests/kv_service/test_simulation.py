@@ -7,8 +7,8 @@ from collections import Counter
 
 import pytest
 
+from pynori.drill.key_clients import Request
 from tests.kv_service import scale
-from tests.kv_service.clients import Request
 from tests.kv_service.world import Plan, made, run
 from tests.planting import ROOT
 

@@ -22,12 +22,12 @@ from types import SimpleNamespace
 from typing import Any
 
 from pynori.backup.destinations import Folder
+from pynori.drill.key_clients import Clients, Reply, Request
+from pynori.drill.key_history import violations
+from pynori.drill.keys import contents_of
 from pynori.errors import PynoriError
 from pynori.rpc.messages import ShardInfo, ShardReplica
-from tests.kv_service.clients import Clients, Reply, Request
-from tests.kv_service.history import violations
 from tests.kv_service.simulated_node import KeyValueNode, simulated_shards
-from tests.kv_service.snapshot_contents import contents_of
 from tests.simulation import world
 from tests.simulation.faults import Faults
 from tests.simulation.loop import NodeLoop, Stuck, Time

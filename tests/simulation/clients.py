@@ -17,8 +17,8 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Any
 
 from pynori.documents.database import Database
+from pynori.drill.exchange_history import NEVER, Operation
 from pynori.errors import DocumentConflict, PynoriError, RequestTimeout, StorageFailed, Unavailable
-from tests.cluster.history import NEVER, Operation
 from tests.core.carrying import any_command, batch_with, increment
 
 if TYPE_CHECKING:

@@ -13,12 +13,11 @@ from pathlib import Path
 import grpc
 from pynori_core.rpc import shard_of
 
+from pynori.drill.key_history import violations
 from pynori.rpc import methods
 from pynori.rpc.messages import ClusterView, GetRequest, PutRequest, ShardInfo
 from pynori.rpc.status import RpcError
-from tests.kv_service.history import violations
-from tests.kv_service.nodes import KeyValueStage
-from tests.kv_service.process_soak import working
+from tests.kv_service.nodes import KeyValueStage, working
 from tests.walk.stage import ROOT
 
 NAMED = ("kv_requests_total", "kv_request_duration_ms", "lsm_compaction_duration_ms", "raft_leader_changes_total")

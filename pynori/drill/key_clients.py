@@ -7,13 +7,13 @@ simulation and against real processes; only `send` differs.
 from __future__ import annotations
 
 import asyncio
-import random
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from typing import NamedTuple
 
-from tests.cluster.history import NEVER
-from tests.kv_service.history import ABSENT, Call
+from pynori.drill.exchange_history import NEVER
+from pynori.drill.key_history import ABSENT, Call
+from pynori.runtime.chance import Chance
 
 TRIES_MAX = 12
 
@@ -40,7 +40,7 @@ Send = Callable[[Request], Awaitable[Reply | None]]  # one try at some node; Non
 class Clients:
     """All clients of one run."""
 
-    def __init__(self, send: Send, now: Callable[[], float], chance: random.Random, key_count: int) -> None:
+    def __init__(self, send: Send, now: Callable[[], float], chance: Chance, key_count: int) -> None:
         self.history: list[Call] = []
         self.counts: Counter[str] = Counter()
         first = chance.randrange(10**9)  # the keys of an earlier run would not be absent

@@ -2,7 +2,7 @@
 
 A delete leaves no version to read, and a refusal tells none, so the versions do not give the whole order as they do
 for compare-exchange values. The order of each key is searched instead, as by Wing and Gong. Keys that only get
-conditional puts also go through `tests/cluster/history.py`, which argues from the versions alone.
+conditional puts also go through `exchange_history.py`, which argues from the versions alone.
 
 An operation without a response may have happened at any moment after its begin, or never.
 """
@@ -14,8 +14,8 @@ from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from itertools import islice
 
-from tests.cluster import history as by_versions
-from tests.cluster.history import NEVER
+from pynori.drill import exchange_history as by_versions
+from pynori.drill.exchange_history import NEVER
 
 ABSENT = 0  # as a condition
 STATES_MAX = 500_000  # that the search of one key looks at
@@ -67,7 +67,7 @@ def _as_exchange(call: Call) -> by_versions.Operation:
 def _search(calls: list[Call], indexes: dict[bytes | None, int]) -> str:
     """calls: those with a response first, by their begin. Returns where the longest order ends, or ""."""
     count = sum(call.end != NEVER for call in calls)
-    start = (0, (None, 0))
+    start: tuple[int, State] = (0, (None, 0))
     seen, stack, furthest = {start}, [start], (-1, start[1], calls[0])
     while stack:
         done, state = stack.pop()

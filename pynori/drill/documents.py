@@ -1,0 +1,134 @@
+"""Clients that write documents and compare-exchange values at random nodes."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator
+from functools import partial
+from typing import Any
+
+from pynori_core.documents import compare_vectors
+
+from pynori.client.http import RequestFailed
+from pynori.drill.exchange_history import NEVER, Operation, violations
+from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.stories import DATABASE, Stories
+from pynori.drill.workload import TIMEOUT_S, Check, Round, Told, Workload
+from pynori.runtime.chance import now_s
+
+CLIENTS, KEYS, IDS = 4, 4, 12
+PATH = f"/databases/{DATABASE}"
+
+
+class Documents(Workload):
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__(nodes)
+        self._clients: list[_Client] = []
+        self._stories: Stories | None = None
+        nodes.create(DATABASE)
+        nodes.ask(1, "POST", f"{PATH}/admin/expiration/config", {"DeleteFrequencyInSec": 1})
+
+    def clients(self, round: Round) -> list[Callable[[], None]]:
+        self._clients = [_Client(number, self.nodes, round) for number in range(CLIENTS)]
+        self._stories = Stories(self.nodes, round)
+        return [self._stories.run, *(each.run for each in self._clients)]
+
+    def checks(self, round: Round) -> Iterator[Check]:
+        history = [each for client in self._clients for each in client.history]
+        yield Check("compare-exchange operations are linearizable", len(history), violations(history))
+        unequal = self.nodes.settle(partial(self._unequal, round))
+        yield Check("replicas are equal, item by item", len(self.nodes.holders), unequal)
+        writes = [each for client in self._clients for each in client.writes if not round.is_forgotten(each)]
+        versions = self._versions(1, round)
+        # Without a version it was deleted; a deletion that did not know of the write would have been a conflict.
+        lost = [
+            f"{each} is in none of {covering}"
+            for each in writes
+            if (covering := [vector for vector, _ in versions[each.id]])
+            and not any(compare_vectors(vector, each.value) in ("newer", "equal") for vector in covering)
+        ]
+        yield Check("no acknowledged write is lost", len(writes), lost)
+        assert self._stories is not None
+        yield from self._stories.checks()
+
+    def _unequal(self, round: Round) -> list[str]:
+        states = [self._versions(node, round) for node in self.nodes.holders]
+        if any(each != states[0] for each in states):
+            return [f"the instances differ: {states}"]
+        found = self.nodes.ask(1, "POST", f"/admin/databases/verify?name={DATABASE}", timeout_s=120)
+        return [str(each) for each in (*found["Differences"], *found["NotCompared"].items())]
+
+    def _versions(self, node: int, round: Round) -> dict[str, list[tuple[str, Any]]]:
+        """Change vector and content of all versions, by id."""
+        versions: dict[str, list[tuple[str, Any]]] = {}
+        for id in (f"docs/{round.number}/{number}" for number in range(IDS)):
+            try:
+                (document,) = self.nodes.ask(node, "GET", f"{PATH}/docs?id={id}")["Results"]
+                versions[id] = [(document["@metadata"]["@change-vector"], document["n"])]
+            except RequestFailed as failure:
+                if failure.status not in (404, 409):
+                    raise
+                found = self.nodes.ask(node, "GET", f"{PATH}/replication/conflicts?docId={id}")["Results"]
+                versions[id] = sorted((each["ChangeVector"], (each["Doc"] or {}).get("n")) for each in found)
+        return versions
+
+
+class _Client:
+    """One request after the other."""
+
+    def __init__(self, number: int, nodes: Nodes, round: Round) -> None:
+        self.history: list[Operation] = []
+        self.writes: list[Told] = []  # that were acknowledged, with their change vectors
+        self._number = number
+        self._round = round
+        self._chance = round.chance(f"documents/{number}")
+        self._holders = nodes.holders
+        self._ask = partial(nodes.ask, timeout_s=TIMEOUT_S)
+        self._known: dict[str, int] = {}  # index by key, as this client saw it last
+        self._written = 0
+
+    def run(self) -> None:
+        while not self._round.stop.wait(self._chance.random() * 0.03):
+            self._written += 1
+            act = self._chance.choice((self._read, self._write, self._write, self._document))
+            with contextlib.suppress(*FAILURES):
+                act(self._chance.choice(self._holders), f"{self._number}/{self._written}")
+
+    def _key(self) -> str:
+        return f"k{self._round.number}/{self._chance.randrange(KEYS)}"
+
+    def _read(self, node: int, unused: str) -> None:
+        key, begin = self._key(), now_s()
+        try:
+            found = self._ask(node, "GET", f"{PATH}/cmpxchg?key={key}")["Results"]
+        except RequestFailed as failure:
+            if failure.status != 404:
+                raise
+            found = []
+        index = self._known[key] = found[0]["Index"] if found and found[0] else 0
+        value = found[0]["Value"]["Object"] if index else None
+        self.history.append(Operation(self._number, "read", key, begin, now_s(), value, index=index))
+
+    def _write(self, node: int, value: str) -> None:
+        key, begin = self._key(), now_s()
+        expected = self._known.pop(key, 0)
+        try:
+            done = self._ask(node, "PUT", f"{PATH}/cmpxchg?key={key}&index={expected}", {"Object": value})
+        except FAILURES as failure:
+            if not (
+                isinstance(failure, RequestFailed) and failure.status == 503
+            ):  # which promises that it had no effect
+                self.history.append(Operation(self._number, "write", key, begin, NEVER, value, expected))
+            return
+        self._known[key] = index = done["Index"]
+        self.history.append(
+            Operation(self._number, "write", key, begin, now_s(), value, expected, index, done["Successful"])
+        )
+
+    def _document(self, node: int, value: str) -> None:
+        id, begin = f"docs/{self._round.number}/{self._chance.randrange(IDS)}", now_s()
+        if self._chance.random() < 0.1:
+            self._ask(node, "DELETE", f"{PATH}/docs?id={id}")
+        else:
+            vector = self._ask(node, "PUT", f"{PATH}/docs?id={id}", {"n": value})["ChangeVector"]
+            self.writes.append(Told(id, node, begin, now_s(), vector))

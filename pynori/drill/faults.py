@@ -1,0 +1,208 @@
+"""The faults of a drill. Each is a context manager that begins one and ends it.
+
+Only one node is ever set back, since two that forget may take with them what a majority had. A full disk is a real one:
+a small tmpfs in a mount namespace of the drill, which needs no privileges where user namespaces are allowed.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import shutil
+import signal
+import subprocess
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.workload import Round
+from pynori.runtime.chance import Chance, now_s, sleep_s
+
+UNSHARE = ("unshare", "--user", "--map-root-user", "--mount")
+SMALL_DISK_NODE, FORGETFUL_NODE, UNTIMELY_NODE = 1, 2, 3
+SMALL_DISK_MEGABYTES = 384
+OF_ONE_NODE = ("kill", "freeze", "full-disk")  # the others need a cluster
+
+
+class Fault(NamedTuple):
+    kind: str
+    victims: tuple[int, ...]
+    seconds: float
+    variant: int
+
+
+def plan(kinds: Sequence[str], members: Sequence[int], chance: Chance) -> list[Fault]:
+    """Each kind once. It depends on the seed alone."""
+    fixed = {
+        "full-disk": SMALL_DISK_NODE,
+        "old-copy": FORGETFUL_NODE,
+        "clock": UNTIMELY_NODE,
+        "rebalance": len(members) + 1,
+    }
+    faults = []
+    for kind in chance.sample(sorted(kinds), len(kinds)):
+        count = min(len(members), chance.choice((1, 1, 2)))
+        victims = (fixed[kind],) if kind in fixed else tuple(sorted(chance.sample(members, count)))
+        seconds = chance.uniform(0.5, 3) + (3 if kind in ("clock", "full-disk") else 0)  # they are noticed late
+        faults.append(Fault(kind, victims, seconds, chance.randrange(4)))
+    return faults
+
+
+def obstacle(kind: str, node_count: int) -> str:
+    """Why this machine cannot make a fault; "": it can."""
+    if node_count < 3 and kind not in OF_ONE_NODE:
+        return "it needs three nodes"
+    if kind == "clock" and _faketime() is None:
+        return "libfaketime is not installed"
+    if kind == "full-disk":
+        probe = [*UNSHARE, "mount", "-t", "tmpfs", "drill", "/dev/shm"]
+        if not shutil.which(UNSHARE[0]) or subprocess.run(probe, capture_output=True).returncode:
+            return "this system does not allow `unshare --user --mount`"
+    return ""
+
+
+def _faketime() -> Path | None:
+    patterns = ("lib/*/faketime", "lib*/faketime", "local/lib/faketime")
+    return next((each for pattern in patterns for each in Path("/usr").glob(f"{pattern}/libfaketimeMT.so.1")), None)
+
+
+class Faults:
+    """Make it before the nodes start. With "full-disk", the process must have a mount namespace of its own."""
+
+    def __init__(self, nodes: Nodes, kinds: Sequence[str]) -> None:
+        self._nodes = nodes
+        self._clock = nodes.folder / "clock"
+        self._has_mount = "full-disk" in kinds
+        if "clock" in kinds:
+            self._set_clock("+0")
+            nodes.environments[UNTIMELY_NODE] = {
+                "LD_PRELOAD": str(_faketime()), "FAKETIME_TIMESTAMP_FILE": str(self._clock), "NO_FAKE_STAT": "1",
+                "FAKETIME_CACHE_DURATION": "1", "FAKETIME_DONT_FAKE_MONOTONIC": "1",
+                "FAKETIME_FORCE_MONOTONIC_FIX": "0",
+            }  # fmt: skip
+        if self._has_mount:
+            nodes.directory(SMALL_DISK_NODE).mkdir()
+            # In the namespace the nodes take themselves for root, whose file in /dev/shm may be another user's.
+            shared = [] if nodes.folder.is_relative_to("/dev/shm") else ["/dev/shm"]
+            for place in (str(nodes.directory(SMALL_DISK_NODE)), *shared):
+                subprocess.run(
+                    ["mount", "-t", "tmpfs", "-o", f"size={SMALL_DISK_MEGABYTES}m", "drill", place], check=True
+                )
+
+    def close(self) -> None:
+        """After the nodes have ended. The files of the small disk are kept beside the others."""
+        if self._has_mount:
+            shutil.copytree(place := self._nodes.directory(SMALL_DISK_NODE), kept := place.with_suffix(".kept"))
+            subprocess.run(["umount", "--lazy", place], check=True)
+            kept.rename(place)
+
+    def strike(self, fault: Fault, round: Round) -> None:
+        begin = {
+            "kill": self._kill, "freeze": self._freeze, "partition": self._partition, "one-way": self._one_way,
+            "slow-link": self._slow_link, "clock": self._clock_jump, "full-disk": self._full_disk,
+            "old-copy": self._old_copy, "rebalance": self._rebalance,
+        }[fault.kind]  # fmt: skip
+        began = now_s()
+        with begin(fault):
+            sleep_s(fault.seconds)
+        if fault.kind == "old-copy":
+            round.forgotten.append((FORGETFUL_NODE, began, now_s()))
+
+    @contextlib.contextmanager
+    def _kill(self, fault: Fault) -> Iterator[None]:
+        self._nodes.kill(*fault.victims)
+        yield
+        self._nodes.start(*fault.victims)
+
+    @contextlib.contextmanager
+    def _freeze(self, fault: Fault) -> Iterator[None]:
+        self._nodes.signal(fault.victims, signal.SIGSTOP)
+        yield
+        self._nodes.signal(fault.victims, signal.SIGCONT)
+
+    def _links_from(self, victims: Sequence[int]) -> set[tuple[int, int]]:
+        others = {*self._nodes.members, self._nodes.spare}.difference(victims)
+        return {(victim, other) for victim in victims for other in others}
+
+    @contextlib.contextmanager
+    def _cut(self, links: set[tuple[int, int]]) -> Iterator[None]:
+        self._nodes.relays.cuts = links
+        yield
+        self._nodes.relays.cuts = set()
+
+    def _partition(self, fault: Fault) -> contextlib.AbstractContextManager[None]:
+        return self._cut(
+            {way for one, other in self._links_from(fault.victims) for way in ((one, other), (other, one))}
+        )
+
+    def _one_way(self, fault: Fault) -> contextlib.AbstractContextManager[None]:
+        links = self._links_from(fault.victims)
+        return self._cut(links if fault.variant % 2 else {(other, one) for one, other in links})
+
+    @contextlib.contextmanager
+    def _slow_link(self, fault: Fault) -> Iterator[None]:
+        self._nodes.relays.delays = dict.fromkeys(fault.victims, (0.02, 0.08, 0.2, 0.5)[fault.variant])
+        yield
+        self._nodes.relays.delays = {}
+
+    @contextlib.contextmanager
+    def _clock_jump(self, fault: Fault) -> Iterator[None]:
+        self._set_clock(("+365d", "+365d", "-365d", "+90")[fault.variant])
+        yield
+        self._set_clock("+0")
+
+    def _set_clock(self, offset: str) -> None:
+        (written := self._clock.with_suffix(".new")).write_text(offset)
+        written.rename(self._clock)
+
+    @contextlib.contextmanager
+    def _full_disk(self, fault: Fault) -> Iterator[None]:
+        """Another program takes all the space; in half of the cases also the reserve that the node then frees."""
+        ballast = self._nodes.directory(SMALL_DISK_NODE) / "ballast"
+        with ballast.open("wb", 0) as file:
+            for _ in range(1 + fault.variant % 2 * 10):
+                try:
+                    while file.write(bytes(2**20)):
+                        pass
+                except OSError as error:
+                    if error.errno != errno.ENOSPC:
+                        raise
+                sleep_s(0.3)
+        yield
+        ballast.unlink()
+
+    @contextlib.contextmanager
+    def _old_copy(self, fault: Fault) -> Iterator[None]:
+        """The copy takes the place of the folder, or is written over its files. The node may come up cut off."""
+        nodes, folder = self._nodes, self._nodes.directory(FORGETFUL_NODE)
+        with self._freeze(fault):
+            sleep_s(0.1)  # until its threads have stopped
+            copy = shutil.copytree(folder, folder.with_name("copy"), ignore=shutil.ignore_patterns("reserve"))
+        yield
+        nodes.kill(FORGETFUL_NODE)
+        if fault.variant % 2:
+            shutil.rmtree(folder)
+        for added in [each for each in folder.rglob("*") if not (copy / each.relative_to(folder)).exists()]:
+            if added.is_file():
+                added.unlink()
+        shutil.copytree(copy, folder, dirs_exist_ok=True)
+        shutil.rmtree(copy)
+        with self._partition(fault) if fault.variant >= 2 else contextlib.nullcontext():
+            nodes.start(FORGETFUL_NODE)
+            sleep_s(fault.seconds)
+
+    @contextlib.contextmanager
+    def _rebalance(self, fault: Fault) -> Iterator[None]:
+        """The spare node joins, or begins to leave. Its shards move during the faults that follow."""
+        nodes, spare = self._nodes, self._nodes.spare
+        with contextlib.suppress(*FAILURES):
+            tags = [
+                each["Tag"] for each in nodes.ask(1, "GET", "/admin/shards")["Nodes"] if each["Name"] == f"node{spare}"
+            ]
+            if tags:
+                nodes.ask(1, "DELETE", f"/admin/cluster/node?nodeTag={tags[0]}", timeout_s=1)
+            elif spare not in nodes.processes or nodes.ask(spare, "GET", "/cluster/node-info")["NodeTag"] == "?":
+                nodes.kill(*nodes.processes.keys() & {spare})
+                nodes.start(spare)
+        yield

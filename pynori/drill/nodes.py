@@ -1,0 +1,178 @@
+"""The server processes of a drill. Node n listens on 127.0.0.n, and all of them run the key-value service."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable, Iterable
+from pathlib import Path
+from typing import Any
+
+from pynori.client.http import HttpClient, RequestFailed, ServerNotReachable
+from pynori.drill.relays import Relays
+from pynori.errors import OperationFailed
+from pynori.runtime.chance import Chance, now_s, sleep_s
+from pynori.runtime.net.address import SERVER, Address
+from pynori.runtime.net.sockets import require_free
+from pynori.runtime.scheduling.loop_thread import LoopThread
+
+FAILURES = (RequestFailed, ServerNotReachable)
+WAIT_S = 120.0  # for a start, and for a cluster to settle; the machine may be busy
+PYNORI = (sys.executable, "-m", "pynori")
+SETTINGS = (
+    "--rotate-after", "2", "--rehab-after", "5", "--total-shards", "16", "--rebalance-shards-per-second", "4",
+    "--disk-free-warn-percent", "0", "--disk-free-refuse-percent", "0", "--disk-free-refuse-mb", "16",
+)  # fmt: skip
+
+
+class Nodes:
+    """`members` form the cluster, and the first three of them, the `holders`, have its databases."""
+
+    def __init__(self, folder: Path, count: int) -> None:
+        self.folder = folder
+        self.members = tuple(range(1, count + 1))
+        self.holders = self.members[:3]
+        self.spare = count + 1  # joins and leaves
+        self.environments: dict[int, dict[str, str]] = {}  # further variables of a node
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        self.relays = Relays()
+        self.thread = LoopThread("drill", asyncio.new_event_loop())
+        self._port = self._free_ports()
+
+    def address(self, node: int, offset: int = 0) -> Address:
+        """offset: 0 for HTTP, 1 for gRPC, 2 for the relay."""
+        return Address(SERVER.scheme, f"127.0.0.{node}", self._port + offset)
+
+    def directory(self, node: int) -> Path:
+        return self.folder / f"node{node}"
+
+    def _free_ports(self) -> int:
+        """Below those that the kernel gives to callers, so that none is taken while its node is down."""
+        for port in Chance().sample(range(10_000, 32_000), 100):
+            self._port = port
+            try:
+                for node in (*self.members, self.spare):
+                    for offset in range(3):
+                        require_free(self.address(node, offset))
+            except OSError:
+                continue
+            return port
+        raise OperationFailed("no free ports were found at the addresses 127.0.0.1 and following")
+
+    # ------------------------------------------------------------ processes
+
+    def start(self, *nodes: int) -> None:
+        """Raises: OperationFailed when one does not come up."""
+        inherited = {
+            name: value for name, value in os.environ.items() if not name.startswith(("PYNORI_", "RAVEN", "NORIKV_"))
+        }
+        for node in nodes:
+            self.thread.run(self.relays.open(node, self.address(node, 2), self.address(node)))
+            with (self.folder / f"node{node}.log").open("ab") as log:
+                self.processes[node] = subprocess.Popen(
+                    self._command(node), stdin=subprocess.DEVNULL, stdout=log, stderr=log,
+                    env=inherited | self.environments.get(node, {}),
+                )  # fmt: skip
+        for node in nodes:
+            self.require(f"node {node} starts", lambda: self.ask(node, "GET", "/build/version"))  # noqa: B023
+
+    def _command(self, node: int) -> list[str]:
+        def rpc(each: int) -> str:
+            return f"127.0.0.{each}:{self._port + 1}"
+
+        seeds = ("--seed-nodes", ",".join(map(rpc, self.holders))) if len(self.members) > 1 else ()
+        return [
+            *PYNORI, "serve", "--url", str(self.address(node)), "--public-url", str(self.address(node, 2)),
+            "--rpc-addr", rpc(node), "--node-id", f"node{node}", "--data-dir", str(self.directory(node)), *seeds,
+            *SETTINGS,
+        ]  # fmt: skip
+
+    def kill(self, *nodes: int) -> None:
+        self.signal(nodes, signal.SIGKILL)
+        for node in nodes:
+            self.processes.pop(node).wait()
+
+    def signal(self, nodes: Iterable[int], number: int) -> None:
+        for node in nodes:
+            self.processes[node].send_signal(number)
+
+    def stop_all(self) -> list[str]:
+        """Returns what went wrong: each must stop on SIGTERM, and leave sound files."""
+        self.relays.cuts.clear()
+        self.signal(self.processes, signal.SIGCONT)
+        self.signal(self.processes, signal.SIGTERM)
+        found = []
+        for node, process in self.processes.items():
+            try:
+                if code := process.wait(WAIT_S):
+                    found.append(f"node {node} ended with exit code {code}")
+            except subprocess.TimeoutExpired:
+                found.append(f"node {node} does not stop on SIGTERM")
+                continue
+            checked = subprocess.run([*PYNORI, "check", str(self.directory(node))], capture_output=True, text=True)
+            if checked.returncode:
+                found.append(f"the files of node {node} are not sound: {checked.stdout}{checked.stderr}")
+        return found
+
+    def close(self) -> None:
+        self.kill(*self.processes)
+        self.thread.run(self._close())
+        self.thread.close()
+
+    async def _close(self) -> None:
+        self.relays.close()
+        others = asyncio.all_tasks() - {asyncio.current_task()}
+        for task in others:
+            task.cancel()
+        await asyncio.gather(*others, return_exceptions=True)
+
+    def memory_bytes(self, node: int) -> int:
+        """Without the pages of mapped files, which the kernel may take back."""
+        lines = Path(f"/proc/{self.processes[node].pid}/status").read_text().splitlines()
+        return sum(int(line.split()[1]) * 1_024 for line in lines if line.startswith("RssAnon:"))
+
+    # ------------------------------------------------------------ requests
+
+    def ask(self, node: int, method: str, path: str, body: object = None, timeout_s: float = 20.0) -> Any:
+        """One try, on a new connection. Raises: FAILURES."""
+        with HttpClient(str(self.address(node)), int(timeout_s * 1_000)) as client:
+            return client.call(method, path, body)
+
+    def form(self) -> None:
+        self.start(*self.members)
+
+        def is_formed() -> bool:
+            known = (self.ask(node, "GET", "/admin/shards")["Nodes"] for node in self.members)
+            states = [[each["State"] for each in some] for some in known]
+            has_all = all(each == ["alive"] * len(self.members) for each in states)
+            return has_all and not self.ask(1, "GET", "/cluster/topology")["Topology"]["Promotables"]
+
+        self.require("the nodes form a cluster", is_formed)
+
+    def create(self, database: str) -> None:
+        tags = [self.ask(node, "GET", "/cluster/node-info")["NodeTag"] for node in self.holders]
+        self.ask(1, "PUT", f"/admin/databases?name={database}", {"Topology": {"Members": tags}})
+        path = f"/databases/{database}/stats"
+        self.require(f"database {database} opens", lambda: all(self.ask(node, "GET", path) for node in self.holders))
+
+    def require(self, what: str, holds: Callable[[], object]) -> None:
+        """Wait until something is true. Raises: OperationFailed."""
+        if found := self.settle(lambda: [] if holds() else ["it did not happen in time"]):
+            raise OperationFailed(f"expected that {what}, but {found[0]}")
+
+    def settle(self, problems: Callable[[], list[str]]) -> list[str]:
+        """Wait until there are no problems. Returns those that are left after WAIT_S, or at once if a node has died."""
+        until = now_s() + WAIT_S
+        while True:
+            if ended := [(node, each.returncode) for node, each in self.processes.items() if each.poll() is not None]:
+                return [f"node {node} has ended by itself with exit code {code}" for node, code in ended]
+            try:
+                found = problems()
+            except FAILURES as error:
+                found = [f"a request fails: {error}"]
+            if not found or now_s() > until:
+                return found
+            sleep_s(0.2)

@@ -1,0 +1,133 @@
+"""One drill: a cluster that lives through rounds of faults, with the checks after each."""
+
+from __future__ import annotations
+
+import contextlib
+import statistics
+from collections import Counter, defaultdict
+from collections.abc import Callable, Iterable, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass, field
+from pathlib import Path
+
+from pynori.drill.documents import Documents
+from pynori.drill.faults import Faults, plan
+from pynori.drill.keys import Keys
+from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.peaks import Peaks
+from pynori.drill.subscriptions import Subscriptions
+from pynori.drill.workload import Check, Round, Workload
+from pynori.errors import PynoriError
+from pynori.limits import MIB
+from pynori.runtime.chance import now_s, sleep_s
+
+WORKLOADS: dict[str, Callable[[Nodes], Workload]] = {
+    "documents": Documents, "subscriptions": Subscriptions, "keys": Keys, "peaks": Peaks,
+}  # fmt: skip
+QUIET_S = 2.0  # at both ends of a round, so that clients also meet a cluster without a fault
+MEMORY_ROUNDS_MIN = 9
+MEMORY_GROWTH_MAX, MEMORY_NOISE_BYTES = 1.25, 16 * MIB
+
+
+@dataclass(slots=True)
+class Outcome:
+    rounds: int = 0
+    faults: Counter[str] = field(default_factory=Counter)
+    checked: Counter[tuple[str, str]] = field(default_factory=Counter)  # by workload and claim
+    problems: dict[tuple[str, str], list[str]] = field(default_factory=dict)
+    memory: dict[int, list[int]] = field(default_factory=lambda: defaultdict(list))  # bytes by node, after each round
+
+    def note(self, workload: str, checks: Iterable[Check]) -> None:
+        for each in checks:
+            self.checked[workload, each.claim] += each.checked
+            if each.problems:
+                self.problems.setdefault((workload, each.claim), []).extend(each.problems)
+
+
+@dataclass(frozen=True, slots=True)
+class Drill:
+    seed: int
+    seconds: float  # after which no new round begins
+    node_count: int
+    faults: Sequence[str]
+    workloads: Sequence[str]
+    checks_memory: bool
+    say: Callable[[str], None]
+
+    def run(self, folder: Path) -> Outcome:
+        """It ends after the first round with a problem. No process outlives it."""
+        outcome = Outcome()
+        with contextlib.ExitStack() as stack:
+            nodes = Nodes(folder, self.node_count)
+            faults = stack.enter_context(contextlib.closing(Faults(nodes, self.faults)))
+            stack.callback(nodes.close)
+            try:
+                nodes.form()
+                with contextlib.ExitStack() as working:
+                    workloads = {
+                        name: working.enter_context(contextlib.closing(WORKLOADS[name](nodes)))
+                        for name in self.workloads
+                    }
+                    until = now_s() + self.seconds
+                    while not outcome.problems and (not outcome.rounds or now_s() < until):
+                        outcome.rounds += 1
+                        self._round(Round(self.seed, outcome.rounds), nodes, faults, workloads, outcome)
+            except (*FAILURES, PynoriError) as error:
+                outcome.note("nodes", [Check("the drill runs to its end", 1, [str(error)])])
+            outcome.note(
+                "nodes", [Check("nodes stop cleanly and leave sound files", len(nodes.processes), nodes.stop_all())]
+            )
+        if self.checks_memory and outcome.rounds >= MEMORY_ROUNDS_MIN:
+            outcome.note("nodes", [Check("memory stays flat", len(outcome.memory), memory_growth(outcome.memory))])
+        return outcome
+
+    def _round(
+        self, round: Round, nodes: Nodes, faults: Faults, workloads: dict[str, Workload], outcome: Outcome
+    ) -> None:
+        clients, chance = (
+            [each for workload in workloads.values() for each in workload.clients(round)],
+            round.chance("faults"),
+        )
+        with ThreadPoolExecutor(len(clients)) as pool:
+            running = [pool.submit(each) for each in clients]
+            try:
+                sleep_s(QUIET_S)
+                for fault in plan(self.faults, nodes.members, chance):
+                    victims = " and ".join(map(str, fault.victims))
+                    self.say(f"round {round.number}: {fault.kind}, node {victims}, {fault.seconds:.1f} s")
+                    faults.strike(fault, round)
+                    outcome.faults[fault.kind] += 1
+                    sleep_s(chance.uniform(0, 2))
+                sleep_s(QUIET_S)
+            finally:
+                round.stop.set()
+        for each in running:
+            each.result()
+        outcome.note(
+            "nodes",
+            [Check("nodes become healthy by themselves", len(nodes.members), nodes.settle(lambda: _unhealthy(nodes)))],
+        )
+        for name, workload in workloads.items():
+            outcome.note(name, workload.checks(round))
+        for node in nodes.members:
+            outcome.memory[node].append(nodes.memory_bytes(node))
+
+
+def _unhealthy(nodes: Nodes) -> list[str]:
+    states = {node: nodes.ask(node, "GET", "/health") for node in nodes.members}
+    return [
+        f"node {node} stays {each['status']}: {each.get('problems')}"
+        for node, each in states.items()
+        if each["status"] != "healthy"
+    ]
+
+
+def memory_growth(memory: dict[int, list[int]]) -> list[str]:
+    """Compares the last third of the rounds with the middle one. In the first, caches fill."""
+    found = []
+    for node, sizes in memory.items():
+        third = len(sizes) // 3
+        before, after = statistics.median(sizes[-2 * third : -third]), statistics.median(sizes[-third:])
+        if after > before * MEMORY_GROWTH_MAX + MEMORY_NOISE_BYTES:
+            found.append(f"node {node} has grown from {before / MIB:.0f} MB to {after / MIB:.0f} MB")
+    return found

@@ -1,0 +1,118 @@
+"""Worker processes that are killed now and then, while documents change at all nodes, so that conflicts arise.
+
+Run as a module, this is one worker: `python -m pynori.drill.subscriptions NAME FILE URL...`.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+import pynori
+from pynori.drill.nodes import FAILURES, Nodes
+from pynori.drill.workload import TIMEOUT_S, Check, Round, Workload
+from pynori.errors import Unavailable
+from pynori.runtime.chance import sleep_s
+
+DATABASE, DOCUMENTS, GONE = "tasks", 100, "gone"
+PATH = f"/databases/{DATABASE}"
+WORKERS = ("shared", "shared", "single", "single")  # "shared" has concurrent workers, and gets deletions
+
+
+class Subscriptions(Workload):
+    def __init__(self, nodes: Nodes) -> None:
+        super().__init__(nodes)
+        nodes.create(DATABASE)
+        nodes.ask(1, "POST", f"/admin/replication/conflicts/solver?name={DATABASE}", {"ResolveToLatest": True})
+        shared = {"Name": "shared", "Query": "from Tasks", "IncludeDeletions": True}
+        for each in (shared, {"Name": "single", "Query": "from Tasks where n >= 0"}):
+            nodes.ask(1, "PUT", f"{PATH}/subscriptions", each)
+        self._workers = [self._start(name) for name in WORKERS]
+
+    def _start(self, name: str) -> subprocess.Popen[bytes]:
+        urls = [f"{self.nodes.address(node)}/{DATABASE}" for node in self.nodes.holders]
+        with (self.nodes.folder / "workers.log").open("ab") as log:
+            return subprocess.Popen([sys.executable, "-m", __name__, name, str(self._file(name)), *urls], stderr=log)
+
+    def _file(self, name: str) -> Path:
+        return self.nodes.folder / f"{name}.processed"
+
+    def clients(self, round: Round) -> list[Callable[[], None]]:
+        for name in WORKERS:
+            self._file(name).write_bytes(b"")
+        return [partial(self._write, round), partial(self._kill_workers, round)]
+
+    def _write(self, round: Round) -> None:
+        chance, number = round.chance("tasks"), 0
+        while not round.stop.wait(0.03):
+            number += 1
+            node, path = (
+                chance.choice(self.nodes.holders),
+                f"{PATH}/docs?id=tasks/{round.number}/{chance.randrange(DOCUMENTS)}",
+            )
+            task = None if chance.random() < 0.1 else {"n": number, "@metadata": {"@collection": "Tasks"}}
+            with contextlib.suppress(*FAILURES):
+                self.nodes.ask(node, "PUT" if task else "DELETE", path, task, TIMEOUT_S)
+
+    def _kill_workers(self, round: Round) -> None:
+        chance = round.chance("workers")
+        while not round.stop.wait(chance.uniform(5, 20)):
+            if (worker := self._workers[place := chance.randrange(len(WORKERS))]).poll() is None:
+                worker.kill()
+                worker.wait()
+                self._workers[place] = self._start(WORKERS[place])
+
+    def checks(self, round: Round) -> Iterator[Check]:
+        def unequal() -> list[str]:
+            conflicts = any(
+                self.nodes.ask(node, "GET", f"{PATH}/stats")["CountOfConflicts"] for node in self.nodes.holders
+            )
+            first, *others = (self._stored(node, round) for node in self.nodes.holders)
+            return ["the instances differ, or have conflicts"] * (conflicts or any(each != first for each in others))
+
+        yield Check("conflicts are resolved alike on every node", len(self.nodes.holders), self.nodes.settle(unequal))
+        last = self._stored(1, round)
+        missed = self.nodes.settle(lambda: [each for name in set(WORKERS) for each in self._missed(name, last, round)])
+        missed += [
+            f"a worker has ended with exit code {each.returncode}" for each in self._workers if each.poll() is not None
+        ]
+        yield Check("every last version is processed", 2 * len(last), missed)
+
+    def _stored(self, node: int, round: Round) -> dict[str, str]:
+        found = self.nodes.ask(node, "GET", f"{PATH}/docs?startsWith=tasks/{round.number}/&pageSize={DOCUMENTS}")
+        return {each["@metadata"]["@id"]: str(each["n"]) for each in found["Results"]}
+
+    def _missed(self, name: str, last: dict[str, str], round: Round) -> list[str]:
+        lines = map(str.split, self._file(name).read_text().split("\n"))
+        done = {
+            (words[0], words[1]) for words in lines if len(words) == 3 and words[0].startswith(f"tasks/{round.number}/")
+        }
+        # A document that an old copy has forgotten is gone without a deletion.
+        gone = {(id, GONE) for id, _ in done if id not in last and name == "shared" and not round.forgotten}
+        return [f"subscription '{name}' has missed {each}" for each in sorted({*last.items(), *gone} - done)]
+
+    def close(self) -> None:
+        for each in self._workers:
+            each.kill()
+            each.wait()
+
+
+def work(name: str, file: Path, urls: list[str]) -> None:
+    """Note what each batch has before it is acknowledged. A line that a kill has cut lacks its full stop."""
+    parent = os.getppid()
+    while os.getppid() == parent:
+        with contextlib.suppress(Unavailable), pynori.open(urls, create=False) as db, file.open("ab", 0) as notes:
+            for batch in db.subscribe(name, batch_size=7, strategy="concurrent" if name == "shared" else "wait"):
+                lines = [f"\n{each.id} {GONE if each.value is None else each.value['n']} ." for each in batch.items]
+                sleep_s(0.01)
+                notes.write("".join(lines).encode())
+        sleep_s(0.2)
+
+
+if __name__ == "__main__":
+    work(sys.argv[1], Path(sys.argv[2]), sys.argv[3:])
