@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import json
 import re
 import statistics
 import subprocess
@@ -93,15 +94,15 @@ def scrape(folder: Path, databases: int, count: int) -> None:
 
 @contextlib.contextmanager
 def watching(url: str, paths: dict[str, int]) -> Iterator[None]:
-    """Ask for each path, every so many seconds."""
+    """Ask for each path, every so many seconds. Braces in a path stand for its cursor."""
     done = threading.Event()
 
     def poll() -> None:
-        second = 0
+        second = cursor = 0
         while True:
             for path, period in paths.items():
-                if second % period == 0:
-                    read(url + path)
+                if second % period == 0 and (content := read(url + path.format(cursor))) and "{}" in path:
+                    cursor = json.loads(content)["Cursor"]
             second += 1
             if done.wait(1):
                 return
@@ -127,10 +128,11 @@ def load(url: str, pid: int, duration: int) -> tuple[float, float]:
 def requests(folder: Path, duration: int, rounds: int) -> None:
     usual = {"/metrics": SCRAPE_SECONDS, "/alerts": 2, "/admin/monitoring/history?seconds=0": 2}
     rows = [(name, path, usual) for name, path in READS.items()]
-    rows.append(("GET, live watch", READS["GET"], usual | {"/admin/monitoring/requests?after=999999999999": 1}))
+    rows.append(("GET, live watch", READS["GET"], usual | {"/admin/monitoring/requests?after={}": 1}))
     bare_url = f"http://127.0.0.1:{free_port()}"
     command = [sys.executable, "-c", WITHOUT_MONITOR, "serve", f"--url={bare_url}", f"--data-dir={folder / 'bare'}"]
-    with running(command, bare_url) as bare, Served(f"--data-dir={folder / 'watched'}") as watched:
+    quiet = "--log-level=warn"
+    with running([*command, quiet], bare_url) as bare, Served(f"--data-dir={folder / 'watched'}", quiet) as watched:
         for url in (bare_url, watched.url):
             fill(url, "bench", 1)
         print(f"{'':18}{'without, /s':>12}{'with, /s':>12}{'throughput':>12}{'CPU each':>12}")

@@ -44,7 +44,7 @@ def command(url: str, shows_all: bool, node: str | None, ids: tuple[str, ...], a
             show("No alerts on the other nodes." if silent else "No alerts.")
     count = sum(each["State"] == "active" and each["Severity"] != "hint" for each in found["Alerts"])
     if count or silent:
-        end(exit_codes.PROBLEMS_FOUND, f"active alerts: {count}; nodes that do not respond: {len(silent)}")
+        end(exit_codes.PROBLEMS_FOUND, f"active alerts: {count}; nodes that gave no report: {len(silent)}")
 
 
 def where(alert: dict[str, Any]) -> str:

@@ -51,7 +51,7 @@ class Evidence:
 
     def of_each_node(self, check: Callable[[Json], Result]) -> Result:
         """The worst status of all nodes. Nodes with the same sentence share it."""
-        results = {e["Tag"]: (UNKNOWN, "no response") if e["Error"] else check(e) for e in self.facts["Nodes"]}
+        results = {e["Tag"]: (UNKNOWN, "no report") if e["Error"] else check(e) for e in self.facts["Nodes"]}
         texts = dict.fromkeys(text for _, text in results.values())
         told = (f"{', '.join(tag for tag, each in results.items() if each[1] == text)}: {text}" for text in texts)
         return _worst(*(status for status, _ in results.values())), "; ".join(told)
@@ -161,7 +161,7 @@ def _collected(metric: str, evidence: Evidence) -> Result:
     if prometheus.error:
         return UNKNOWN, prometheus.error
     count = prometheus.instances[metric]
-    return _status(count >= wanted), f"Prometheus has {metric} of {count} instances, for {wanted} nodes"
+    return _status(count >= wanted), f"instances with {metric} in Prometheus: {count}, expected: {wanted}"
 
 
 def _alerted(metric: str, evidence: Evidence) -> Result:

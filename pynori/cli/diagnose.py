@@ -63,6 +63,8 @@ def _follow(
                     print_json(**entry)
                 else:
                     show(line(entry))
+            if found.get("IsPartial"):
+                say(f"a node records {limits.LIVE_REQUESTS_STEP} requests for each poll, so some are left out here")
             cursor, polls = found["Cursor"], polls - 1
             if polls < 0:
                 return

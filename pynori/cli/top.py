@@ -87,7 +87,7 @@ def view(found: Json, height: int) -> list[str]:
 
 def _node_row(node: Json) -> list[Cell]:
     if node["Error"]:
-        return [node["Tag"], "no response", *[None] * (len(_NODE_HEADINGS) - 2)]
+        return [node["Tag"], "no report", *[None] * (len(_NODE_HEADINGS) - 2)]
     now = node["Latest"]
     return [
         node["Tag"], node["Role"].lower(), now["RequestsPerSecond"], now["ErrorsPerSecond"], now["LatencyP50Ms"],

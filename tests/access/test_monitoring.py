@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 from pynori.runtime.problems import Problem, Severity
+from pynori.server.monitor.reports import Question
 from tests.access.conftest import Node
+from tests.cluster.cluster_of_nodes import Cluster, run
 from tests.waiting import wait_until
 
 
@@ -39,3 +41,12 @@ def test_slow_queries_and_requests(node: Node) -> None:
         assert found["Cursor"] == 1
         stranger.refusal("GET", path)
         admin.refusal("GET", f"/admin/monitoring/{report}")
+
+
+def test_secured_nodes_relay_reports(certificates, tmp_path) -> None:
+    async def steps(cluster: Cluster) -> None:
+        first, _ = await cluster.of(2)
+        found = await first.server.relay.ask_all(Question("raft"))
+        assert [(each["Tag"], each["Error"], each["Leader"]) for each in found] == [("A", None, "A"), ("B", None, "A")]
+
+    run(tmp_path, steps, election_timeout_ms=5_000, **certificates.settings)

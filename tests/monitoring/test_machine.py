@@ -9,8 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from pynori.runtime import machine
+from pynori import limits
+from pynori.runtime import log, machine
+from pynori.runtime.clock import ManualClock
 from pynori.runtime.ring import Ring
+from pynori.server.monitor.traffic import Traffic
 from tests.faults.tools import build_shim, served
 from tests.monitoring.conftest import command
 from tests.waiting import wait_until
@@ -79,6 +82,21 @@ def test_a_deadlocked_process_gives_its_stacks(tmp_path, dead_url):
     with zipfile.ZipFile(tmp_path / "hung.zip") as hung, zipfile.ZipFile(tmp_path / "down.zip") as down:
         assert b"in deadlock" in hung.read("local/stacks.txt") and json.loads(hung.read("local/threads.json"))
         assert b"No process" in down.read("local/stacks.txt") and b"PYNORI" in down.read("local/files.txt")
+
+
+def test_requests_are_recorded_only_while_a_poll_has_room_for_them(monkeypatch):
+    monkeypatch.setattr(log, "level", lambda: "info")
+    clock = ManualClock()
+    traffic = Traffic(clock)
+    assert not traffic.is_wanted and not traffic.poll("shop", None)["IsPartial"] and not traffic.watches("other")
+    for number in range(limits.LIVE_REQUESTS_STEP):
+        assert traffic.is_wanted
+        traffic.add(*traffic.watches("shop"), number)
+    assert not traffic.is_wanted and not traffic.watches("shop")
+    assert traffic.poll("shop", 0)["IsPartial"] and traffic.is_wanted
+    clock.advance(limits.LIVE_REQUESTS_MS)
+    traffic.adjust()
+    assert not traffic.is_wanted
 
 
 def test_a_cursor_misses_only_what_the_ring_has_dropped():

@@ -37,19 +37,19 @@ def record(request: Request, status: int) -> None:
     traffic = server.monitor.traffic
     # The admin of a database sees no request of those who may not use it.
     is_own = request.database_name and request.may(Permission.READ)
-    if rings := traffic.rings(server.monitor.group_id(request.database_name) if is_own else ""):
+    if watches := traffic.watches(server.monitor.group_id(request.database_name) if is_own else ""):
         entry = {
             "Time": wire_time(server.clock.now()), "Method": request.method,
             "Url": request.url[: limits.MONITOR_TEXT_SIZE_MAX], "Database": request.database_name[:200],
             "Status": status, "DurationMs": taken_ms, "Caller": request.caller.name or request.caller.address,
             "Query": _query_of(request),
         }  # fmt: skip
-        for ring in rings:
-            ring.add(entry)
+        for watch in watches:
+            traffic.add(watch, entry)
     is_change = request.method not in ("GET", "HEAD") and not route.operation
     is_notable = is_change or (status >= 400 and status != 404) or taken_ms >= limits.NOTABLE_REQUEST_MS
     if traffic.level == "trace" or (traffic.level == "debug" and is_notable):
-        fields = {"db": request.database_name} if request.database_name else {}
+        fields = {"db": request.database_name[:200]} if request.database_name else {}
         write = log.debug if is_notable else log.trace
         write("http", f"{request.method} {route.path or 'without a route'}", status=status, ms=taken_ms, **fields)
 

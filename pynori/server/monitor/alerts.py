@@ -79,7 +79,6 @@ class Alerts:
         self._clear_at_ms: dict[tuple[str, str], float] = {}  # unless the problem is seen again
         self._is_changed = False
         self._has_failed = False  # the last save
-        self._saving = asyncio.Lock()
 
     def all(self) -> list[Alert]:
         return list(self._alerts.values())
@@ -121,7 +120,7 @@ class Alerts:
 
     def _see(self, problem: Problem, is_event: bool) -> tuple[str, str]:
         now, group_id = self._clock.now(), self._group_of(problem.database)
-        text = problem.text[: limits.ALERT_TEXT_SIZE_MAX]
+        text = problem.text[: limits.ALERT_TEXT_SIZE_MAX].encode(errors="replace").decode()  # JSON has no half pairs
         new = Alert(
             problem.key, problem.database, group_id, problem.severity, text, advice_for(problem), problem.since or now,
             now, is_event,
@@ -179,10 +178,8 @@ class Alerts:
             self._clear_at_ms[alert.place] = self._started_ms + wait_ms
 
     async def save(self) -> None:
-        """Write the file if something has changed. After a failure, such as a full disk, the next call tries again."""
-        async with self._saving:
-            if self._path is None or not self._is_changed:
-                return
+        """Write the file until it has all changes; one call at a time. After a failure, the next call tries again."""
+        while self._path is not None and self._is_changed:
             self._is_changed = False
             content = msgspec.json.encode(_File(FORMAT, self.all()))
             try:
@@ -191,8 +188,8 @@ class Alerts:
                 if not self._has_failed:
                     log.warn("alerts", f"{self._path} cannot be written: {error}")
                 self._is_changed = self._has_failed = True
-            else:
-                self._has_failed = False
+                return
+            self._has_failed = False
 
 
 def id_of(alert: Alert, server_id: str) -> str:

@@ -78,7 +78,7 @@ class LagWatch(Service):
     def measure(self) -> list[DatabaseLag]:
         """Of the open databases that can be read."""
         now_ms, opened = self._clock.monotonic_ms(), self._databases.open_databases()
-        if now_ms - self._looked_ms >= limits.MONITOR_FRESH_MS or opened != [each.opened for each in self._found]:
+        if now_ms - self._looked_ms >= limits.MONITOR_LAG_REUSED_MS or opened != [each.opened for each in self._found]:
             before, self._marks, self._looked_ms = self._marks, {}, now_ms
             self._found = [DatabaseLag(each) for each in opened]
             for each in self._found:

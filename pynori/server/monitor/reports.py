@@ -103,7 +103,9 @@ def _settings(monitor: Monitor, question: Question) -> Report:
 def _spelt(value: object) -> str | None:
     if isinstance(value, tuple):
         return ",".join(value)
-    return None if value is None else str(value).lower() if isinstance(value, bool) else without_users(str(value))
+    if value is None or isinstance(value, bool):
+        return None if value is None else str(value).lower()
+    return without_users(str(value)).partition("?")[0] if "://" in str(value) else str(value)  # a URL may hold a key
 
 
 def _raft(monitor: Monitor, question: Question) -> Report:
@@ -212,6 +214,6 @@ REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
 async def report(monitor: Monitor, question: Question) -> Report:
     """Raises: PynoriError."""
     found = REPORTS[question.report](monitor, question)
-    if question.report == "dismiss":
-        await monitor.alerts.save()
+    if question.report in ("alerts", "dismiss"):
+        await monitor.save()
     return found

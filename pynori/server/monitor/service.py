@@ -21,6 +21,7 @@ from pynori.runtime import log
 from pynori.runtime.clock import Clock
 from pynori.runtime.metrics import Metrics
 from pynori.runtime.problems import ALL_DATABASES, Problem, Severity
+from pynori.runtime.scheduling.tasks import Tasks
 from pynori.security.keys import Key
 from pynori.server.base.service import Service
 from pynori.server.databases.databases import Databases
@@ -62,6 +63,8 @@ class Monitor(Service):
         self.scrapes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
         self.probes = deque[float](maxlen=limits.MONITOR_VISITS_KEPT)
         self._problems = problems
+        self._tasks = Tasks()
+        self._saving: asyncio.Task[None] | None = None
         self._loop = asyncio.get_running_loop()
         databases.on_admit = self.slow_queries.follow
 
@@ -89,7 +92,7 @@ class Monitor(Service):
                 self.history.sample()
                 self.traffic.adjust()
                 self.slow_queries.keep(self.group_id)
-                await self.alerts.save()
+                await self.save()
             except Exception as error:  # a fault in one look must not leave the node without alerts
                 log.error("alerts", f"the monitor has failed, and looks again: {error}", error=error)
 
@@ -104,7 +107,14 @@ class Monitor(Service):
                     )
         self.alerts.follow(self._problems() if problems is None else problems, self.databases.unloaded.__contains__)
 
+    async def save(self) -> None:
+        """Write the alerts, and wait a little for that. A disk that hangs must not hold back the alerts about it."""
+        if self._saving is None or self._saving.done():
+            self._saving = self._tasks.start("saving alerts", self.alerts.save())
+        await asyncio.wait([self._saving], timeout=limits.ALERT_SAVE_WAIT_MS / 1_000)
+
     async def stop(self) -> None:
+        await self._tasks.finish()
         await self.alerts.save()
 
     def _hand_over(self, call: Callable[[], None]) -> None:

@@ -1,8 +1,12 @@
-"""The live watch of requests. They are recorded only while somebody polls, or while the log level asks for them."""
+"""The live watch of requests. They are recorded only while somebody polls, or while the log level asks for them.
+
+Each poll allows a number of further entries, so a watch costs a busy node no more than a quiet one.
+"""
 
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Any
 
 from pynori import limits
@@ -13,6 +17,13 @@ from pynori.runtime.ring import Ring
 Entry = dict[str, Any]
 
 
+@dataclass(slots=True)
+class Watch:
+    ring: Ring[Entry]
+    until_ms: float
+    room: int = limits.LIVE_REQUESTS_STEP  # entries until the next poll
+
+
 class Traffic:
     """Belongs to the event loop."""
 
@@ -21,25 +32,30 @@ class Traffic:
         self.is_wanted = False
         self.level = "info"  # of the log
         self._clock = clock
-        # Entries, and until when they are recorded; by the group id of a database, or None for all requests.
-        self._watches: dict[str | None, tuple[Ring[Entry], float]] = {}
+        self._watches: dict[str | None, Watch] = {}  # by the group id of a database; None: of all requests
 
     def poll(self, group_id: str | None, after: int | None) -> dict[str, Any]:
-        """What has been recorded since a cursor. Recording goes on for LIVE_REQUESTS_MS."""
-        ring = self._watches[group_id][0] if group_id in self._watches else Ring[Entry](limits.LIVE_REQUESTS_KEPT)
-        self._watches[group_id] = ring, self._clock.monotonic_ms() + limits.LIVE_REQUESTS_MS
+        """What has been recorded since a cursor. `IsPartial`: the recording had run out of room."""
+        before = self._watches.get(group_id) or Watch(Ring(limits.LIVE_REQUESTS_KEPT), 0)
+        self._watches[group_id] = Watch(before.ring, self._clock.monotonic_ms() + limits.LIVE_REQUESTS_MS)
         self.adjust()
-        return ring.page(after)
+        return {"IsPartial": not before.room, **before.ring.page(after)}
 
-    def rings(self, group_id: str) -> list[Ring[Entry]]:
-        """Those that record the requests of a database."""
-        return [self._watches[key][0] for key in (None, group_id) if key in self._watches]
+    def watches(self, group_id: str) -> list[Watch]:
+        """Those that want a request for a database."""
+        return [each for key in (None, group_id) if (each := self._watches.get(key)) and each.room]
+
+    def add(self, watch: Watch, entry: Entry) -> None:
+        watch.ring.add(entry)
+        watch.room -= 1
+        if not watch.room:
+            self.adjust()
 
     def adjust(self) -> None:
         """End the watches that nobody polls, and follow the log level."""
         now_ms, self.level = self._clock.monotonic_ms(), log.level()
-        self._watches = {key: watch for key, watch in self._watches.items() if watch[1] > now_ms}
-        is_wanted = bool(self._watches) or self.level in ("trace", "debug")
+        self._watches = {key: each for key, each in self._watches.items() if each.until_ms > now_ms}
+        is_wanted = any(each.room for each in self._watches.values()) or self.level in ("trace", "debug")
         if is_wanted != self.is_wanted:
             self.is_wanted = is_wanted
             for listener in self.listeners:
