@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import math
 from collections import deque
-from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
@@ -188,17 +187,24 @@ class ReadyQueries(ReadyRequests):
         database, clock, job = self._database, self._clock, Job(self._database.id)
 
         def run() -> tuple[bytes, int] | None:
-            with ExitStack() as stack:
-                request = QueryRequest(call.text, call.parameters)
-                stack.callback(running.end, running.begin(name, request, clock.now(), clock.monotonic_ms(), job))
-                try:
-                    snapshot = None if index is None else stack.enter_context(index.read())
-                    documents = stack.enter_context(closing(database.snapshot()))
-                    job.brake_with(None if snapshot is None else snapshot.stop_after)
-                    return self.run(call, snapshot, documents)
-                except UNANSWERED:
-                    job.check()
-                    return None
+            listed = running.begin(
+                name, QueryRequest(call.text, call.parameters), clock.now(), clock.monotonic_ms(), job
+            )
+            snapshot = documents = None
+            try:
+                if index is not None:
+                    snapshot = index.read()
+                    job.brake_with(snapshot.stop_after)
+                documents = database.snapshot()
+                return self.run(call, snapshot, documents)
+            except UNANSWERED:
+                job.check()
+                return None
+            finally:
+                for each in (documents, snapshot):
+                    if each is not None:
+                        each.close()
+                running.end(listed)
 
         return await threads.run(run, job)
 

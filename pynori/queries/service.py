@@ -19,7 +19,8 @@ from pynori.js.scripts import Scripts
 from pynori.lazy import regex
 from pynori.queries.json_text import encode
 from pynori.queries.match.index_source import OpenIndex, open_index
-from pynori.queries.match.indexed import IndexedQuery, IndexView, is_intersection
+from pynori.queries.match.indexed import IndexedQuery, is_intersection
+from pynori.queries.match.view import IndexView
 from pynori.queries.match.without_index import without_index
 from pynori.queries.plan.planner import Access, Plan, plan, selects_by_terms, way
 from pynori.queries.request import ProjectionBehavior, QueryRequest

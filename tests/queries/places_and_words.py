@@ -10,8 +10,9 @@ from typing import Any
 from pynori_core.documents import DocumentSnapshot, DocumentStore
 from pynori_core.index import IndexStore
 
-from pynori.queries.match.indexed import IndexedQuery, IndexView
+from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.rows import Row
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values

@@ -12,7 +12,8 @@ import pytest
 from pynori_core.documents import DocumentSnapshot, DocumentStore
 from pynori_core.index import IndexStore, best_of
 
-from pynori.queries.match.indexed import IndexedQuery, IndexView
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values

@@ -12,8 +12,9 @@ from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore
 from pynori_core.index import FieldPaths, IndexStore
 from pynori_core.writer import DocumentWriter
 
-from pynori.queries.match.indexed import IndexedQuery, IndexView
+from pynori.queries.match.indexed import IndexedQuery
 from pynori.queries.match.rows import Row
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import plan, selects_by_terms
 from pynori.queries.request import QueryRequest
 from pynori.queries.results.by_terms import through_terms

@@ -11,7 +11,8 @@ from pynori_core.documents import Batch, DocumentSnapshot, DocumentStore
 from pynori_core.index import FieldPaths, IndexStore
 from pynori_core.writer import DocumentWriter
 
-from pynori.queries.match.indexed import IndexedQuery, IndexView
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values

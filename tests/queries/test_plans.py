@@ -10,7 +10,8 @@ import pytest
 from pynori_core.index import IndexStore, Matches
 from pynori_core.plans import lift_literals
 
-from pynori.queries.match.indexed import IndexedQuery, IndexView
+from pynori.queries.match.indexed import IndexedQuery
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import plan
 from pynori.queries.request import QueryRequest
 from pynori.queries.values import Values

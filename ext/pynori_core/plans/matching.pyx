@@ -6,7 +6,7 @@ from pynori_core.base cimport OK
 from pynori_core.index cimport FIELD_ALL, IndexTrees, rank_phrase, reach_count, trees_in_time
 
 cdef enum:
-    COUNTED_MAX = 512                  # entries of a range that are counted to compare two conditions
+    COUNTED_MAX = 64                   # entries of a range that are counted to compare two conditions
     LISTED_ENTRIES = 16                # that each term of a list is taken to have
 
 

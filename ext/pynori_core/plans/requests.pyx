@@ -15,7 +15,8 @@ from pynori_core.storage cimport env_last_txn
 cdef enum:
     MEAN_RUNS = 64                     # about so many measured runs make the mean
     MEASURED_ONE_IN = 8                # of later runs on the loop: the thread's clock is a system call
-    FORGETTING_CALLS = 4096
+    RETRY_SHARE = 5                    # a late run is tried again with this part of its time
+    FORGETTING_CALLS = 4096            # about so many calls without a run let the mean fade
     OVERRUNS_MAX = 3                   # in a row; they may wait for the disk, which is no CPU time
 
 
@@ -62,13 +63,13 @@ cdef class ReadyRequests:
         cdef Known known = <Known>call.known
         cdef bint is_measured = known.runs < MEAN_RUNS or known.runs % MEASURED_ONE_IN == 0
         cdef double began_ms = cpu_ms() if is_measured else 0
-        cdef uint64_t deadline_ns = monotonic_ns() + <uint64_t>(self.loop_ms_max * 1e6)
-        try:
-            found = ready_on_loop(call, deadline_ns)
-        except self.unanswered:
-            if monotonic_ns() < deadline_ns:
-                self.rest(known)
-                return None
+        found = loop_try(self, call, self.loop_ms_max)
+        if found is False:             # perhaps the kernel has run something else meanwhile
+            found = loop_try(self, call, self.loop_ms_max / RETRY_SHARE)
+        if found is None:
+            self.rest(known)
+            return None
+        if found is False:
             self.overrun = body
             known.overruns += 1
             if known.overruns == OVERRUNS_MAX:
@@ -91,6 +92,15 @@ cdef class ReadyRequests:
         (<Known>call.known).runs += 1
         time_note(self, <Known>call.known, cpu_ms() - began_ms)
         return found
+
+
+cdef object loop_try(ReadyRequests owner, Call call, double time_ms):
+    """The answer. None: there is none. False: the time has run out."""
+    cdef uint64_t deadline_ns = monotonic_ns() + <uint64_t>(time_ms * 1e6)
+    try:
+        return ready_on_loop(call, deadline_ns)
+    except owner.unanswered:
+        return None if monotonic_ns() < deadline_ns else False
 
 
 cdef double cpu_ms() noexcept nogil:

@@ -15,7 +15,7 @@ from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy, memset
 
-from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, unlikely
+from pynori_core.base cimport E_BUSY, E_CLOSED, E_NOT_FOUND, OK, unlikely
 from pynori_core.index cimport (
     TERM_FALSE, Column, ColumnArray, ColumnCache, IdList, IndexSnapshot, IndexTrees, SortKey, TermTest, array_make,
     cache_changes, cache_find, cache_follows, cache_is_due, cache_keep, column_open, column_read, entry_collect,
@@ -50,6 +50,8 @@ cdef int run_find(Finding* finding, EntrySet* first) noexcept nogil:
     code = run_fits(&use) or run_take(&use)
     if code == OK and (use.owner == NULL or use.is_old):
         code = run_renew(&use)
+        if code == E_CLOSED and use.owner == NULL:
+            run_postpone(&use)
     code = code or run_match(finding.trees, use.run, use.conditions, page_end(finding), &first.list, &finding.total)
     if use.owner != NULL:
         with gil:
@@ -120,6 +122,11 @@ cdef int run_take(RunUse* use) noexcept with gil:
     use.owner, use.run, use.is_old = <void*>run, run.values, run.txn_id != cache.txn_id
     use.changed.count = use.changed.list.count
     return OK
+
+
+cdef void run_postpone(const RunUse* use) noexcept with gil:
+    """The time ran out. The next caller makes the run, since it may have more."""
+    cache_is_due((<IndexSnapshot>use.finding.snapshot).columns, run_name(use), 1, 2)
 
 
 cdef int run_keep(RunUse* use, const uint64_t* made) noexcept with gil:

@@ -7,15 +7,19 @@ of its own matches and the entries that are left.
 from libc.stddef cimport size_t
 from libc.stdint cimport UINT64_MAX, uint8_t, uint32_t, uint64_t
 
-from pynori_core.base cimport E_BUSY, E_NOT_FOUND, OK, compare_bytes, load32, load64_be, trailing_zeros64, unlikely
+from pynori_core.base cimport (
+    E_BUSY, E_NOT_FOUND, OK, compare_bytes, load32, load64, load64_be, trailing_zeros64, unlikely,
+)
 from pynori_core.index cimport (
-    COLUMN_SHIFT, TERM_FALSE, TERM_PRESENCE, TEXT_ANY, Block, Column, IdList, IndexTrees, Interval, TermTest,
-    block_open, column_open, column_read, entry_collect, ids_init, ids_release, interval_equal, key_has_field,
+    COLUMN_ENTRIES, COLUMN_SHIFT, TERM_FALSE, TERM_PRESENCE, TEXT_ANY, Block, Column, IdList, IndexTrees, Interval,
+    TermTest, block_open, column_open, column_read, entry_collect, ids_init, ids_release, interval_equal, key_has_field,
     out_of_memory, reach_next, search_test, term_prefix64, tests_by_column, trees_corrupt, trees_in_time, trees_step,
     walk_inside, walk_seek,
 )
-from pynori_core.storage cimport LeafEntry
-from pynori_core.trees cimport Cursor, Value, cursor_init, cursor_next, leaf_entry, leaf_key, page_count, tree_value
+from pynori_core.storage cimport PAGE_SIZE, LeafEntry
+from pynori_core.trees cimport (
+    Cursor, Value, cursor_init, cursor_next, leaf_entry, leaf_key, page_count, prefetch, tree_value,
+)
 
 cdef enum:                             # about what it takes, in nanoseconds,
     SEEK_NS = 400                      # to find a term,
@@ -23,6 +27,9 @@ cdef enum:                             # about what it takes, in nanoseconds,
     LISTED_NS = 2                      # to take an id from a block, or a prefix from a column,
     COLUMN_BLOCK_NS = 50               # to find a block of a column,
     RECORD_NS = 150                    # and to look at the record of an entry
+
+cdef enum:
+    DENSE_BITS = 24                    # of a word, from which on all of its prefixes are compared
 
 cdef struct Probe:                     # looks at entries one by one
     IndexTrees* trees
@@ -77,7 +84,7 @@ cdef int part_add(IndexTrees* trees, const TermTest* test, const EntrySet* withi
     if test.text_test != TEXT_ANY:
         return texts_add(trees, test, out)
     if tests_by_column(trees, test):
-        budget_ns = out.end * LISTED_NS if within == NULL else column_cost_ns(within)
+        budget_ns = out.end if within == NULL else column_cost_ns(within)
     elif within != NULL:
         budget_ns = within.count * RECORD_NS
     if test.terms == NULL:
@@ -129,9 +136,13 @@ cdef int leaf_add(IndexTrees* trees, Cursor* cursor, uint32_t field, const Inter
     cdef bint is_whole = entry_within(leaf_entry(cursor.leaf, count - 1), field, interval)
     cdef const LeafEntry* entry
     cdef uint64_t first
+    cdef size_t line
     cdef Value value
     cdef Block block
     cdef int code = OK
+    if is_whole and position == 0:     # entries lie anywhere in their page
+        for line in range(PAGE_SIZE // 64):
+            prefetch(cursor.leaf + 64 * line)
     while position < count and code == OK:
         entry = leaf_entry(cursor.leaf, position)
         if unlikely(entry == NULL or entry.key_size < 8):
@@ -188,11 +199,30 @@ cdef inline uint64_t probe_word(Probe* probe, uint64_t first, uint64_t word, int
     """The bits of the entries from `first` on that pass."""
     cdef uint64_t passed = 0
     cdef int bit
+    if probe.by_column and bits_count(word) >= DENSE_BITS:
+        column_read(&probe.column, first)
+        if probe.column.values == NULL:
+            return 0
+        if prefixes_decide(probe.column.values + 8 * (first % COLUMN_ENTRIES), probe.low, probe.high, &passed):
+            return passed & word
+        passed = 0
     while word:
         bit = trailing_zeros64(word)
         passed |= <uint64_t>probe_passes(probe, first + bit, code) << bit
         word &= word - 1
     return passed
+
+
+cdef inline bint prefixes_decide(const uint8_t* prefixes, uint64_t low, uint64_t high, uint64_t* passed) noexcept nogil:
+    """A bit for each of 64 prefixes that lies between two. False: one of them equals an end."""
+    cdef uint64_t bits = 0, ties = 0, above
+    cdef int index
+    for index in range(63, -1, -1):
+        above = load64(prefixes + 8 * index) - low
+        bits = 2 * bits + (above < high - low)
+        ties += (above == 0) + (above == high - low)
+    passed[0] = bits
+    return ties == 0 and low < high
 
 
 cdef inline bint probe_passes(Probe* probe, uint64_t id, int* code) noexcept nogil:

@@ -14,7 +14,7 @@ from pynori.errors import OperationFailed
 from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.entries import analyzer_of
 from pynori.limits import QUERY_WAIT_MS_DEFAULT
-from pynori.queries.match.indexed import IndexView
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.planner import Access, Plan
 from pynori.text.analyzers import STANDARD, Analyzer
 

@@ -1,7 +1,4 @@
-"""Reads one index for one query: matches, orders, scores and counts.
-
-An `IndexView` is a snapshot of an index with what a query must know of it. `IndexedQuery` reads it.
-"""
+"""Reads one index for one query: matches, orders, scores and counts."""
 
 from __future__ import annotations
 
@@ -13,8 +10,7 @@ from typing import TYPE_CHECKING, Any
 import msgspec
 from pynori_core.index import Ordered
 
-from pynori.lazy import frozen
-from pynori.limits import QUERY_ROWS_BATCH, VECTOR_CANDIDATES_DEFAULT
+from pynori.limits import QUERY_ROWS_BATCH
 from pynori.queries import memory
 from pynori.queries.match.digits import Digits
 from pynori.queries.match.entries import Column, Ids
@@ -26,6 +22,7 @@ from pynori.queries.match.order import Orderer, Sort, no_sorters, place_order
 from pynori.queries.match.patterns import Finder, RegularExpressions
 from pynori.queries.match.rows import Found, Row
 from pynori.queries.match.vectors import Vectors
+from pynori.queries.match.view import IndexView
 from pynori.queries.plan.grouping import order_of
 from pynori.queries.plan.planner import Page, Plan
 from pynori.queries.values import Values
@@ -33,39 +30,9 @@ from pynori.rql.ast import Call, Query, included, is_call
 
 if TYPE_CHECKING:
     from pynori_core.documents import DocumentSnapshot
-    from pynori_core.index import IndexSnapshot
 
     from pynori.queries.match.more_like_this import Likeness
     from pynori.queries.match.places import Places
-    from pynori.spatial.options import SpatialOptions
-    from pynori.text.analyzers import Analyzer
-    from pynori.vectors.embedder import Embedder
-
-
-def _default_spatial(field: str) -> SpatialOptions:
-    from pynori.spatial.options import SpatialOptions
-
-    return SpatialOptions()
-
-
-@frozen
-class IndexView:
-    """One index as of one commit.
-
-    auto: it was made for queries, so paths name its fields. reduced: its entries are groups. declared: the fields
-    that it can have; None: any. analyzer: gives that of a text field. spatial: gives the options of a spatial field.
-    """
-
-    name: str
-    snapshot: IndexSnapshot
-    auto: bool
-    reduced: bool
-    declared: frozenset[str] | None
-    analyzer: Callable[[str], Analyzer]
-    spatial: Callable[[str], SpatialOptions] = _default_spatial
-    is_stale: bool = False
-    embedder: Embedder | None = None
-    vector_defaults: tuple[float, int] = (0.0, VECTOR_CANDIDATES_DEFAULT)  # as in Vectors
 
 
 def is_intersection(query: Query) -> bool:

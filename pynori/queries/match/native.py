@@ -43,7 +43,7 @@ if TYPE_CHECKING:
     from pynori_core.index import IndexField, IndexSnapshot
     from pynori_core.plans import Condition, Distance, Point, Slot
 
-    from pynori.queries.match.indexed import IndexView
+    from pynori.queries.match.view import IndexView
     from pynori.spatial.options import SpatialOptions
 
 
