@@ -179,7 +179,7 @@ class _Compiler:
         read = self._chain()
         owner, name = self._target(read)
         if name == "push" and self._next == "(":
-            return self._step("push", owner, self._in_parentheses())
+            return self._pushes(owner)
         if not self._begins_line and (operator := self._takes("++", "--")):
             value = self._step("-", read, self._json("-1" if operator == "++" else "1"))  # `+` would join texts
         elif operator := self._takes("+=", "-=", "*=", "/=", "%="):
@@ -188,6 +188,17 @@ class _Compiler:
             require(self._takes("="))
             value = self._expression()
         return self._step("=", owner, value, text=name)
+
+    def _pushes(self, owner: int) -> int:
+        """Each item is appended before the next is computed, so the later ones must be arguments of the script."""
+        require(self._takes("("))
+        made = self._step("push", owner, self._expression())
+        while self._takes(","):
+            item = self._chain()
+            operation, _, operands = self._steps[item]
+            require(operation == "." and operands[0] == self._arguments)
+            made = self._step("push", made, item)
+        return self._closed(made, ")")
 
     def _target(self, read: int) -> tuple[int, str]:
         """The owner and the name of the property that a step reads."""

@@ -1,8 +1,8 @@
 """Reads plain requests, which are nearly all that clients send, without the callbacks of a general parser.
 
-A request is plain if it is HTTP/1.1 in its strictest spelling: a common method, a path, printable ASCII, no field twice,
-a valid Host, one way to end the body, and no field that changes how the connection goes on. The reader refuses nothing.
-Whatever is not plain is left to llhttp and `check_head`, which accept every plain request with the same result.
+A request is plain if it is HTTP/1.1 in its strictest spelling: a common method, a path, printable ASCII, no field
+twice, a valid Host, one way to end the body, and no field that asks for more than one response. The reader refuses
+nothing. Whatever is not plain is left to llhttp and `check_head`, which accept each plain request with the same result.
 """
 
 from cpython.unicode cimport PyUnicode_DecodeASCII
@@ -17,7 +17,7 @@ cdef enum:
     CHUNKED = -1                       # in the place of a length
 
 cdef enum FieldRole:
-    ORDINARY, HOST, LENGTH, CODING, UNUSUAL
+    ORDINARY, HOST, LENGTH, CODING, CLOSE, UNUSUAL
 
 cdef enum Arrival:
     NOT_PLAIN, INCOMPLETE, COMPLETE
@@ -77,6 +77,7 @@ cdef class PlainReader:
             return False
         self.body_offset = here + 2 - text
         request.fields = fields
+        request.keep_alive = not roles & (1 << CLOSE)
         return roles & (1 << HOST) != 0 and not (roles & (1 << LENGTH) and roles & (1 << CODING))
 
     cdef const char* read_line(self, const char* text, const char* end, RequestBase request) except? NULL:
@@ -172,7 +173,7 @@ cdef FieldRole field_role(bytes name, bytes value) except *:
     if name == b"transfer-encoding":
         return CODING if value == b"chunked" else UNUSUAL
     if name == b"connection":
-        return ORDINARY if value.lower() == b"keep-alive" else UNUSUAL
+        return ORDINARY if value.lower() == b"keep-alive" else CLOSE if value.lower() == b"close" else UNUSUAL
     return UNUSUAL if name in UNUSUAL_FIELDS else ORDINARY
 
 

@@ -1,14 +1,16 @@
 """A patch in the writer: it reads the document as the transaction has it, so no other write can come between.
 
-The writer knows only the common case. It declines a document that is missing, large, in conflict or written by the same
-batch, and whatever the patch's own function declines. That refuses the batch, and its owner prepares it the general way.
+The writer knows only the common case. It declines a document that is missing, large, or in conflict, and whatever the
+patch's own function declines. That refuses the batch, and its owner prepares it the general way. There, a document that
+the same batch has written has no change vector yet, so a patch of it is declined wherever that could show.
 """
 
-from libc.string cimport memcpy
+from libc.string cimport memchr, memcpy
 
 from pynori_core.base cimport E_INVALID, OK, Output, error_set, output_init, output_release
 from pynori_core.documents cimport (
-    COMMAND_CHECK, FORM_FULL, Command, CommandFailure, Item, ResultHeader, command_decode, item_vector, item_write,
+    COMMAND_CHECK, EXPECT_ANY, FORM_FULL, Command, CommandFailure, Item, ResultHeader, command_decode, item_vector,
+    item_write,
 )
 from pynori_core.storage cimport PAGE_SIZE, Env
 
@@ -38,7 +40,9 @@ cdef int patch(Writer* writer, const Command* command, Output* results, CommandF
         code = subject_row(writer, &subject, &item)
     if code != OK:
         return code
-    if not subject.exists or item.header.user_txn == writer.user_txn or item.body_size > PATCHED_BYTES_MAX:
+    if not subject.exists or item.body_size > PATCHED_BYTES_MAX:
+        return patch_decline(failure)
+    if item.header.user_txn == writer.user_txn and may_see_version(command):
         return patch_decline(failure)
     if start > PATCH_RESULTS_BYTES_MAX \
             or (<Env*>writer_txn(writer).env).writer.touched_pages * PAGE_SIZE > PATCH_TXN_BYTES_MAX:
@@ -64,7 +68,7 @@ cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* o
     if outcome == PATCH_CHANGED:
         command_decode(records.data, &made)
         code = put(writer, &made, results, failure)
-    elif outcome == PATCH_DECLINED:
+    elif outcome == PATCH_DECLINED or item.header.user_txn == writer.user_txn:
         code = patch_decline(failure)
     else:
         subject.id, subject.id_size = item.id, item.header.id_size
@@ -75,6 +79,12 @@ cdef int patch_apply(Writer* writer, const Command* command, const PatchOrder* o
             (<ResultHeader*>(results.data + start)).kind = COMMAND_CHECK
     output_release(&records)
     return code
+
+
+cdef bint may_see_version(const Command* command) noexcept nogil:
+    """Whether it expects a change vector, or may name something of the metadata."""
+    cdef size_t size = command.header.body_size - sizeof(PatchOrder)
+    return command.header.expected != EXPECT_ANY or memchr(command.body + sizeof(PatchOrder), c'@', size) != NULL
 
 
 cdef int patch_decline(CommandFailure* failure) noexcept nogil:

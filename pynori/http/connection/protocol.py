@@ -17,6 +17,7 @@ import asyncio
 import logging
 from collections import deque
 from collections.abc import AsyncIterator, Iterator, Mapping
+from functools import cached_property
 from typing import NoReturn, Protocol
 
 import httptools
@@ -107,7 +108,6 @@ class Connection(Wire, asyncio.Protocol):
         self.caller: Caller = ANYBODY  # after the first request, only `change_caller` sets it
 
         # The message that is being parsed.
-        self.parser = httptools.HttpRequestParser(self)
         self.head_fed = 0  # bytes fed since the head began in an earlier feed
         self.request: Request | None = None  # its head is complete, its body is not
         self.buffer: BufferedBody | None = None
@@ -134,6 +134,11 @@ class Connection(Wire, asyncio.Protocol):
         self.window_size = 0
 
     # ---------------------------------------------------------------- bytes in
+
+    @cached_property
+    def parser(self) -> httptools.HttpRequestParser:
+        """Made on first use: the Node client opens a connection for each of its plain requests."""
+        return httptools.HttpRequestParser(self)
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         self.transport = transport
