@@ -50,7 +50,9 @@ class Stories:
     def _race(self, id: str, node: int, other: int) -> None:
         begin, value = now_s(), self._chance.choice(("edited", "edited", None))
         everywhere = f"waitForReplicasTimeout=00:00:01&numberOfReplicasToWaitFor={len(self._nodes.holders) - 1}"
-        self._ask(node, "POST", f"/bulk_docs?{everywhere}", {"Commands": [_put(id, {"n": "first"})]})
+        self._ask(
+            node, "POST", f"/bulk_docs?{everywhere if node != other else ''}", {"Commands": [_put(id, {"n": "first"})]}
+        )
         requests = (
             ("POST", "/bulk_docs", {"Commands": [_increment(id)]}),
             ("PUT", f"/attachments?id={id}&name=n", "n"),

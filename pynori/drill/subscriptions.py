@@ -77,10 +77,10 @@ class Subscriptions(Workload):
 
         yield Check("conflicts are resolved alike on every node", len(self.nodes.holders), self.nodes.settle(unequal))
         last = self._stored(1, round)
-        missed = self.nodes.settle(lambda: [each for name in set(WORKERS) for each in self._missed(name, last, round)])
-        missed += [
-            f"a worker has ended with exit code {each.returncode}" for each in self._workers if each.poll() is not None
-        ]
+        ended = [f"a worker has ended with exit code {code}" for each in self._workers if (code := each.poll())]
+        missed = ended or self.nodes.settle(
+            lambda: [each for name in set(WORKERS) for each in self._missed(name, last, round)]
+        )
         yield Check("every last version is processed", 2 * len(last), missed)
 
     def _stored(self, node: int, round: Round) -> dict[str, str]:

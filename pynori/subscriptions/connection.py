@@ -19,9 +19,11 @@ from pynori_core.documents import guid
 from pynori import limits
 from pynori.errors import (
     BadRequest,
+    Corrupt,
     DatabaseDoesNotExist,
     Forbidden,
     PynoriError,
+    StorageFailed,
     SubscriptionClosed,
     SubscriptionDoesNotExist,
     SubscriptionInUse,
@@ -255,8 +257,8 @@ def _last_message(reason: PynoriError, node_tag: str) -> dict[str, Any]:
     elif isinstance(reason, SubscriptionClosed):
         status = "Closed"
         data = {"CanReconnect": isinstance(reason, Restarted), "NoDocsLeft": isinstance(reason, NothingLeft)}
-    elif isinstance(reason, Unavailable) and not isinstance(reason, DatabaseDoesNotExist):
-        status = "Redirect"
+    elif isinstance(reason, Unavailable | StorageFailed) and not isinstance(reason, DatabaseDoesNotExist | Corrupt):
+        status = "Redirect"  # also for a full disk, after which this node recovers or another takes over
         data = {
             "CurrentTag": node_tag, "RedirectedTag": (reason.tag or None) if isinstance(reason, Moved) else None,
             "Reasons": [{node_tag: reason.message}], "RegisterConnectionDurationInTicks": 0,

@@ -150,3 +150,28 @@ def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
         export PYNORI_CLIENT_AUTHORITY=certificates/authority.crt
     """
     perform(before + commands + "pynori database create Shop --certificate rescue.pem", url, tmp_path)
+
+
+def test_an_encrypted_survivor_fences_out_a_secured_node(tmp_path: Path) -> None:
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    one, two = (f"https://127.0.0.{each}:{port}" for each in (1, 2))
+    commands = f"""
+        pynori certificate create certificates --host 127.0.0.2
+        pynori key new master.key; pynori key new shop.key
+        export PYNORI_CLIENT_CERTIFICATE=certificates/admin.pem PYNORI_CLIENT_AUTHORITY=certificates/authority.crt
+        serve() {{
+            pynori serve --url $1 --settings certificates/settings.json --data-dir $2 --master-key-file master.key &
+            ready $1
+        }}
+        serve {one} a; serve {two} b
+        pynori cluster add {two}
+        pynori database create Shop --replication-factor 2 --key-file shop.key
+        kill $(jobs -p); wait
+        pynori cluster reform a --yes && exit 1
+        pynori cluster reform a --yes --master-key-file master.key
+        serve {one} a; serve {two} b
+        until pynori cluster status --url {two} | grep Passive; do :; done
+        pynori database list | grep 'online *members: A$'
+    """
+    perform(commands, one, tmp_path)

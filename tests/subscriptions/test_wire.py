@@ -9,6 +9,8 @@ from contextlib import closing, suppress
 
 import pytest
 
+from pynori.errors import Corrupt, DiskFull, StorageFailed
+from pynori.subscriptions.connection import _last_message
 from tests.access.conftest import started
 from tests.http.conftest import Api, opened_api, run  # noqa: F401
 from tests.waiting import until
@@ -133,3 +135,8 @@ def test_a_worker_needs_its_database_for_as_long_as_it_is_connected(certificates
             node.edit(reader, other="Read")
             while worker.recv(100):
                 pass
+
+
+def test_a_full_disk_does_not_end_a_worker_for_good() -> None:
+    statuses = [_last_message(kind("no space"), "A")["Status"] for kind in (DiskFull, StorageFailed, Corrupt)]
+    assert statuses == ["Redirect", "Redirect", "None"]
