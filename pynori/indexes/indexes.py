@@ -191,6 +191,10 @@ class Indexes:
         if collection.lower() not in outputs.values():
             check_no_others(self._database, collection)
 
+    def read(self, given: Mapping[str, Any]) -> IndexDefinition:
+        """A definition as `put` understands it. Raises: InvalidArgument, CompilationError, IndexNotCreated."""
+        return self._record.read(given)
+
     def has_changed(self, given: Mapping[str, Any]) -> bool:
         """Whether it would change anything to put this definition."""
         definition = self._record.read(given)

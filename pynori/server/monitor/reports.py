@@ -25,6 +25,7 @@ from pynori.runtime import log, resources, thread_report
 from pynori.runtime.clock import wire_time
 from pynori.runtime.net.address import without_users
 from pynori.server.monitor import alerts, readiness
+from pynori.server.monitor.instance import instance_report, measure_backlogs
 from pynori.server.monitor.machine import disk_durations
 from pynori.server.monitor.service import Monitor
 
@@ -192,6 +193,10 @@ def _index(index: Index) -> Report:
     }  # fmt: skip
 
 
+def _instance(monitor: Monitor, question: Question) -> Report:
+    return instance_report(monitor, question.database or "")
+
+
 def _threads(monitor: Monitor, question: Question) -> Report:
     return {"Threads": thread_report.own_threads()}
 
@@ -207,12 +212,14 @@ def _readiness(monitor: Monitor, question: Question) -> Report:
 REPORTS: dict[str, Callable[[Monitor, Question], Report]] = {
     "alerts": _alerts, "dismiss": _dismiss, "history": _history, "slow-queries": _slow_queries, "requests": _requests,
     "logs": _logs, "settings": _settings, "raft": _raft, "storage": _storage, "indexes": _indexes, "threads": _threads,
-    "metrics": _metrics, "readiness": _readiness,
+    "metrics": _metrics, "readiness": _readiness, "instance": _instance,
 }  # fmt: skip
 
 
 async def report(monitor: Monitor, question: Question) -> Report:
     """Raises: PynoriError."""
+    if question.report == "instance":
+        await measure_backlogs(monitor, question.database or "")
     found = REPORTS[question.report](monitor, question)
     if question.report in ("alerts", "dismiss"):
         await monitor.save()

@@ -1,0 +1,149 @@
+"""Runs the maps and the reduce of a definition on some documents, and returns each step. Nothing is stored.
+
+The rows of a trial go through the same code as those of an index, in an environment in memory.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Any
+
+import msgspec
+from pynori_core.encoding import Document
+from pynori_core.index import IndexStore
+from pynori_core.reduce import ReduceStore
+
+from pynori import limits
+from pynori.errors import InvalidArgument, PynoriError
+from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.feeders import make_feeder
+from pynori.indexes.feeding import FeedResult, collections_to_read, documents_of, each_document
+from pynori.indexes.maps import MapInput, Mapped, Maps, make_maps
+from pynori.indexes.reducers import Reducer, make_reducer
+from pynori.indexes.static_feeder import in_parts
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot
+
+    from pynori.documents.database import Database
+
+SHOWN_MAX = 100  # of entries, groups and errors
+GROUP_ROWS_SHOWN_MAX = 20
+_PART_DOCUMENTS = 256
+_ROWS_SIZE_BYTES_MAX = 16 * 1024 * 1024  # reading ends there
+_encode = msgspec.json.Encoder(enc_hook=str).encode  # points, shapes and other marked values are shown as strings
+
+
+@dataclass(slots=True)
+class _Trial:
+    maps: Maps
+    reducer: Reducer | None
+    is_script: bool
+    documents: int = 0
+    size_bytes: int = 0
+    entries: list[dict[str, Any]] = field(default_factory=list)
+    groups: dict[bytes, list[tuple[str, bytes]]] = field(default_factory=dict)  # (document, row) by key
+    errors: list[dict[str, str]] = field(default_factory=list)
+
+    def refuse(self, document: str, action: str, error: object) -> None:
+        if len(self.errors) < SHOWN_MAX:
+            text = str(error)[: limits.INDEX_ERROR_SIZE_MAX]
+            self.errors.append({"Document": document, "Action": action, "Error": text})
+
+    def outputs(
+        self, snapshot: DocumentSnapshot, collection: str, part: Sequence[MapInput]
+    ) -> Iterator[tuple[str, Mapped]]:
+        outcomes = self.maps.run(part, collection, snapshot, as_rows=self.reducer is not None)
+        for document, outcome in zip(part, outcomes, strict=True):
+            if isinstance(outcome, PynoriError):
+                self.refuse(document.id, "Map", outcome)
+            else:
+                yield document.id, outcome
+
+    def rows(self, id: str, mapped: Mapped) -> Iterator[tuple[bytes, bytes]]:
+        for key, row in zip(self.reducer.keys(mapped.rows) if self.reducer else (), mapped.rows, strict=True):
+            if isinstance(key, PynoriError):
+                self.refuse(id, "Reduce", key)
+            else:
+                yield key, row
+
+    def take(self, id: str, mapped: Mapped, keys: set[bytes] | None) -> None:
+        for entry in mapped.entries[: SHOWN_MAX - len(self.entries)]:
+            fields = _encode({name: value for name, value, _ in entry})
+            self.entries.append({"Document": id, "Fields": msgspec.Raw(fields)})
+            self.size_bytes += len(fields)
+        for key, row in self.rows(id, mapped):
+            if key in self.groups or (len(self.groups) < SHOWN_MAX and (keys is None or key in keys)):
+                self.groups.setdefault(key, []).append((id, row))
+                self.size_bytes += len(row)
+
+    def shown(self, row: bytes) -> msgspec.Raw:
+        return msgspec.Raw(row if self.is_script else Document.from_bytes(row).to_json())
+
+
+def try_definition(definition: IndexDefinition, database: Database, documents_max: int, id: str = "") -> dict[str, Any]:
+    """The entries of the first documents of each collection, or their groups with rows and results. Blocks.
+
+    id: only the entries of this document, or only the groups to which it contributes.
+    Raises: InvalidArgument, CompilationError.
+    """
+    feeder = make_feeder(definition, database)
+    maps = make_maps(definition, database.scripts, database.value_of, database.id)
+    if maps.source != "Documents":
+        raise InvalidArgument("only an index over documents can be tested, not one over counters or time series")
+    reducer = make_reducer(definition, maps, database.scripts, database.id) if definition.is_map_reduce else None
+    trial, is_complete = _Trial(maps, reducer, definition.type.startswith("JavaScript")), True
+    with closing(database.snapshot()) as snapshot:
+        collections = collections_to_read(feeder, snapshot)
+        keys = _take_one(trial, snapshot, collections, id) if id else None
+        for collection in collections if keys is None or keys else ():
+            read = FeedResult(0)
+            for part in in_parts(each_document(snapshot, collection, 0, documents_max, read), _PART_DOCUMENTS):
+                if trial.size_bytes > _ROWS_SIZE_BYTES_MAX:
+                    read.more = True
+                    break
+                others = [each for each in part if each.id.lower() != id.lower()]
+                trial.documents += len(others)
+                for document, mapped in trial.outputs(snapshot, collection, others):
+                    trial.take(document, mapped, keys)
+            is_complete &= not read.more
+    groups = list(_reduced(trial, reducer)) if reducer else None
+    return {
+        "Documents": trial.documents, "IsComplete": is_complete, "Entries": trial.entries, "Groups": groups,
+        "Errors": trial.errors,
+    }  # fmt: skip
+
+
+def _take_one(trial: _Trial, snapshot: DocumentSnapshot, collections: list[str], id: str) -> set[bytes]:
+    """Returns the keys of the document's groups."""
+    for collection in collections:
+        if found := list(documents_of(snapshot, collection, [id], FeedResult(0))):
+            trial.documents += 1
+            for document, mapped in trial.outputs(snapshot, collection, found):
+                trial.take(document, mapped, None)
+            return set(trial.groups)
+    raise InvalidArgument(f"there is no document '{id[:200]}' in {', '.join(collections)[:200] or 'the database'}")
+
+
+def _reduced(trial: _Trial, reducer: Reducer) -> Iterator[dict[str, Any]]:
+    with closing(IndexStore.create(None)) as store, store.write() as writer:
+        groups = ReduceStore(writer)
+        listed = ((key, *each) for key, rows in trial.groups.items() for each in rows)
+        for number, (key, document, row) in enumerate(listed):
+            try:
+                groups.put(str(number), [(key, row)])
+            except ValueError as error:  # too large
+                trial.refuse(document, "Reduce", error)
+        for group in groups.reduce(reducer.native or reducer.reduce):
+            rows, name = trial.groups[group.key], group.key.decode(errors="replace")
+            if group.error is not None:
+                trial.refuse("", "Reduce", f"{name[:100]}: {group.error}")
+            results = [] if group.result is None else reducer.entries(group.result)
+            yield {
+                "Key": name,
+                "Results": [msgspec.Raw(json) for _, json in results[:GROUP_ROWS_SHOWN_MAX]],
+                "RowsCount": len(rows),
+                "Rows": [{"Document": id, "Fields": trial.shown(row)} for id, row in rows[:GROUP_ROWS_SHOWN_MAX]],
+            }

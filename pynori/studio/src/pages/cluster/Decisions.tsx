@@ -1,0 +1,32 @@
+// What the supervisor has decided and why, for all databases or for one.
+import { Action } from "../../parts/actions";
+import { Empty, Moment } from "../../parts/basics";
+import { List } from "../../parts/List";
+import { link } from "../../route";
+import { pathOf, useAnswer } from "../../server";
+import { Badge, Loaded, POLL_MS, post } from "../operations/shared";
+
+interface Log {
+  Suspended: boolean;
+  ObserverLog: { Date: string; Database: string; Message: string }[];
+}
+
+export function Decisions({ database }: { database?: string }) {
+  const answer = useAnswer<Log>({ path: "admin/cluster/observer/decisions" }, POLL_MS);
+  return (
+    <Loaded answer={answer}>{({ Suspended: isSuspended, ObserverLog: log }) => (
+      <>
+        <div class="bar">
+          <h2>Decisions of the supervisor</h2>
+          <span class="grow">{isSuspended && <Badge text="suspended: no node is promoted, demoted or replaced" isBad />}</span>
+          {!database && <Action label={isSuspended ? "Resume" : "Suspend"} call={post(pathOf("admin/cluster/observer/suspend", { value: !isSuspended }))} />}
+        </div>
+        <List label="Decisions" rows={log.filter((each) => !database || each.Database.toLowerCase() === database.toLowerCase()).toReversed()} columns={[
+          { title: "Time", cell: (each) => <Moment utc={each.Date} /> },
+          { title: "Database", cell: (each) => <a href={link("databases/group", { database: each.Database })}>{each.Database}</a> },
+          { title: "Decision and reason", kind: "wrap", cell: (each) => each.Message },
+        ]}><Empty title="No decisions yet"><p>The supervisor promotes nodes that have caught up, and demotes nodes that fail.</p></Empty></List>
+      </>
+    )}</Loaded>
+  );
+}

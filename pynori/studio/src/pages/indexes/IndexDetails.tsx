@@ -1,0 +1,171 @@
+// One index: why it is stale, its errors, its terms, its batches, its map-reduce tree and its definition.
+import { count, dateOf, duration, size } from "../../format";
+import { Action } from "../../parts/actions";
+import { Empty, Heading, Moment, Tabs, chosenTab, documentLink } from "../../parts/basics";
+import { Chart } from "../../parts/heavy";
+import { JsonView } from "../../parts/JsonView";
+import { List } from "../../parts/List";
+import type { Json } from "../../json";
+import { go, linkWith, linkWithin, route } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+import { may } from "../../session";
+import { Ago, Argument, Facts, Loaded, POLL_MS, post } from "../operations/shared";
+import { type IndexStats, Lag, PauseButton, State, hasFailed, isAutomatic, isReplacement, kindOf } from "./status";
+import { type Trial, TrialView } from "./TrialView";
+
+const TERMS_PAGE = 300;
+const TREE_DOCUMENTS = "10000";
+
+interface Props {
+  database: string;
+  index: IndexStats;
+}
+
+const useOf = <Value,>({ database, index }: Props, path: string, given = {}, everyMs?: number) =>
+  useAnswer<Value>({ path: databasePath(database, path, { name: index.Name, ...given }) }, everyMs);
+
+function WhyStale(props: Props) {
+  const { index } = props;
+  const reasons = useOf<{ StalenessReasons: string[] }>(props, "indexes/staleness", {}, POLL_MS).value?.StalenessReasons ?? [];
+  const cause = hasFailed(index) ? "It has failed. Read its errors, then correct its definition or rebuild it."
+    : index.Status === "Paused" ? "It is paused on this node. Resume it to let it catch up."
+    : index.Status === "Disabled" ? "It is disabled. Enable it to let it catch up."
+    : "It is catching up. Until then, queries may miss the newest changes.";
+  return (
+    <section class="note stack" aria-label="Why it is stale">
+      <p><strong>Why it is stale:</strong> {cause}</p>
+      <ul>{reasons.map((each) => <li>{each}</li>)}</ul>
+    </section>
+  );
+}
+
+function Errors(props: Props) {
+  type Failure = { Timestamp: string; Document: string; Action: string; Error: string };
+  const { database, index } = props;
+  return (
+    <Loaded answer={useOf<{ Results: { Errors: Failure[] }[] }>(props, "indexes/errors", {}, POLL_MS)}>{({ Results: [{ Errors: rows }] }) => (
+      <>
+        <List label="Errors" rows={rows.toReversed()} columns={[
+          { title: "Time", cell: (each) => <Moment utc={each.Timestamp} /> },
+          { title: "Document", cell: (each) => each.Document && <a href={documentLink(each.Document)}>{each.Document}</a> },
+          { title: "Step", cell: (each) => each.Action },
+          { title: "Error", kind: "wrap", cell: (each) => each.Error },
+        ]}><Empty title="No document has caused an error" /></List>
+        {rows.length > 0 && <div class="bar"><Action label="Clear errors" needs="write" call={{ method: "DELETE", path: databasePath(database, "indexes/errors", { name: index.Name }) }} /></div>}
+      </>
+    )}</Loaded>
+  );
+}
+
+function TermsOf({ field, ...props }: Props & { field: string }) {
+  const { after } = route.value.given;
+  return (
+    <Loaded answer={useOf<{ Terms: string[] }>(props, "indexes/terms", { field, fromValue: after, pageSize: TERMS_PAGE })}>{({ Terms: terms }) => (
+      <>
+        {terms.length ? <ul class="plain-list terms" aria-label={`Terms of ${field}`}>{terms.map((each) => <li><bdi>{each}</bdi></li>)}</ul> : <Empty title="No terms" />}
+        {terms.length === TERMS_PAGE && <div class="bar"><a class="button" href={linkWith({ after: terms.at(-1) })}>Next terms</a></div>}
+      </>
+    )}</Loaded>
+  );
+}
+
+function Terms(props: Props) {
+  return (
+    <Loaded answer={useOf<{ Fields: string[] }>(props, "indexes/fields", { entries: Math.sign(props.index.EntriesCount) })}>{({ Fields: fields }) => fields.length ? (
+      <>
+        <div class="bar filters"><Argument name="field" label="Field" options={fields} otherwise={fields[0]} /><Argument name="after" label="After the term" /></div>
+        <TermsOf {...props} field={chosenTab(fields, "field")} />
+      </>
+    ) : <Empty title="No terms"><p>No document has given this index an entry yet.</p></Empty>}</Loaded>
+  );
+}
+
+function Batches(props: Props) {
+  type Batch = { Started: string; InputCount: number; DurationInMs: number };
+  return (
+    <Loaded answer={useOf<{ Results: { Performance: Batch[] }[] }>(props, "indexes/performance", {}, POLL_MS)}>{({ Results: [{ Performance: rows }] }) => (
+      <>
+        {rows.length > 1 && <Chart label="Duration of batches" format={duration} x={rows.map((each) => dateOf(each.Started).getTime())} series={[{ label: "Duration", values: rows.map((each) => each.DurationInMs) }]} />}
+        <List label="Batches" rows={rows.toReversed()} columns={[
+          { title: "Started", cell: (each) => <Moment utc={each.Started} /> },
+          { title: "Documents", kind: "number", sort: (each) => each.InputCount, cell: (each) => count(each.InputCount) },
+          { title: "Duration", kind: "number", sort: (each) => each.DurationInMs, cell: (each) => duration(each.DurationInMs) },
+        ]}><Empty title="No batch has run since the database was loaded" /></List>
+      </>
+    )}</Loaded>
+  );
+}
+
+function Tree(props: Props) {
+  const { id, documents = TREE_DOCUMENTS } = route.value.given;
+  const answer = useOf<Trial>(props, "indexes/reduce-tree", { id, documents });
+  function choose(event: SubmitEvent) {
+    event.preventDefault();
+    go(linkWith({ id: String(new FormData(event.currentTarget as HTMLFormElement).get("id")).trim() }));
+  }
+  return (
+    <>
+      <form class="bar filters" onSubmit={choose}>
+        <label class="field">Only the groups of the document<input name="id" key={id} defaultValue={id} placeholder="id" /></label>
+        <button>Show</button>
+        <Argument name="documents" label="Documents to read" options={["1000", TREE_DOCUMENTS, "100000"]} otherwise={TREE_DOCUMENTS} />
+      </form>
+      <Loaded answer={answer}>{(trial) => <TrialView trial={trial} />}</Loaded>
+    </>
+  );
+}
+
+const Definition = (props: Props) => (
+  <Loaded answer={useOf<{ Results: Json[] }>(props, "indexes")}>{({ Results: [definition] }) => <JsonView value={definition} />}</Loaded>
+);
+
+function Buttons({ database, index }: Props) {
+  const { Name: name } = index;
+  const path = databasePath(database, "indexes", { name });
+  const set = (what: string, body: object) => post(databasePath(database, `indexes/set-${what}`), { IndexNames: [name], ...body });
+  return (
+    <>
+      <a class="button" href={linkWithin("databases/query", { query: `from index '${name.replace(/['\\]/g, "\\$&")}'` })}>Query</a>
+      <PauseButton database={database} index={index} />
+      {!isReplacement(index) && (
+        <>
+          {!isAutomatic(index) && may("write") && <a class="button" href={linkWithin("databases/indexes/edit", { name })}>Edit</a>}
+          {index.Status !== "Disabled" && <Action label="Disable" needs="admin" call={post(databasePath(database, "admin/indexes/disable", { name }))} />}
+          <Action label="Priority" submit="Save" needs="write" fields={[{ name: "Priority", label: "Priority", options: ["Low", "Normal", "High"], value: index.Priority }]} call={(values) => set("priority", values)} />
+          {!isAutomatic(index) && (
+            <Action label="Lock" submit="Save" needs="write" call={(values) => set("lock", values)} fields={[{
+              name: "Mode", label: "Changes of the definition", value: index.LockMode,
+              options: [["Unlock", "are allowed"], ["LockedIgnore", "are ignored"], ["LockedError", "are refused"]],
+            }]} />
+          )}
+          <Action label="Rebuild" kind="danger" needs="write" title={`Rebuild the index ${name}?`} call={{ method: "RESET", path }}>
+            <p>Its {count(index.EntriesCount)} entries on this node are deleted, and queries give stale results until it has caught up.</p>
+          </Action>
+        </>
+      )}
+      <Action label="Delete" kind="danger" needs="write" title={`Delete the index ${name}?`} call={{ method: "DELETE", path }} onDone={() => go(linkWithin("databases/indexes"))}>
+        <p>{isReplacement(index) ? "The index that it was to replace stays as it is." : "It is deleted on every node. Documents are not changed."}</p>
+      </Action>
+    </>
+  );
+}
+
+export function IndexDetails({ lagSeconds, ...props }: Props & { lagSeconds?: number }) {
+  const { index } = props;
+  const hasTree = index.Type.endsWith("Reduce") && !isAutomatic(index) && index.SourceType === "Documents";
+  const first = index.ErrorsCount || hasFailed(index) ? { Errors, Terms } : { Terms, Errors };
+  const views: Record<string, typeof Terms> = { ...first, ...(hasTree && { "Map-reduce tree": Tree }), Batches, Definition };
+  const View = views[chosenTab(Object.keys(views))];
+  return (
+    <>
+      <Heading title={index.Name} note={kindOf(index)}><Buttons {...props} /></Heading>
+      <Facts facts={{
+        State: <State index={index} />, Lag: <Lag index={index} lagSeconds={lagSeconds} />, Entries: count(index.EntriesCount),
+        Size: size(index.Memory.DiskSize.SizeInBytes), "Last batch": <Ago utc={index.LastIndexingTime} />, "Last query": <Ago utc={index.LastQueryingTime} />,
+      }} />
+      {index.IsStale && <WhyStale {...props} />}
+      <Tabs names={Object.keys(views)} counts={{ Errors: index.ErrorsCount }} />
+      <View {...props} />
+    </>
+  );
+}

@@ -1,0 +1,116 @@
+// The editor of a static index, with a test run. Parts of a definition that it has no field for are kept.
+import { useContext, useState } from "preact/hooks";
+import { Field, Form } from "../../parts/actions";
+import { Heading, KnownCollections, Pending } from "../../parts/basics";
+import { Editor } from "../../parts/heavy";
+import { linkWithin, route } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+import { may } from "../../session";
+import { leave, useDraft, useKept, withItem } from "../operations/draft";
+import { Loaded, post } from "../operations/shared";
+import { useTest } from "../operations/Test";
+import { type Trial, TrialView } from "./TrialView";
+
+interface Options {
+  Indexing?: string | null;
+  Storage?: string | null;
+  Analyzer?: string | null;
+  Suggestions?: boolean | null;
+}
+
+interface Definition {
+  Name: string;
+  Maps: string[];
+  Reduce?: string | null;
+  OutputReduceToCollection?: string | null;
+  Fields: Record<string, Options>;
+}
+
+type FieldRow = Options & { name: string };
+
+const REDUCE = "groupBy(row => row.Name).aggregate(group => ({\n  Name: group.key,\n  Count: group.values.reduce((sum, row) => sum + row.Count, 0),\n}))";
+const INDEXING = [["", "Default"], ["Search", "Full-text search"], ["Exact", "Case-sensitive"], ["No", "Not indexed"]] as const;
+
+const mapOf = (collection: string) => `map(${JSON.stringify(collection)}, doc => ({ Name: doc.Name }))`;
+
+function FieldOptions({ rows, onChange }: { rows: FieldRow[]; onChange: (rows: FieldRow[]) => void }) {
+  return rows.map((row, index) => {
+    const set = (changed?: Partial<FieldRow>) => onChange(withItem(rows, index, changed));
+    return (
+      <div class="bar filters">
+        <Field label="Field" required value={row.name} onChange={(name) => set({ name })} />
+        <Field label="Indexing" options={INDEXING} value={row.Indexing?.replace("Default", "") ?? ""} onChange={(value) => set({ Indexing: value || null })} />
+        <Field label="Analyzer" placeholder="default" value={row.Analyzer ?? ""} onChange={(value) => set({ Analyzer: value || null })} />
+        <Field label="Stored" type="checkbox" value={row.Storage === "Yes" ? "true" : ""} onChange={(value) => set({ Storage: value ? "Yes" : null })} />
+        <Field label="Suggestions" type="checkbox" value={row.Suggestions ? "true" : ""} onChange={(value) => set({ Suggestions: value ? true : null })} />
+        <button type="button" onClick={() => set()}>Remove</button>
+      </div>
+    );
+  });
+}
+
+function DefinitionForm({ database, stored, collection }: { database: string; stored?: Definition; collection: string }) {
+  const first: Definition = stored ?? { Name: "", Maps: [mapOf(collection)], Fields: {} };
+  const [draft, change] = useDraft({ ...first, Fields: Object.entries(first.Fields).map(([name, each]): FieldRow => ({ ...each, name })) });
+  const [id, setId] = useState("");
+  const taken = useAnswer<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) }).value?.Results;
+  const { Maps: maps, Reduce: reduce } = draft;
+  const Name = draft.Name.trim();
+  const isNew = Name.toLowerCase() !== stored?.Name.toLowerCase();
+  const definition = { ...draft, Name, Reduce: reduce?.trim() || null, Fields: Object.fromEntries(draft.Fields.map(({ name, ...each }) => [name.trim(), each])) };
+  const test = useTest<Trial>("Test", () => post(databasePath(database, "indexes/try", { id: id.trim() || undefined }), { ...definition, Name: Name || "Test" }));
+  function save() {
+    if (isNew && taken?.some((each) => each.toLowerCase() === Name.toLowerCase())) throw new Error(`The index ${Name} already exists. Choose another name, or edit that index.`);
+    return { method: "PUT", path: databasePath(database, may("admin") ? "admin/indexes" : "indexes"), body: { Indexes: [definition] } };
+  }
+  return (
+    <>
+      <Form label="Save" call={save} done={`The index ${Name} was saved.`} buttons={test.button} onDone={() => leave(linkWithin("databases/indexes", { name: Name }))}>
+        <Field label="Name" required value={draft.Name} placeholder="Orders/ByCustomer" onChange={(value) => change({ Name: value })}
+          hint={stored && (isNew ? "A new name creates a second index." : "The present index serves queries until the changed one has caught up.")} />
+        {maps.map((map, index) => (
+          <div class="field">
+            <div class="bar">
+              <strong>Map</strong><span class="quiet grow">JavaScript, or a LINQ query</span>
+              {maps.length > 1 && <button type="button" onClick={() => change({ Maps: maps.toSpliced(index, 1) })}>Remove map</button>}
+            </div>
+            <Editor label={index ? `Map ${index + 1}` : "Map"} language="javascript" lines={5} value={map} onChange={(text) => change({ Maps: maps.with(index, text) })} />
+          </div>
+        ))}
+        {reduce != null && (
+          <>
+            <div class="field">
+              <div class="bar"><strong class="grow">Reduce</strong><button type="button" onClick={() => change({ Reduce: null, OutputReduceToCollection: null })}>Remove reduce</button></div>
+              <Editor label="Reduce" language="javascript" lines={5} value={reduce} onChange={(text) => change({ Reduce: text })} />
+            </div>
+            <Field label="Store the results in the collection" placeholder="none" value={draft.OutputReduceToCollection ?? ""} onChange={(value) => change({ OutputReduceToCollection: value || null })} />
+          </>
+        )}
+        <FieldOptions rows={draft.Fields} onChange={(Fields) => change({ Fields })} />
+        <div class="bar filters">
+          <button type="button" onClick={() => change({ Maps: [...maps, mapOf(collection)] })}>Add map</button>
+          {reduce == null && <button type="button" onClick={() => change({ Reduce: REDUCE })}>Add reduce</button>}
+          <button type="button" onClick={() => change({ Fields: [...draft.Fields, { name: "" }] })}>Add field options</button>
+          <span class="grow" />
+          <Field label="Test with the document" placeholder="the first 100" value={id} onChange={setId} />
+        </div>
+      </Form>
+      {test.answer && <Loaded answer={test.answer}>{(trial) => <TrialView trial={trial} />}</Loaded>}
+    </>
+  );
+}
+
+export function IndexEditor({ database }: { database: string }) {
+  const { name } = route.value.given;
+  const answer = useAnswer<{ Results: Definition[] }>(name ? { path: databasePath(database, "indexes", { name }) } : undefined);
+  const collections = useContext(KnownCollections)?.Collections;
+  const collection = Object.keys(collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";
+  const stored = useKept(answer.value?.Results[0], name);
+  return (
+    <>
+      <Heading title={name ? `Edit ${name}` : "New index"} />
+      {name && !stored ? <Pending answer={answer.status === 404 ? { error: `There is no index named ${name}.` } : answer} />
+        : <DefinitionForm key={name} database={database} stored={stored} collection={collection} />}
+    </>
+  );
+}

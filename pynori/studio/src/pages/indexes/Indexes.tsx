@@ -1,0 +1,51 @@
+// The indexes of a database on this node: state, lag, errors and progress. With `name`, one of them in detail.
+import { count, size } from "../../format";
+import { Action } from "../../parts/actions";
+import { Empty, Heading } from "../../parts/basics";
+import { List } from "../../parts/List";
+import { linkWithin, route } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+import { may, nodeTag } from "../../session";
+import { Argument, type Instance, Loaded, POLL_MS, filtered, post } from "../operations/shared";
+import { IndexDetails } from "./IndexDetails";
+import { type IndexStats, Lag, PauseButton, State, kindOf } from "./status";
+
+const FILTER_ROWS_MIN = 8;
+
+export function Indexes({ database }: { database: string }) {
+  const answer = useAnswer<{ Results: IndexStats[] }>({ path: databasePath(database, "indexes/stats") }, POLL_MS);
+  const own = nodeTag.value ? { path: databasePath(database, "instances", { node: nodeTag.value }) } : undefined;
+  const lags = useAnswer<{ Nodes: Instance[] }>(own, POLL_MS).value?.Nodes[0]?.Indexes;
+  const lagOf = (index: IndexStats) => lags?.find((each) => each.Name === index.Name)?.LagSeconds;
+  const { name } = route.value.given;
+  const all = answer.value?.Results ?? [];
+  const chosen = all.find((each) => each.Name.toLowerCase() === name?.toLowerCase());
+  if (chosen) return <IndexDetails key={chosen.Name} database={database} index={chosen} lagSeconds={lagOf(chosen)} />;
+  const isPaused = all.some((each) => each.Status === "Paused");
+  const detail = (index: IndexStats, view?: string) => linkWithin("databases/indexes", { name: index.Name, view });
+  return (
+    <>
+      <Heading title="Indexes" note={answer.value && `${count(all.length)} on this node, ${count(all.filter((each) => each.IsStale).length)} stale`}>
+        {all.length > 0 && <Action label={isPaused ? "Resume all" : "Pause all"} needs="admin" call={post(databasePath(database, `admin/indexes/${isPaused ? "start" : "stop"}`))} />}
+        {may("write") && <a class="button" href={linkWithin("databases/indexes/edit")}>New index</a>}
+      </Heading>
+      {name && answer.value && <p class="note" role="status">There is no index named {name} on this node.</p>}
+      {(all.length >= FILTER_ROWS_MIN || route.value.given.filter) && <div class="bar"><Argument name="filter" label="Filter" /></div>}
+      <Loaded answer={answer}>{() => all.length ? (
+        <List label="Indexes" rows={filtered(all, (each) => each.Name)} keyOf={(each) => each.Name} columns={[
+          { title: "Name", kind: "wrap", sort: (each) => each.Name, cell: (each) => <><a href={detail(each)}>{each.Name}</a><small>{kindOf(each)} of {Object.keys(each.Collections).join(", ") || "all documents"}</small></> },
+          { title: "State", cell: (each) => <State index={each} /> },
+          { title: "Lag", sort: (each) => lagOf(each) ?? 0, cell: (each) => <Lag index={each} lagSeconds={lagOf(each)} /> },
+          { title: "Entries", kind: "number", sort: (each) => each.EntriesCount, cell: (each) => count(each.EntriesCount) },
+          { title: "Errors", kind: "number", sort: (each) => each.ErrorsCount, cell: (each) => (each.ErrorsCount ? <a class="badge warning" href={detail(each, "Errors")}>{count(each.ErrorsCount)}</a> : 0) },
+          { title: "Size", kind: "number", sort: (each) => each.Memory.DiskSize.SizeInBytes, cell: (each) => size(each.Memory.DiskSize.SizeInBytes) },
+          { title: "Actions", kind: "actions", cell: (each) => <><a class="button" href={detail(each, "Terms")}>Terms</a><PauseButton database={database} index={each} /></> },
+        ]} />
+      ) : (
+        <Empty title="This database has no indexes">
+          <p>A query creates the index that it needs. Define one yourself to compute fields, join documents or aggregate them.</p>
+        </Empty>
+      )}</Loaded>
+    </>
+  );
+}

@@ -1,0 +1,28 @@
+// The value that an editor changes. Leaving its page with unsaved changes asks first.
+import { useEffect, useRef, useState } from "preact/hooks";
+import { go, unsaved } from "../../route";
+
+export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
+  const [draft, setDraft] = useState(first);
+  useEffect(() => () => void (unsaved.isThere = false), []);
+  return [draft, (changed) => {
+    unsaved.isThere = true;
+    setDraft((last) => ({ ...last, ...changed }));
+  }];
+}
+
+export function leave(address: string): void {
+  unsaved.isThere = false;
+  go(address);
+}
+
+/** A list with one item changed, or without it. */
+export const withItem = <Item>(list: Item[], index: number, changed?: Partial<Item>) =>
+  changed ? list.with(index, { ...list[index], ...changed }) : list.toSpliced(index, 1);
+
+/** The last value that was loaded under a key, so that a failed refresh does not take an editor away. */
+export function useKept<Value>(value: Value | undefined, key?: string): Value | undefined {
+  const kept = useRef({ key, value });
+  if (value || key !== kept.current.key) kept.current = { key, value };
+  return kept.current.value;
+}

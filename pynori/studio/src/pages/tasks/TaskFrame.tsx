@@ -1,0 +1,52 @@
+// The form of a task, with the fields that all types have: name, connection string and preferred node.
+import { Field, Form } from "../../parts/actions";
+import { linkWithin } from "../../route";
+import { pathOf, useAnswer } from "../../server";
+import { may } from "../../session";
+import type { GroupInfo } from "../cluster/groups";
+import { leave } from "../operations/draft";
+import { ConnectionButton, useConnectionTest, useConnections } from "./Connections";
+import { type FrameProps, KINDS } from "./kinds";
+
+function ConnectionChoice({ database, type, draft, change }: FrameProps) {
+  const stringType = KINDS[type].stringType!;
+  const all = useConnections(database).value ?? [];
+  const own = all.filter((each) => each.Type === stringType);
+  const test = useConnectionTest(database, () => own.find((each) => each.Name === draft.ConnectionStringName));
+  const choose = (ConnectionStringName: string) => change({ ConnectionStringName });
+  return (
+    <>
+      <div class="bar filters">
+        <div class="grow">
+          <Field label="Connection string" required value={draft.ConnectionStringName ?? ""} onChange={choose}
+            options={[["", own.length ? "Choose one" : "None yet: an operator creates them"], ...own.map((each) => each.Name)]} />
+        </div>
+        <ConnectionButton database={database} type={stringType} all={all} onSaved={choose} />
+        {may("operator") && ["Raven", "Sql"].includes(stringType) && test.button}
+      </div>
+      {test.result}
+    </>
+  );
+}
+
+export function TaskFrame(props: FrameProps) {
+  const { database, type, draft, change, call, buttons, children } = props;
+  const members = useAnswer<GroupInfo>({ path: pathOf("databases", { name: database }) }).value?.NodesTopology.Members.map((each) => each.NodeTag) ?? [];
+  const mentor = draft.MentorNode ?? "";
+  return (
+    <div class="narrow">
+      <Form label="Save" call={call} buttons={buttons} done="The task was saved." onDone={() => leave(linkWithin("databases/tasks"))}>
+        <Field label="Name" value={draft.Name} required={type === "CdcSink"} placeholder={type === "CdcSink" ? "" : "optional"} onChange={(Name) => change({ Name })} />
+        {KINDS[type].stringType && <ConnectionChoice {...props} />}
+        {children}
+        {(members.length > 1 || mentor) && (
+          <div class="bar filters">
+            <Field label="Preferred node" value={mentor} options={[["", "Any"], ...new Set([...members, mentor].filter(Boolean))]}
+              onChange={(value) => change({ MentorNode: value || null, PinToMentorNode: Boolean(value) && draft.PinToMentorNode })} />
+            {mentor && <Field label="Never move it to another node" type="checkbox" value={draft.PinToMentorNode ? "true" : ""} onChange={(value) => change({ PinToMentorNode: Boolean(value) })} />}
+          </div>
+        )}
+      </Form>
+    </div>
+  );
+}

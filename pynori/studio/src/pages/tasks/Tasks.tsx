@@ -1,0 +1,124 @@
+// All tasks of a database in one list, with its connection strings and the restore of backups.
+import { count, counted, size } from "../../format";
+import { Action } from "../../parts/actions";
+import { Empty, Heading, Tabs, chosenTab } from "../../parts/basics";
+import { List } from "../../parts/List";
+import { linkWithin } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+import { may } from "../../session";
+import { Ago, Badge, type Instance, Loaded, POLL_MS, type TaskStatus, post, seconds } from "../operations/shared";
+import { Connections } from "./Connections";
+import { KINDS, type Task, isPipeline, needOf } from "./kinds";
+import { Restore } from "./Restore";
+
+/** `statuses` come from the responsible node: one for each script of an ETL task, none for a backup. */
+type Row = Task & { statuses: TaskStatus[]; nodeError?: string };
+
+const errorOf = (row: Row) => row.statuses.find((each) => each.Failure)?.Failure ?? row.Error ?? row.nodeError;
+
+const folderOf = (task: Task) => Object.values(task.DestinationStatus ?? {}).find((each) => each.BackupDirectory)?.BackupDirectory;
+
+function lastSuccess(row: Row): string | undefined {
+  const checked = Object.values(row.DestinationStatus ?? {}).map((each) => each.CurrentAt);
+  return [row.LastFullBackup, row.LastIncrementalBackup, ...checked, ...row.statuses.map((each) => each.LastSuccess)].filter(Boolean).toSorted().at(-1);
+}
+
+function State({ row }: { row: Row }) {
+  const has = (state: string) => row.statuses.some((each) => each.State === state);
+  const { OnGoingBackup: running, ResponsibleNode: { NodeTag: node } } = row;
+  const trouble = row.TaskState === "Disabled" ? "disabled" : has("Stopped") ? "stopped" : row.nodeError ? "unknown" : errorOf(row) && (has("Active") ? "has errors" : "failing");
+  const usual = running ? "running" : has("Active") ? "active" : row.TaskType === "Backup" ? "scheduled" : row.TaskType === "Subscription" ? "no worker" : "waiting";
+  return <><Badge text={trouble || usual} isBad={Boolean(trouble)} isPlain={!running && !has("Active")} />{node && <small>on node {node}</small>}</>;
+}
+
+function Lag({ row }: { row: Row }) {
+  const { OnGoingBackup: running, NextBackup: next, statuses } = row;
+  if (running) return <>{counted(running.Documents.ReadCount, "item")}, {size(running.SizeInBytes)}</>;
+  if (next) return <>next <Ago utc={next.DateTime} /><small>{next.IsFull ? "full" : "incremental"}</small></>;
+  if (statuses.every((each) => each.Lag == null && each.LagSeconds == null)) return <>–</>;
+  const lag = statuses.reduce((sum, each) => sum + (each.Lag ?? 0), 0);
+  const age = Math.max(...statuses.map((each) => each.LagSeconds ?? 0));
+  return <>{lag ? counted(lag, row.TaskType === "Replication" ? "etag" : "document") : !age && "none"}{age > 0 && <small>{seconds(age)}</small>}</>;
+}
+
+function Buttons({ database, row }: { database: string; row: Row }) {
+  const { TaskId: id, TaskName: name, TaskType: type } = row;
+  const path = type === "Subscription" ? "subscription-tasks" : "admin/tasks";
+  const isDisabled = row.TaskState === "Disabled";
+  const backUp = (isFullBackup: boolean) => post(databasePath(database, "admin/backup/database", { taskId: id, isFullBackup }));
+  const failed = row.statuses.reduce((sum, each) => sum + (each.Failed ?? 0), 0);
+  if (!may(needOf(type))) return null;
+  return (
+    <>
+      {type === "Backup" && (
+        <Action label="Back up now" disabled={Boolean(row.OnGoingBackup)} title={`Run ${name} now`} done="The backup has started." call={({ extent }) => backUp(extent === "Full")}
+          fields={[{ name: "extent", label: "Extent", options: row.LastFullBackup ? ["Incremental", "Full"] : ["Full"] }]} />
+      )}
+      {failed > 0 && (
+        <Action label="Retry" title={`Retry the ${count(failed)} failed documents of ${name}?`} fields={[{ name: "discard", type: "checkbox", label: "Forget them instead" }]}
+          call={({ discard }) => post(databasePath(database, "admin/etl/retry", { configurationName: name, discard: Boolean(discard) }))} />
+      )}
+      {isPipeline(type) && (
+        <Action label="Reset" title={`Start ${name} again from the beginning?`} call={{ method: "RESET", path: databasePath(database, "admin/etl", { configurationName: name }) }}>
+          <p>It processes all its data again.</p>
+        </Action>
+      )}
+      <Action label={isDisabled ? "Enable" : "Disable"} call={post(databasePath(database, `${path}/state`, { key: id, type, disable: !isDisabled }))} />
+      <Action label="Delete" kind="danger" title={`Delete the task ${name}?`} call={{ method: "DELETE", path: databasePath(database, path, { id, type }) }}>
+        <p>Its progress is lost. What it has written is kept.</p>
+      </Action>
+    </>
+  );
+}
+
+function TaskList({ database }: { database: string }) {
+  const answer = useAnswer<{ OngoingTasks: Task[] }>({ path: databasePath(database, "tasks") }, POLL_MS);
+  const instances = useAnswer<{ Nodes: Instance[] }>({ path: databasePath(database, "instances") }, POLL_MS).value?.Nodes;
+  function rowOf(task: Task): Row {
+    const instance = instances?.find((each) => each.Tag === task.ResponsibleNode.NodeTag);
+    return { ...task, nodeError: instance?.Error ?? undefined, statuses: instance?.Tasks?.filter((each) => each.TaskId === task.TaskId) ?? [] };
+  }
+  function named(task: Task) {
+    const target = task.Address ?? task.Query ?? (task.DestinationUrl ? `${task.DestinationDatabase} at ${task.DestinationUrl}` : folderOf(task));
+    const editor = linkWithin("databases/tasks/edit", { type: task.TaskType, id: String(task.TaskId) });
+    return (
+      <>
+        {may(needOf(task.TaskType)) ? <a href={editor}>{task.TaskName}</a> : task.TaskName} {task.IsEncrypted && <Badge text="encrypted" isPlain />}
+        <small>{KINDS[task.TaskType]?.title ?? task.TaskType}{target && `: ${target.slice(0, 160)}`}</small>
+      </>
+    );
+  }
+  return (
+    <Loaded answer={answer}>{({ OngoingTasks: tasks }) => (
+      <>
+        {tasks.length > 0 && (
+          <List label="Tasks" rows={tasks.map(rowOf)} keyOf={(each) => `${each.TaskType} ${each.TaskId}`} columns={[
+            { title: "Task", kind: "wrap", sort: (each) => each.TaskName, cell: (each) => <>{named(each)}{errorOf(each) && <p class="trouble">{errorOf(each)}</p>}</> },
+            { title: "State", cell: (each) => <State row={each} /> },
+            { title: "Lag", cell: (each) => <Lag row={each} /> },
+            { title: "Last success", cell: (each) => (lastSuccess(each) ? <Ago utc={lastSuccess(each)} /> : "–") },
+            { title: "Actions", kind: "actions", cell: (each) => <Buttons database={database} row={each} /> },
+          ]} />
+        )}
+        {!tasks.some((each) => each.TaskType === "Backup") && (
+          <Empty title="This database has no scheduled backup">
+            <p><strong>A replica is not a backup.</strong> A deleted or expired document disappears from every replica. A backup keeps the earlier state.</p>
+            {may("admin") && <p><a href={linkWithin("databases/tasks/edit", { type: "Backup" })}>Schedule a backup</a></p>}
+          </Empty>
+        )}
+      </>
+    )}</Loaded>
+  );
+}
+
+export function Tasks({ database }: { database: string }) {
+  const views = { Tasks: TaskList, ...(may("admin") && { "Connection strings": Connections }), ...(may("operator") && { Restore }) } as Record<string, typeof TaskList>;
+  const View = views[chosenTab(Object.keys(views))];
+  return (
+    <>
+      <Heading title="Tasks">{may("write") && <a class="button" href={linkWithin("databases/tasks/edit")}>New task</a>}</Heading>
+      <Tabs names={Object.keys(views)} />
+      <View database={database} />
+    </>
+  );
+}

@@ -1,0 +1,75 @@
+// The types of tasks, and a task as the server lists it.
+import type { ComponentChildren } from "preact";
+import type { Call } from "../../server";
+import type { Need } from "../../session";
+
+export type StringType = "Raven" | "Sql" | "Olap" | "Queue";
+
+export interface Kind {
+  title: string;
+  purpose: string;
+  /** The field of the database record with the definitions. */
+  list?: string;
+  stringType?: StringType;
+}
+
+export const KINDS: Record<string, Kind> = {
+  Backup: { title: "Backup", list: "PeriodicBackups", purpose: "Write full and incremental backups on a schedule." },
+  Replication: { title: "External replication", list: "ExternalReplications", stringType: "Raven", purpose: "Send every change to another database." },
+  Subscription: { title: "Subscription", purpose: "Deliver the documents of a query to a worker, at least once." },
+  RavenEtl: { title: "ETL to a database", list: "RavenEtls", stringType: "Raven", purpose: "Transform documents for another Pynori or RavenDB database." },
+  SqlEtl: { title: "ETL to SQL", list: "SqlEtls", stringType: "Sql", purpose: "Keep tables of PostgreSQL, MySQL or SQLite up to date." },
+  OlapEtl: { title: "ETL to Parquet", list: "OlapEtls", stringType: "Olap", purpose: "Write files for analytics to a folder or a bucket." },
+  QueueEtl: { title: "ETL to a queue", list: "QueueEtls", stringType: "Queue", purpose: "Publish messages to Kafka or RabbitMQ." },
+  CdcSink: { title: "Change data capture", list: "CdcSinks", stringType: "Sql", purpose: "Follow tables of PostgreSQL as documents." },
+};
+
+export const needOf = (type: string): Need => (type === "Subscription" ? "write" : "admin");
+
+export const isPipeline = (type: string) => type.endsWith("Etl") || type === "CdcSink";
+
+export interface Task {
+  TaskId: number;
+  TaskName: string;
+  TaskType: string;
+  TaskState: string;
+  Error?: string;
+  ResponsibleNode: { NodeTag?: string; NodeUrl?: string };
+  MentorNode?: string;
+  PinToMentorNode?: boolean;
+  Address?: string;
+  DestinationDatabase?: string;
+  DestinationUrl?: string;
+  Query?: string;
+  IsEncrypted?: boolean;
+  LastFullBackup?: string;
+  LastIncrementalBackup?: string;
+  NextBackup?: { DateTime: string; IsFull: boolean };
+  OnGoingBackup?: { SizeInBytes: number; Documents: { ReadCount: number } };
+  DestinationStatus?: Record<string, { BackupDirectory?: string; ChainSizeInBytes: number; CurrentAt?: string }>;
+}
+
+/** What all definitions have. An editor keeps the properties that it has no field for. */
+export interface Common {
+  TaskId?: number;
+  Name: string;
+  ConnectionStringName?: string;
+  MentorNode?: string | null;
+  PinToMentorNode?: boolean;
+}
+
+export interface EditorProps<Definition> {
+  database: string;
+  type: string;
+  stored?: Definition;
+}
+
+export interface FrameProps {
+  database: string;
+  type: string;
+  draft: Common;
+  change: (changed: Partial<Common>) => void;
+  call: () => Call;
+  buttons?: ComponentChildren;
+  children: ComponentChildren;
+}

@@ -1,0 +1,55 @@
+// The editors of external replication and of subscriptions.
+import { useContext } from "preact/hooks";
+import { queryOf } from "../../format";
+import type { Json } from "../../json";
+import { Field } from "../../parts/actions";
+import { Empty, KnownCollections } from "../../parts/basics";
+import { Editor } from "../../parts/heavy";
+import { JsonView } from "../../parts/JsonView";
+import { databasePath } from "../../server";
+import { useDraft } from "../operations/draft";
+import { Loaded, post, timespanOf, timespanText } from "../operations/shared";
+import { useTest } from "../operations/Test";
+import type { Common, EditorProps } from "./kinds";
+import { TaskFrame } from "./TaskFrame";
+
+const TEST_DOCUMENTS = 5;
+
+export const useFirstCollection = () => Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";
+
+export function ReplicationEditor({ stored, ...props }: EditorProps<Common & { DelayReplicationFor?: string }>) {
+  const [draft, change] = useDraft({ Name: "", ...stored, DelayReplicationFor: timespanText(stored?.DelayReplicationFor).replace(/^00:00:00$/, "") });
+  const call = () => post(databasePath(props.database, "admin/tasks/external-replication"), {
+    Watcher: { ...draft, DelayReplicationFor: timespanOf("The delay", draft.DelayReplicationFor) },
+  });
+  return (
+    <TaskFrame {...props} draft={draft} change={change} call={call}>
+      <Field label="Delay" placeholder="none" value={draft.DelayReplicationFor} onChange={(value) => change({ DelayReplicationFor: value })}
+        hint="Such as 6h. A delayed replica gives time to notice a mistake." />
+    </TaskFrame>
+  );
+}
+
+export function SubscriptionEditor({ stored, ...props }: EditorProps<Common & { Query: string; Disabled?: boolean; IncludeDeletions?: boolean; ArchivedDataProcessingBehavior?: string }>) {
+  const collection = useFirstCollection();
+  const [draft, change] = useDraft({ Name: "", Query: queryOf(collection), ...stored, ChangeVector: stored ? "DoNotChange" : "BeginningOfTime" });
+  const { TaskId: Id, Name, Query, ChangeVector, MentorNode, PinToMentorNode, Disabled, IncludeDeletions, ArchivedDataProcessingBehavior } = draft;
+  const body = {
+    Name: Name.trim() || null, Query, ChangeVector, MentorNode: MentorNode ?? null, PinToMentorNode: Boolean(PinToMentorNode), Disabled: Boolean(Disabled),
+    IncludeDeletions: Boolean(IncludeDeletions), ArchivedDataProcessingBehavior: ArchivedDataProcessingBehavior ?? null,
+  };
+  const call = () => (Id ? { ...post(databasePath(props.database, "subscriptions/update"), { ...body, Id }), alsoAnswers: 304 }
+    : { method: "PUT", path: databasePath(props.database, "subscriptions"), body });
+  const test = useTest<{ Results: Json[] }>("Test", () => ({ ...post(databasePath(props.database, "subscriptions/try", { pageSize: TEST_DOCUMENTS }), { Query }), as: "exact" }));
+  return (
+    <>
+      <TaskFrame {...props} draft={draft} change={change} call={call} buttons={test.button}>
+        <div class="field"><strong>Query</strong><Editor label="Query" language="rql" lines={4} value={Query} onChange={(text) => change({ Query: text })} /></div>
+        <Field label="Send documents" value={ChangeVector} onChange={(value) => change({ ChangeVector: value })}
+          options={[...(stored ? [["DoNotChange", "from where it is"] as const] : []), ["BeginningOfTime", "from the beginning"], ["LastDocument", "that change from now on"]]} />
+        <Field label="Send deletions too" type="checkbox" value={IncludeDeletions ? "true" : ""} onChange={(value) => change({ IncludeDeletions: Boolean(value) })} />
+      </TaskFrame>
+      {test.answer && <Loaded answer={test.answer}>{({ Results: results }) => (results.length ? <JsonView value={results} /> : <Empty title="No document matches the query" />)}</Loaded>}
+    </>
+  );
+}

@@ -1,0 +1,331 @@
+"""The Studio's pages for indexes, tasks and operations, by mouse, before one server process."""
+
+import sqlite3
+import zipfile
+from collections.abc import Iterator
+from contextlib import closing, suppress
+from http.client import IncompleteRead
+from pathlib import Path
+from urllib.request import urlopen
+
+import pytest
+from playwright.sync_api import Locator, Page, expect
+
+from tests.studio.conftest import check_accessibility, click, confirm, press, visit, write
+from tests.waiting import wait_until
+from tests.walk.stage import Stage, free_port
+
+MARKUP = "<b>Tom & Jerry</b>"
+BY_CITY = (
+    "map('Users', u => { if (!u.Address) throw new Error('homeless'); return { City: u.Address.City, Count: 1 } })"
+)
+COUNTED = "groupBy(x => x.City).aggregate(g => ({ City: g.key, Count: g.values.reduce((n, x) => n + x.Count, 0) }))"
+
+
+class OneNode(Stage):
+    def line(self, node: int) -> list[str]:
+        return [*super().line(node), "--slow-query-ms", "100", "--rpc-addr", f"127.0.0.1:{self.rpc_port}"]
+
+
+@pytest.fixture(scope="module")
+def stage() -> Iterator[Stage]:
+    running = OneNode("studio", quiet=True)
+    running.rpc_port = free_port()
+    running.start(1)
+    yield running
+    running.end()
+
+
+@pytest.fixture
+def database(stage: Stage, request: pytest.FixtureRequest) -> str:
+    """Three users with an address, and one without."""
+    name = request.node.name.removeprefix("test_")
+    stage.create(1, name)
+    for number, city in enumerate(("Oslo", "Oslo", MARKUP, None), 1):
+        address = {"Address": {"City": city}} if city else {}
+        stage.put(1, name, f"users/{number}", {"Name": f"N{number}", **address, "@metadata": {"@collection": "Users"}})
+    return name
+
+
+def row(page: Page, text: str) -> Locator:
+    return page.get_by_role("row").filter(has_text=text)
+
+
+def fill(within: Page | Locator, **values: str) -> None:
+    for label, value in values.items():
+        within.get_by_label(label.replace("_", " "), exact=True).fill(value)
+
+
+def main(page: Page) -> Locator:
+    return page.get_by_role("main")
+
+
+def new_task(page: Page, kind: str) -> None:
+    click(page, "New task")
+    page.get_by_role("link", name=kind, exact=True).click()
+
+
+def new_connection(page: Page, **values: str) -> None:
+    press(page, "New connection string")
+    fill(page.get_by_role("dialog"), **values)
+    confirm(page, "Save")
+
+
+def test_indexes(page: Page, stage: Stage, database: str) -> None:
+    """An index is written, tested and saved; its errors, terms, tree and the reason for staleness are shown."""
+    visit(page, stage.url(1), "databases/indexes", database=database)
+    expect(main(page)).to_contain_text("This database has no indexes")
+    click(page, "New index")
+    fill(page, Name="Users/ByCity")
+    write(page, "Map", "map('Users', user => ({")
+    press(page, "Test")
+    expect(main(page).get_by_role("alert")).to_be_visible()
+    write(page, "Map", BY_CITY)
+    press(page, "Test")
+    expect(row(page, "users/3")).to_contain_text(MARKUP)
+    expect(page.get_by_label("Errors of the test")).to_contain_text("users/4")
+    press(page, "Add reduce")
+    write(page, "Reduce", COUNTED)
+    press(page, "Test")
+    expect(page.get_by_label("Groups")).to_contain_text('"Count": 2')
+    check_accessibility(page, "index-editor")
+    press(page, "Save")
+
+    click(page, "Errors 1")
+    expect(row(page, "users/4")).to_contain_text("Map")
+    click(page, "Terms")
+    expect(page.get_by_label("Terms of City")).to_contain_text("oslo")
+    click(page, "Map-reduce tree")
+    page.get_by_label("Only the groups of the document").fill("users/2")
+    press(page, "Show")
+    expect(page.get_by_label("Groups").get_by_role("link")).to_have_text(["users/2", "users/1"])
+    press(page, "Pause")
+    expect(main(page)).to_contain_text("paused")
+    stage.put(1, database, "users/5", {"Address": {"City": "Rome"}, "@metadata": {"@collection": "Users"}})
+    expect(page.get_by_label("Why it is stale")).to_contain_text("It is paused on this node")
+    check_accessibility(page, "index")
+    click(page, "Indexes")
+    expect(row(page, "Users/ByCity")).to_contain_text("up to 1 change")
+    check_accessibility(page, "indexes")
+    press(page, "Resume")
+    expect(row(page, "Users/ByCity")).to_contain_text("up to date")
+
+    click(page, "Users/ByCity")
+    click(page, "Edit")
+    press(page, "Remove reduce")
+    press(page, "Save")
+    expect(main(page).get_by_role("link", name="Terms")).to_be_visible()
+    expect(main(page).get_by_role("link", name="Map-reduce tree")).to_have_count(0)
+    press(page, "Delete")
+    confirm(page, "Delete")
+    expect(main(page)).to_contain_text("This database has no indexes")
+
+
+def test_backups(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
+    """A backup is scheduled, fails, is corrected, runs and is restored."""
+    (tmp_path / "file").touch()
+    visit(page, stage.url(1), "databases/backups", database=database)
+    expect(main(page)).to_contain_text("A replica is not a backup")
+    check_accessibility(page, "tasks-empty")
+    click(page, "Schedule a backup")
+    fill(page, Folder=str(tmp_path / "in" / "backups"), Keep_backups_for="soon", Full_backups="30 4 * * 1")
+    expect(main(page)).to_contain_text("Every Monday at 04:30.")
+    press(page, "Save")
+    expect(main(page).get_by_role("alert")).to_contain_text("must be a duration")
+    check_accessibility(page, "backup-editor")
+    fill(page, Keep_backups_for="3d", Name="Nightly")
+    press(page, "Save")
+    expect(row(page, "Nightly")).to_contain_text("next in")
+    click(page, "Nightly")
+    expect(page.get_by_label("Keep backups for")).to_have_value("3d")
+    fill(page, Folder=str(tmp_path / "file" / "backups"))
+    press(page, "Save")
+    press(page, "Back up now")
+    confirm(page, "Back up now")
+    expect(row(page, "Nightly")).to_contain_text("failing")
+    (tmp_path / "file").unlink()
+    press(page, "Back up now")
+    confirm(page, "Back up now")
+    expect(row(page, "Nightly")).to_contain_text("scheduled")
+
+    click(page, "Restore")
+    expect(page.get_by_label("Folder", exact=True)).to_have_value(str(tmp_path / "file" / "backups"))
+    press(page, "List backups")
+    press(page, "Restore")
+    confirm(page, "Restore")
+    expect(main(page)).to_contain_text("backups-restored was restored")
+    check_accessibility(page, "restore")
+    assert stage.field(1, "backups-restored", "users/1", "Name") == "N1"
+
+
+def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
+    """A subscription and an ETL task are tested and saved, and the list shows their lag and their errors."""
+    visit(page, stage.url(1), "databases/tasks", database=database)
+    new_task(page, "Subscription")
+    fill(page, Name="Norway")
+    write(page, "Query", "from Users where Address.City = 'Oslo'")
+    press(page, "Test")
+    expect(main(page)).to_contain_text('"N2"')
+    press(page, "Save")
+    expect(row(page, "Norway")).to_contain_text("4 documents")
+    click(page, "Norway")
+    press(page, "Save")
+
+    with closing(sqlite3.connect(tmp_path / "sql.db", isolation_level=None)) as sql:
+        sql.execute("CREATE TABLE Users (Id TEXT, Name TEXT CHECK (Name <> 'N3'))")
+        new_task(page, "ETL to SQL")
+        new_connection(page, Name="reports", Connection_string=f"sqlite:///{tmp_path / 'sql.db'}")
+        press(page, "Test connection")
+        expect(main(page)).to_contain_text("This node reaches")
+        expect(page.get_by_label("Test with the document")).to_have_attribute("placeholder", "users/4")
+        press(page, "Test script")
+        expect(main(page)).to_contain_text("INSERT INTO")
+        check_accessibility(page, "etl-editor")
+        press(page, "Save")
+        expect(row(page, "reports")).to_contain_text("users/3")
+        check_accessibility(page, "tasks")
+        assert sql.execute("SELECT count(*) FROM Users").fetchone() == (3,)
+        click(page, "SQL ETL to reports")
+        write(page, "Script", "")
+        write(page, "Script", "loadToUsers({ Name: this.Name + '!' })")
+        page.get_by_label("Apply it to all documents again").check()
+        press(page, "Save")
+        wait_until(lambda: sql.execute("SELECT count(*) FROM Users WHERE Name LIKE '%!'").fetchone() == (4,))
+
+    press(row(page, "Norway"), "Disable")
+    expect(row(page, "Norway")).to_contain_text("disabled")
+    for name in ("Norway", "reports"):
+        press(row(page, name), "Delete")
+        confirm(page, "Delete")
+    click(page, "Connection strings")
+    press(row(page, "reports"), "Delete")
+    confirm(page, "Delete")
+    expect(main(page)).to_contain_text("No connection strings")
+
+
+def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
+    """A table of PostgreSQL is picked, tested and captured."""
+    postgresql.execute("CREATE TABLE items (id int PRIMARY KEY, unit_name text); INSERT INTO items VALUES (1, 'spade')")
+    visit(page, stage.url(1), "databases/tasks", database=database)
+    new_task(page, "Change data capture")
+    fill(page, Name="From legacy")
+    new_connection(page, Name="legacy", Connection_string=postgresql.url)
+    press(page, "List the source's tables")
+    press(row(page, "items"), "Add")
+    press(page, "Check the source")
+    expect(main(page)).to_contain_text("The source can be captured")
+    press(page, "Test the last table")
+    expect(main(page)).to_contain_text("spade")
+    check_accessibility(page, "capture-editor")
+    press(page, "Save")
+    expect(row(page, "legacy")).to_contain_text("active")
+    wait_until(lambda: stage.field(1, database, "Items/1", "UnitName") == "spade")
+    press(page, "Delete")
+    confirm(page, "Delete")
+
+
+def test_activity(page: Page, stage: Stage, database: str) -> None:
+    """A long query is listed, cancelled and then found among the slow ones, and requests appear as they come."""
+    visit(page, stage.url(1), "databases/activity", database=database)
+    expect(main(page)).to_contain_text("No query is running")
+    stage.ask(
+        1, "PATCH", f"/databases/{database}/docs?id=users/1", {"Patch": {"Script": "this.Text = 'x'.repeat(1e6)"}}
+    )
+    for number in range(5, 65):
+        copy = {"Patch": {"Script": f"put('users/{number}', this)"}}
+        stage.ask(1, "PATCH", f"/databases/{database}/docs?id=users/1", copy)
+    with urlopen(f"{stage.url(1)}/databases/{database}/streams/queries?query=from+Users") as unread:
+        press(row(page, "from Users"), "Cancel")
+        expect(page.get_by_label("Notices")).to_contain_text("The query was cancelled")
+        with suppress(IncompleteRead, ConnectionError):
+            assert unread.read().count(b'"@id"') < 64
+    click(page, "Slow queries")
+    expect(row(page, "from Users")).to_contain_text("retrieve")
+    check_accessibility(page, "slow-queries")
+    click(page, "Requests")
+    wait_until(lambda: stage.get(1, database, "users/2") and row(page, "docs?id=users/2").count())
+    click(page, "Storage")
+    expect(main(page)).to_contain_text("Data file")
+    press(page, "Compact")
+    confirm(page, "Compact")
+    expect(main(page)).to_contain_text("The compaction is complete")
+    check_accessibility(page, "storage")
+
+
+def test_settings(page: Page, stage: Stage, database: str) -> None:
+    """Revisions, expiration and limits of a database are set."""
+    visit(page, stage.url(1), "databases/settings", database=database)
+    press(page, "Add rule")
+    page.get_by_label("Collection", exact=True).select_option("Users")
+    fill(page, At_least_for="36h")
+    confirm(page, "Save")
+    expect(row(page, "Users")).to_be_visible()
+    click(page, "Expiration")
+    page.get_by_label("Delete documents after their @expires").check()
+    press(page.get_by_role("region", name="Expiration"), "Save")
+    expect(page.get_by_label("Notices")).to_contain_text("Expiration was saved")
+    check_accessibility(page, "database-settings")
+    click(page, "Limits")
+    page.get_by_label("Size, in MB").fill("500")
+    press(page, "Save")
+    expect(page.get_by_label("Notices")).to_contain_text("The limits were saved")
+    record = stage.ask(1, "GET", f"/databases/{database}/admin/record")
+    assert record["Revisions"]["Collections"]["Users"]["MinimumRevisionAgeToKeep"] == "1.12:00:00"
+    assert (record["Expiration"]["Disabled"], record["Settings"]) == (False, {"Limits.MaxSizeInMb": "500"})
+
+
+def test_server(page: Page, stage: Stage, database: str, dead_url: str) -> None:
+    """The dashboard draws, an alert is dismissed, and logs, settings and the debug package are at hand."""
+    string = {"Type": "Raven", "Name": "gone", "Database": "x", "TopologyDiscoveryUrls": [dead_url]}
+    stage.ask(1, "PUT", f"/databases/{database}/admin/connection-strings", string)
+    task = {"Watcher": {"ConnectionStringName": "gone"}}
+    stage.ask(1, "POST", f"/databases/{database}/admin/tasks/external-replication", task)
+    visit(page, stage.url(1), "dashboard")
+    expect(page.get_by_role("img", name="Requests per second")).to_be_visible()
+    check_accessibility(page, "dashboard")
+    page.get_by_role("link", name="Server", exact=True).click()
+    click(page, "Logs")
+    press(page, "Log level: info")
+    page.get_by_label("Write lines from").select_option("debug")
+    confirm(page, "Save")
+    expect(main(page)).to_contain_text("Log level: debug")
+    check_accessibility(page, "logs")
+    click(page, "Settings")
+    fill(page, Filter="slowquery")
+    expect(row(page, "SlowQueryInMs")).to_contain_text("the command line")
+    click(page, "Certificates")
+    expect(main(page)).to_contain_text("does not use certificates")
+    click(page, "Storage")
+    expect(row(page, "Checkpoint").first).to_be_visible()
+    with page.expect_download() as download:
+        click(page, "Download debug package")
+    assert zipfile.ZipFile(download.value.path()).namelist()
+    click(page, "Alerts")
+    expect(row(page, "gone")).to_be_visible()
+    check_accessibility(page, "alerts")
+    press(row(page, "gone"), "Dismiss")
+    expect(row(page, "gone")).to_have_count(0)
+
+
+def test_keys(page: Page, stage: Stage) -> None:
+    """A key is stored, changed and deleted; a change that came between is not overwritten."""
+    visit(page, stage.url(1), "key-value", view="Keys")
+    press(page, "New key")
+    fill(page.get_by_role("dialog"), Key="a/b ?%", Value=MARKUP)
+    confirm(page, "Save")
+    expect(row(page, "a/b ?%")).to_contain_text(MARKUP)
+    stage.ask(1, "PUT", "/kv/a%2Fb%20%3F%25", "theirs")
+    stage.ask(1, "PUT", "/kv/%FF", "binary key")
+    press(page, "Edit")
+    press(page.get_by_role("dialog"), "Save")
+    expect(page.get_by_role("dialog").get_by_role("alert")).to_contain_text("the condition does not hold")
+    press(page, "Close")
+    expect(row(page, "a/b ?%")).to_contain_text("theirs")
+    check_accessibility(page, "keys")
+    press(row(page, "%ff"), "Delete")
+    confirm(page, "Delete")
+    expect(row(page, "%ff")).to_have_count(0)
+    click(page, "Shards")
+    page.get_by_label("Shards and their leaders").get_by_role("link").first.click()
+    expect(main(page)).to_contain_text("Replicas:")
+    check_accessibility(page, "shards")
