@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 from pynori.http.core.compression import compress
@@ -64,5 +65,11 @@ def test_no_way_out_of_the_folder(run, open_api) -> None:
 
 
 def test_the_budget() -> None:
-    """All files together have at most 60 KB, compressed as the server does it."""
-    assert sum(len(compress(each.read_bytes(), b"gzip")) for each in STUDIO.iterdir()) <= 60_000
+    """Compressed as the server does it, the first page has at most 60 KB, and all files together at most 450 KB."""
+    sizes = {each.name: len(compress(each.read_bytes(), b"gzip")) for each in STUDIO.iterdir()}
+    first = ["index.html", "icon.svg", "studio.css", "studio.js"]
+    for name in first:  # it grows by the modules that are imported at once
+        imported = re.findall(r'(?:from|import)\s*"\./([\w.-]+\.js)"', (STUDIO / name).read_text())
+        first += [each for each in dict.fromkeys(imported) if each not in first]
+    assert sum(sizes[name] for name in first) <= 60_000
+    assert sum(sizes.values()) <= 450_000

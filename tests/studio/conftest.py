@@ -12,6 +12,8 @@ import pytest
 from axe_playwright_python.sync_playwright import Axe
 from playwright.sync_api import Browser, Locator, Page, expect, sync_playwright
 
+from tests.walk.stage import Stage
+
 WAIT_MS = int(os.environ.get("PYNORI_BROWSER_WAIT_MS", 60_000))
 SCREENSHOTS = os.environ.get("PYNORI_SCREENSHOTS")
 
@@ -24,6 +26,17 @@ def browser() -> Iterator[Browser]:
     expect.set_options(timeout=WAIT_MS)
     with sync_playwright() as playwright:
         yield playwright.chromium.launch(executable_path=program)
+
+
+@pytest.fixture(scope="module")
+def stage() -> Iterator[Stage]:
+    """Server processes for a module. Node 1 runs."""
+    made = Stage("studio", quiet=True)
+    try:
+        made.start(1)
+        yield made
+    finally:
+        made.end()
 
 
 @contextmanager
@@ -71,6 +84,12 @@ def write(page: Page, editor: str, text: str) -> None:
     page.get_by_role("textbox", name=editor, exact=True).click()
     page.keyboard.press("Control+a")
     page.keyboard.insert_text(text) if text else page.keyboard.press("Delete")
+
+
+def run_query(page: Page, query: str, parameters: str = "") -> None:
+    write(page, "RQL", query)
+    page.get_by_label("Parameters").fill(parameters)
+    page.keyboard.press("Control+Enter")
 
 
 def check_accessibility(page: Page, name: str = "", schemes: tuple[str, ...] = ("light",)) -> None:

@@ -3,8 +3,7 @@
 from playwright.sync_api import Browser, expect
 
 from tests.access.conftest import Node, audit_lines, node  # noqa: F401  (a fixture)
-from tests.studio.conftest import WAIT_MS
-from tests.studio.test_studio import click, run_query
+from tests.studio.conftest import WAIT_MS, click, run_query
 
 FROM_ANOTHER_SITE = """async (url) => {
     const body = JSON.stringify({ Commands: [{ Type: "DELETE", Id: "a" }] });
@@ -28,7 +27,10 @@ def test_a_tenant(browser: Browser, node: Node) -> None:  # noqa: F811
         node.edit(tenant, own="ReadWrite")
         page.get_by_role("button", name="Refresh").click()
         expect(page.get_by_role("listitem")).to_have_count(1)
+        expect(page.get_by_role("button", name="Create database")).to_have_count(0)
         click(page, "own")
+        expect(page.get_by_role("link", name="New document")).to_be_visible()
+        expect(page.get_by_role("link", name="Settings")).to_have_count(0)
         click(page, "Query")
         run_query(page, "from Notes as n select { Text: 'in ' + n.Place }")
         expect(page.get_by_role("main")).to_contain_text("in own")

@@ -10,7 +10,7 @@ import re
 from pynori import limits
 from pynori.errors import BadRequest, LimitExceeded, UnsupportedEncoding
 from pynori.http.core.body import GZIP, ZSTD, body_too_large
-from pynori.http.core.request import Body, Request
+from pynori.http.core.request import OWN_SITES, Body, Request
 from pynori.runtime.net.channel import UPGRADE
 
 WEBSOCKET = "websocket"
@@ -38,10 +38,11 @@ def check_head(request: Request, version: str) -> None:
         raise BadRequest("the header field 'Host' must be a host name with an optional port")
     if fields.get(b"expect", b"100-continue").lower() != b"100-continue":
         raise BadRequest("the header field 'Expect' must be '100-continue'")
-    origin = fields.get(b"origin")
-    reads = request.method in ("GET", "HEAD") and b"upgrade" not in fields
-    if origin is not None and not reads and origin.partition(b"://")[2] != host:
-        # This holds without TLS too. A secured server also refuses the reads of such a page: origins.py.
+    # A browser says itself whether a page is ours, which also holds behind a proxy that changes Host.
+    origin, site = fields.get(b"origin"), fields.get(b"sec-fetch-site")
+    is_foreign = site not in OWN_SITES if site else origin is not None and origin.partition(b"://")[2] != host
+    if is_foreign and (request.method not in ("GET", "HEAD") or b"upgrade" in fields):
+        # This holds without TLS too. A secured server also refuses the reads of such a page: `is_cross_site`.
         request.refuse("a page of another origin may not change anything on this server")
 
 

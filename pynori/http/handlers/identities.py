@@ -20,7 +20,7 @@ from pynori.documents.numbers import exists, free_from
 from pynori.documents.view import key
 from pynori.errors import ConcurrencyError, InvalidArgument
 from pynori.http.batch.batch_command import IDENTITY_SUFFIX
-from pynori.http.core.request import Request
+from pynori.http.core.request import OWN_SITES, Request
 from pynori.http.core.response import Response, json_response
 from pynori.runtime.scheduling import gil
 from pynori.text.filters import lower
@@ -227,6 +227,8 @@ def list_all(request: Request) -> Response:
 
 async def next_range(request: Request) -> Response:
     """Reserve a range of numbers for new ids (HiLo)."""
+    if request.fields.get(b"sec-fetch-site", b"none") not in OWN_SITES:  # a GET that writes, which any page can send
+        request.refuse("a page of another origin may not change anything on this server")
     database = request.open_database().database
     granted = await database.next_hilo(
         request.required("tag"),

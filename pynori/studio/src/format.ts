@@ -13,8 +13,9 @@ export function size(bytes: number): string {
 
 export const shellWord = (text: string) => `'${text.replaceAll("'", "'\\''")}'`;
 
-export const queryOf = (collection?: string) =>
-  collection ? `from '${collection.replace(/['\\]/g, "\\$&")}'` : "from @all_docs";
+export const quoted = (name: string) => `'${name.replace(/['\\]/g, "\\$&")}'`;
+
+export const queryOf = (collection?: string) => `from ${collection ? quoted(collection) : "@all_docs"}`;
 
 export function duration(ms: number): string {
   const [unit, length] = ([["d", 864e5], ["h", 36e5], ["min", 6e4], ["s", 1e3]] as const).find(([, each]) => ms >= each) ?? ["ms", 1];

@@ -52,12 +52,14 @@ function GoToDocument() {
   );
 }
 
-function Menu({ entry, database }: { entry?: PageEntry; database?: string }) {
+function Menu({ entry, database, conflicts }: { entry?: PageEntry; database?: string; conflicts?: number }) {
   const entries = PAGES.filter((each) => each.title && isOfDatabase(each) === Boolean(database) && may(each.needs));
   return (
     <>
       {entries.map(({ page, title }) => (
-        <a href={link(page, { database })} aria-current={page === (entry?.under ?? entry?.page)}>{title}</a>
+        <a href={link(page, { database })} aria-current={page === (entry?.under ?? entry?.page)}>
+          {title}{page === "databases/conflicts" && conflicts ? <> <span class="badge warning">{count(conflicts)}</span></> : null}
+        </a>
       ))}
     </>
   );
@@ -98,9 +100,8 @@ export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collectio
   );
   return (
     <nav class="sidebar" aria-label="Database">
+      <div class="pages"><Menu entry={entry} database={given.database} conflicts={known?.CountOfConflicts} /></div>
       {item("All documents", known?.CountOfDocuments)}
-      <Menu entry={entry} database={given.database} />
-      {collections.length > 0 && <p class="quiet">Collections</p>}
       {collections.map(([name, documents]) => item(name, documents, name))}
     </nav>
   );

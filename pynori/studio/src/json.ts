@@ -31,6 +31,14 @@ export const isObject = (value: Json | undefined): value is JsonObject =>
 export const member = (value: Json | undefined, name: string): Json | undefined =>
   isObject(value) && Object.hasOwn(value, name) ? value[name] : undefined;
 
+/** The value at a path such as Address.City. A path through an array, as in Lines[].Product, gives an array. */
+export function valueAt(value: Json | undefined, path: string): Json | undefined {
+  const [, name, isList, rest] = /^(.*?)(\[\])?(?:\.(.*))?$/s.exec(path)!;
+  const inner = member(value, name);
+  if (rest === undefined) return inner;
+  return isList && Array.isArray(inner) ? inner.map((each) => valueAt(each, rest) ?? null) : valueAt(inner, rest);
+}
+
 export function metadata(document: Json, name: string): string {
   const value = member(member(document, "@metadata"), name);
   return typeof value === "string" ? value : "";

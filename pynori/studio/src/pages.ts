@@ -1,7 +1,7 @@
 // The table of pages. The code of each is fetched when it is first opened.
 import type { ComponentType } from "preact";
 import { ADMINISTRATION } from "./pages/administration";
-import { Databases } from "./pages/Databases";
+import { Databases } from "./pages/start/Databases";
 import type { Need } from "./session";
 
 export interface PageEntry {
@@ -19,8 +19,15 @@ export const isOfDatabase = (entry: PageEntry) => entry.page.startsWith("databas
 
 export const PAGES: PageEntry[] = [
   { page: "databases", title: "Databases", needs: "read", load: async () => Databases },
-  { page: "databases/documents", needs: "read", load: async () => (await import("./pages/Documents")).Documents },
-  { page: "databases/edit", needs: "read", load: async () => (await import("./pages/Document")).Document },
-  { page: "databases/query", title: "Query", needs: "read", load: async () => (await import("./pages/Query")).Query },
+  { page: "databases/documents", needs: "read", load: async () => (await import("./pages/documents/Documents")).Documents },
+  { page: "databases/edit", needs: "read", load: async () => (await import("./pages/documents/Document")).Document },
+  { page: "databases/query", title: "Query", needs: "read", load: async () => (await import("./pages/query/Query")).Query },
+  { page: "databases/import", title: "Import, export", needs: "write", load: async () => (await import("./pages/start/Import")).Import },
+  { page: "databases/conflicts", title: "Conflicts", needs: "server", load: async () => (await import("./pages/conflicts/Conflicts")).Conflicts },
+  { page: "databases/deleted", title: "Deleted", needs: "server", load: async () => (await import("./pages/documents/Revisions")).Deleted },
+  {
+    page: "databases/cmpxchg", title: "Compare-exchange", needs: "server",
+    load: async () => (await import("./pages/documents/CompareExchange")).CompareExchange,
+  },
   ...ADMINISTRATION,
 ];

@@ -32,11 +32,12 @@ export interface Database {
   Disabled?: boolean;
   DocumentsCount?: number;
   TotalSize?: { SizeInBytes: number };
-  NodesTopology?: { Members: { NodeTag: string }[] };
+  NodesTopology?: Partial<Record<"Members" | "Promotables" | "Rehabs", { NodeTag: string; NodeUrl?: string }[]>>;
 }
 
 export interface Collections {
   CountOfDocuments: number;
+  CountOfConflicts?: number;
   Collections: Record<string, number>;
 }
 

@@ -41,6 +41,17 @@ const THEME = EditorView.theme({
   ".cm-textfield, .cm-button": { background: "var(--surface)", color: "var(--text)", font: "inherit" },
 });
 
+// Typing over coloured text makes Chromium keep the colour by a style attribute, which the policy refuses with an error.
+const TYPING_OVER = EditorView.domEventHandlers({
+  beforeinput({ inputType, data }, view) {
+    const { from, to } = view.state.selection.main;
+    if (inputType !== "insertText" || data === null || from === to || view.state.readOnly) return false;
+    const typed = () => view.state.update(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+    if (!view.state.facet(EditorView.inputHandler).some((handle) => handle(view, from, to, data, typed))) view.dispatch(typed());
+    return true;
+  },
+});
+
 const diagnosticsOf = (mark: Mark | undefined, length: number) => (!mark ? [] : [{
   from: Math.max(0, Math.min(mark.from, length - 1)), to: Math.min(mark.to ?? mark.from + 1, length),
   severity: "error" as const, message: mark.message,
@@ -50,7 +61,7 @@ function extensionsOf(now: { current: EditorProps }, onText: (text: string) => v
   const { label, language, onChange, complete } = now.current;
   const submit = () => (now.current.onSubmit?.(), Boolean(now.current.onSubmit));
   return [
-    THEME, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
+    THEME, TYPING_OVER, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
     placeholder(now.current.placeholder ?? ""),
     EditorState.readOnly.of(!onChange),
     EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),

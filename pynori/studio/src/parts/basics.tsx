@@ -2,7 +2,7 @@
 import { type ComponentChildren, type ComponentType, createContext } from "preact";
 import { useContext, useEffect, useState } from "preact/hooks";
 import { dateOf } from "../format";
-import { linkWith, linkWithin, route } from "../route";
+import { linkWith, linkWithin, paging, route } from "../route";
 import { nodeTag } from "../session";
 import type { Answer, Collections } from "../server";
 
@@ -73,14 +73,16 @@ interface TabsProps {
   argument?: string;
   label?: string;
   counts?: Record<string, number | undefined>;
+  /** The tabs show the same rows in different ways. */
+  keepsPage?: boolean;
 }
 
-export function Tabs({ names, argument = "view", label = "View", counts = {} }: TabsProps) {
+export function Tabs({ names, argument = "view", label = "View", counts = {}, keepsPage }: TabsProps) {
   const chosen = chosenTab(names, argument);
   return (
     <nav class="tabs" aria-label={label}>
       {names.map((each) => (
-        <a href={linkWith({ [argument]: each })} aria-current={each === chosen}>
+        <a href={linkWith({ [argument]: each, start: keepsPage ? route.value.given.start : "" })} aria-current={each === chosen}>
           {each}{counts[each] ? <> <span class="badge plain">{counts[each]}</span></> : null}
         </a>
       ))}
@@ -109,4 +111,21 @@ export function download(name: string, content: BlobPart | BlobPart[]): void {
   const href = URL.createObjectURL(new Blob([content].flat(), { type: "application/octet-stream" }));
   Object.assign(document.createElement("a"), { href, download: name }).click();
   setTimeout(() => URL.revokeObjectURL(href), 60_000);
+}
+
+/** A change vector: a badge for each of its entries. */
+export const Vector = ({ text }: { text: string }) => (
+  <>{text.split(/, */).map((each) => <span class="badge" title={each}>{each.split("-")[0]}</span>)}</>
+);
+
+/** Links to the rows before and after those from the address's `start`. */
+export function Pager({ size, hasMore }: { size: number; hasMore: boolean }) {
+  const { start } = paging();
+  if (!start && !hasMore) return null;
+  return (
+    <div class="bar">
+      {start > 0 && <a class="button" href={linkWith({ start: `${Math.max(0, start - size)}` })}>Previous</a>}
+      {hasMore && <a class="button" href={linkWith({ start: `${start + size}` })}>Next</a>}
+    </div>
+  );
 }

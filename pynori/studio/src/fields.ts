@@ -1,0 +1,38 @@
+// The fields that some documents have: the schema view, the choice of columns and completion are made of them.
+import { type Json, type JsonObject, isNumber, isObject } from "./json";
+
+const FIELDS_MAX = 500;
+const DEPTH_MAX = 6;
+const ITEMS_MAX = 20; // of each array
+const TIMESTAMP = /^\d{4}-\d\d-\d\dT\d\d:\d\d/;
+
+export interface FieldFacts {
+  path: string;
+  /** The documents that have it. */
+  holders: Set<JsonObject>;
+  types: Map<string, number>;
+  /** Its strings, numbers and booleans. */
+  values: Json[];
+}
+
+const typeOf = (value: Json) =>
+  value === null ? "null" : Array.isArray(value) ? "array" : isNumber(value) ? "number"
+    : typeof value === "string" && TIMESTAMP.test(value) ? "timestamp" : typeof value;
+
+export function fieldsOf(documents: JsonObject[]): FieldFacts[] {
+  const found = new Map<string, FieldFacts>();
+  function visit(document: JsonObject, path: string, value: Json, depth: number) {
+    if (depth > DEPTH_MAX || (found.size >= FIELDS_MAX && !found.has(path))) return;
+    const facts: FieldFacts = found.get(path) ?? { path, holders: new Set(), types: new Map(), values: [] };
+    found.set(path, facts);
+    facts.holders.add(document);
+    facts.types.set(typeOf(value), (facts.types.get(typeOf(value)) ?? 0) + 1);
+    if (Array.isArray(value)) value.slice(0, ITEMS_MAX).forEach((each) => visit(document, `${path}[]`, each, depth + 1));
+    else if (isObject(value)) Object.entries(value).forEach(([name, each]) => visit(document, `${path}.${name}`, each, depth + 1));
+    else if (value !== null) facts.values.push(value);
+  }
+  for (const document of documents) {
+    for (const [name, value] of Object.entries(document)) if (name !== "@metadata") visit(document, name, value, 1);
+  }
+  return [...found.values()];
+}

@@ -1,0 +1,157 @@
+// The rules that resolve conflicts, and an editor of merge scripts with a test run.
+import { useState } from "preact/hooks";
+import { type Json, spell } from "../../json";
+import { jsonProblem, pretty } from "../../jsonText";
+import { Action, Field, Form, perform } from "../../parts/actions";
+import { Empty, Pending, Problem } from "../../parts/basics";
+import { Editor } from "../../parts/heavy";
+import { JsonView } from "../../parts/JsonView";
+import { List } from "../../parts/List";
+import { go, linkWith, route } from "../../route";
+import { type Answer, type Call, type Database, ask, databasePath, pathOf, useAnswer } from "../../server";
+import { may } from "../../session";
+import { markOf } from "../query/rql";
+import { versionsCall, versionsOf } from "./versions";
+
+const FIRST_SCRIPT = "// docs has the versions. Return the merged document, resolveToTombstone, or nothing.\nreturn Object.assign({}, ...docs);";
+const FIRST_VERSIONS = spell([{ Name: "John" }, { Name: "Doe" }], "");
+const OFFERED_CONFLICTS = 100;
+
+interface Solver {
+  ResolveByCollection: Record<string, { Script: string }>;
+  ResolveToLatest: boolean;
+  AuthoritativeNode?: string | null;
+  Failures?: Record<string, string>;
+}
+
+interface Tried {
+  Result: Json;
+  IsTombstone: boolean;
+  IsResolved: boolean;
+  Output: string[];
+}
+
+interface Props {
+  database: string;
+  solver: Solver;
+}
+
+const saving = ({ database, solver }: Props, changed: Partial<Solver>): Call =>
+  ({ path: pathOf("admin/replication/conflicts/solver", { name: database }), body: { ...solver, Failures: undefined, ...changed } });
+
+const without = ({ ResolveByCollection }: Solver, collection: string) =>
+  Object.fromEntries(Object.entries(ResolveByCollection).filter(([name]) => name !== collection));
+
+function ScriptEditor(props: Props & { collection: string }) {
+  const { database, solver, collection } = props;
+  const [script, setScript] = useState(new Map(Object.entries(solver.ResolveByCollection)).get(collection)?.Script ?? FIRST_SCRIPT);
+  const [versions, setVersions] = useState({ id: "", text: FIRST_VERSIONS, hasTombstone: false });
+  const [{ value, error }, setTried] = useState<Answer<Tried>>({});
+  const path = databasePath(database, "replication/conflicts", { pageSize: OFFERED_CONFLICTS });
+  const ids = useAnswer<{ Results: { Id: string }[] }>({ path }).value?.Results.map((each) => each.Id) ?? [];
+  const close = () => go(linkWith({ script: "", new: "" }));
+
+  async function take(id: string) {
+    const all = versionsOf((id && (await ask<string>(versionsCall(database, id))).value) || "{}");
+    const kept = all.filter((each) => each.text).map((each) => each.whole);
+    setVersions({ id, text: id ? pretty(`[${kept}]`) : versions.text, hasTombstone: kept.length < all.length });
+  }
+
+  async function test() {
+    const problem = jsonProblem(versions.text);
+    const body = `{"Script": ${JSON.stringify(script)}, "Documents": ${versions.text}, "HasTombstone": ${versions.hasTombstone}}`;
+    setTried(problem ? { error: `The versions are not valid JSON: ${problem.message}` }
+      : await perform("Test a merge script", { path: databasePath(database, "admin/replication/conflicts/solver/test"), body, as: "exact" }));
+  }
+
+  return (
+    <>
+      <Form
+        label="Save the script" done="The script is saved. It also resolves the open conflicts." onDone={close}
+        fields={[{ name: "name", label: "Collection", value: collection, required: true }]}
+        call={({ name }) => saving(props, { ResolveByCollection: { ...without(solver, collection), [name.trim()]: { Script: script } } })}
+        buttons={<><button type="button" onClick={test}>Test</button><button type="button" onClick={close}>Cancel</button></>}
+      >
+        <div class="columns">
+          <div class="stack">
+            <h2>Script</h2>
+            <Editor label="Script" language="javascript" value={script} onChange={setScript} onSubmit={test} lines={10} mark={markOf(script, error)} />
+          </div>
+          <div class="stack">
+            <h2>Versions to test with</h2>
+            {ids.length > 0 && <Field label="Take them from" value={versions.id} options={[["", "Pasted versions"], ...ids]} onChange={take} />}
+            <Editor label="Versions" language="json" value={versions.text} onChange={(text) => setVersions((last) => ({ ...last, text }))} onSubmit={test} lines={10} />
+            <Field
+              type="checkbox" label="One more version is a deletion" value={versions.hasTombstone ? "true" : ""}
+              onChange={(isOn) => setVersions({ ...versions, hasTombstone: Boolean(isOn) })}
+            />
+          </div>
+        </div>
+      </Form>
+      <Problem error={error} />
+      {value && (
+        <div class="stack">
+          <p role="status">
+            {value.IsTombstone ? "The script deletes the document." : value.IsResolved ? "The script gives this document." : "The script leaves the conflict to the other rules."}
+            {" Nothing was stored."}
+          </p>
+          {value.Output.length > 0 && <pre class="note">{value.Output.join("\n")}</pre>}
+          {value.Result && <JsonView value={value.Result} />}
+        </div>
+      )}
+    </>
+  );
+}
+
+function Fallback(props: Props) {
+  const { AuthoritativeNode, ResolveToLatest } = props.solver;
+  const group = useAnswer<Database>({ path: pathOf("databases", { name: props.database }) }).value?.NodesTopology;
+  const tags = [...new Set([...[group?.Members, group?.Rehabs, group?.Promotables].flatMap((each) => each ?? []).map((each) => each.NodeTag), AuthoritativeNode ?? ""])];
+  if (!may("admin")) return <p>Authoritative node: {AuthoritativeNode ?? "none"}. The latest version {ResolveToLatest ? "wins" : "does not win"}.</p>;
+  return (
+    <div class="box">
+      <Form
+        label="Save the rules" done="The rules are saved. They also resolve the open conflicts."
+        fields={[
+          { name: "node", label: "The version of this node wins", value: AuthoritativeNode ?? "", options: [["", "None"], ...tags.filter(Boolean).sort()] },
+          {
+            name: "latest", label: "Otherwise the latest version wins", type: "checkbox", value: ResolveToLatest ? "true" : "",
+            hint: "Without a rule, a conflict stays open until someone saves the document.",
+          },
+        ]}
+        call={({ node, latest }) => saving(props, { AuthoritativeNode: node || null, ResolveToLatest: Boolean(latest) })}
+      />
+    </div>
+  );
+}
+
+export function Rules({ database }: { database: string }) {
+  const answer = useAnswer<Solver>({ path: databasePath(database, "replication/conflicts/solver") });
+  const solver = answer.value;
+  const { script = "", new: isNew } = route.value.given;
+  if (!solver) return <Pending answer={answer} />;
+  if ((script || isNew) && may("admin")) return <ScriptEditor key={script} database={database} solver={solver} collection={script} />;
+  const failures = new Map(Object.entries(solver.Failures ?? {}).map(([name, text]) => [name.toLowerCase(), text]));
+  const buttons = ([name]: [string, unknown]) => may("admin") && (
+    <>
+      <a class="button" href={linkWith({ script: name })}>Edit</a>
+      <Action label="Delete" kind="danger" title={`Delete the merge script of ${name}?`} call={saving({ database, solver }, { ResolveByCollection: without(solver, name) })} />
+    </>
+  );
+  return (
+    <>
+      <div class="bar"><h2 class="grow">Merge scripts</h2>{may("admin") && <a class="button" href={linkWith({ new: "true" })}>New script</a>}</div>
+      <List
+        label="Merge scripts" rows={Object.entries(solver.ResolveByCollection)} keyOf={([name]) => name}
+        columns={[
+          { title: "Collection", cell: ([name]) => name }, { title: "Script", kind: "wrap", cell: ([, each]) => <code>{each.Script.slice(0, 200)}</code> },
+          { title: "Last error", kind: "wrap", cell: ([name]) => failures.get(name.toLowerCase()) }, { title: "Actions", kind: "actions", cell: buttons },
+        ]}
+      >
+        <Empty title="No collection has a merge script"><p>A script makes one document of the versions in conflict.</p></Empty>
+      </List>
+      <h2>Where no script decides</h2>
+      <Fallback database={database} solver={solver} />
+    </>
+  );
+}

@@ -1,0 +1,48 @@
+// What the documents of a collection look like: each field with its types, its share and its values.
+import { useMemo } from "preact/hooks";
+import { type FieldFacts, fieldsOf } from "../../fields";
+import { counted } from "../../format";
+import { type JsonObject, isNumber } from "../../json";
+import { Pending } from "../../parts/basics";
+import { List } from "../../parts/List";
+import { useAnswer } from "../../server";
+import { listing } from "./pagesOf";
+
+const SAMPLE_SIZE = 1_000;
+const EXAMPLES = 3;
+
+function summary({ types, values }: FieldFacts): string {
+  const numbers = values.filter(isNumber).sort((one, other) => Number(`${one}`) - Number(`${other}`));
+  if (numbers.length && numbers.length === values.length) return `${numbers[0]} to ${numbers.at(-1)}`;
+  const texts = values.map(String).sort();
+  if (types.get("timestamp") === texts.length) return `${texts[0].slice(0, 10)} to ${texts.at(-1)!.slice(0, 10)}`;
+  const counts = new Map<string, number>();
+  for (const each of texts) counts.set(each, (counts.get(each) ?? 0) + 1);
+  const commonest = [...counts].sort(([, one], [, other]) => other - one).slice(0, EXAMPLES).map(([each]) => each.slice(0, 40));
+  return commonest.join(", ") + (counts.size > EXAMPLES ? `, … (${counted(counts.size, "different value")})` : "");
+}
+
+export function Schema({ database, collection }: { database: string; collection?: string }) {
+  const answer = useAnswer<{ Results: JsonObject[] }>(listing(database, collection, 0, SAMPLE_SIZE));
+  const rows = answer.value?.Results;
+  const fields = useMemo(() => fieldsOf(rows ?? []), [rows]);
+  if (!rows) return <Pending answer={answer} />;
+  const types = (field: FieldFacts) => [...field.types].sort(([, one], [, other]) => other - one).map(([type]) => type).join(", ");
+  return (
+    <>
+      <p class="quiet">The fields of the {counted(rows.length, "newest document")}.</p>
+      <List
+        label="Fields" rows={fields}
+        columns={[
+          { title: "Field", cell: (field) => <code>{field.path}</code>, sort: (field) => field.path },
+          { title: "Types", cell: types, sort: types },
+          {
+            title: "In documents", kind: "number", sort: (field) => field.holders.size,
+            cell: ({ holders }) => `${Math.floor((1_000 * holders.size) / rows.length) / 10} %`,
+          },
+          { title: "Values", kind: "wrap", cell: summary },
+        ]}
+      />
+    </>
+  );
+}

@@ -1,0 +1,117 @@
+// The time series of a document as charts. A long range is drawn from averages.
+import { count, dateOf, duration, quoted } from "../../format";
+import { metadata } from "../../json";
+import { Action, Field, type Values } from "../../parts/actions";
+import { Empty, Moment, Pending } from "../../parts/basics";
+import { Chart } from "../../parts/heavy";
+import { List } from "../../parts/List";
+import { linkWith, replace, route } from "../../route";
+import { databasePath, useAnswer } from "../../server";
+import type { TabProps } from "./Document";
+
+const POINTS_MAX = 2_000;
+const ENTRIES_SHOWN = 100;
+
+interface Series {
+  Name: string;
+  NumberOfEntries: number;
+  StartDate: string;
+  EndDate: string;
+}
+
+interface Entry {
+  Timestamp: string;
+  Tag: string | null;
+  Values: number[];
+}
+
+/** A local time as an input gives it, in UTC. */
+const utcOf = (local?: string) => (local && !Number.isNaN(Date.parse(local)) ? new Date(local).toISOString() : undefined);
+
+function Plot({ database, id, stored, series }: TabProps & { series: Series }) {
+  const { given } = route.value;
+  const [from, to] = [utcOf(given.from) ?? series.StartDate, utcOf(given.to) ?? series.EndDate];
+  const answer = useAnswer<{ Entries: Entry[] }>({ path: databasePath(database, "timeseries", { docId: id, name: series.Name, from, to, pageSize: POINTS_MAX + 1 }) });
+  const entries = answer.value?.Entries ?? [];
+  const isLong = entries.length > POINTS_MAX;
+  const seconds = Math.max(1, Math.ceil((+dateOf(to) - +dateOf(from)) / 1_000 / POINTS_MAX));
+  const Query = `from ${quoted(metadata(stored!.head, "@collection") || "@empty")} where id() = $id
+    select timeseries(from ${quoted(series.Name)} between $from and $to group by '${seconds} seconds' select avg())`;
+  const averages = useAnswer<{ Results: { Results: { From: string; Average: number[] }[] }[] }>(
+    isLong ? { path: databasePath(database, "queries"), body: { Query, QueryParameters: { id, from, to } } } : undefined);
+  const points = isLong ? averages.value?.Results[0]?.Results.map((each) => ({ Timestamp: each.From, Values: each.Average })) : answer.value?.Entries;
+  const width = Math.max(0, ...(points ?? []).map((each) => each.Values.length));
+  const lines = Array.from({ length: width }, (_, index) => ({ label: `Value ${index + 1}`, values: points!.map((each) => each.Values[index] ?? null) }));
+  const bound = (name: string) => ({ type: "datetime-local", value: given[name], onChange: (value: string) => replace(linkWith({ [name]: value })) });
+  return (
+    <>
+      <div class="box">
+        <div class="bar">
+          <h2 class="grow">{series.Name} {isLong && <span class="badge plain">averages of {duration(seconds * 1_000)}</span>}</h2>
+          <Field label="From" {...bound("from")} /><Field label="To" {...bound("to")} />
+        </div>
+        {!points ? <Pending answer={isLong ? averages : answer} /> : !points.length ? <p class="quiet">There are no entries in this range.</p> : (
+          <Chart label={`Chart of ${series.Name}`} x={points.map((each) => +dateOf(each.Timestamp))} series={lines} height={240} fromZero={false} />
+        )}
+      </div>
+      {entries.length > ENTRIES_SHOWN && <p class="quiet">The first {ENTRIES_SHOWN} entries of the range:</p>}
+      {entries.length > 0 && (
+        <List
+          label="Entries" rows={entries.slice(0, ENTRIES_SHOWN)}
+          columns={[
+            { title: "Timestamp", cell: (each) => <Moment utc={each.Timestamp} /> },
+            { title: "Values", cell: (each) => each.Values.join(", ") }, { title: "Tag", cell: (each) => each.Tag },
+          ]}
+        />
+      )}
+    </>
+  );
+}
+
+export function TimeSeries(props: TabProps) {
+  const { database, id } = props;
+  const answer = useAnswer<{ TimeSeries: Series[] }>({ path: databasePath(database, "timeseries/stats", { docId: id }) });
+  const all = answer.value?.TimeSeries;
+  if (!all) return <Pending answer={answer} />;
+  const chosen: Series | undefined = all.find((each) => each.Name === route.value.given.name) ?? all[0];
+  const path = databasePath(database, "timeseries", { docId: id });
+  function append({ name, time, values, tag }: Values) {
+    const Values = values.trim().split(/\s+/).map(Number);
+    if (!values.trim() || !Values.every(Number.isFinite)) throw new Error(`The values must be numbers with spaces between them, such as 21.5 60; got ${values}.`);
+    return { path, body: { Name: name, Appends: [{ Timestamp: utcOf(time) ?? new Date().toISOString(), Values, Tag: tag || undefined }] } };
+  }
+  const deletion = ({ Name, NumberOfEntries }: Series) => (
+    <Action
+      label="Delete" kind="danger" needs="write" title={`Delete the time series ${Name} of ${id}?`}
+      call={{ path, body: { Name, Deletes: [{ From: null, To: null }] } }}
+    >
+      <p>Entries that are deleted: {count(NumberOfEntries)}.</p>
+    </Action>
+  );
+  return (
+    <>
+      <List
+        label="Time series" rows={all} keyOf={(each) => each.Name}
+        columns={[
+          { title: "Name", cell: ({ Name }) => <a href={linkWith({ name: Name, from: "", to: "" })} aria-current={Name === chosen.Name}>{Name}</a> },
+          { title: "Entries", kind: "number", cell: (each) => count(each.NumberOfEntries) },
+          { title: "First", cell: (each) => <Moment utc={each.StartDate} /> }, { title: "Last", cell: (each) => <Moment utc={each.EndDate} /> },
+          { title: "Action", kind: "actions", cell: deletion },
+        ]}
+      >
+        <Empty title="This document has no time series" />
+      </List>
+      <div>
+        <Action
+          label="Append an entry" needs="write" submit="Append" call={append}
+          fields={[
+            { name: "name", label: "Series", value: chosen?.Name, required: true },
+            { name: "values", label: "Values", required: true, hint: "Numbers with spaces between them." },
+            { name: "time", label: "Timestamp", type: "datetime-local", hint: "In local time. The default is now." }, { name: "tag", label: "Tag" },
+          ]}
+        />
+      </div>
+      {chosen && <Plot {...props} series={chosen} />}
+    </>
+  );
+}

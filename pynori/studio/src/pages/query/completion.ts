@@ -1,0 +1,54 @@
+// Completes collections, indexes, fields, functions and keywords. Fields are those of some stored documents.
+import type { Completion, CompletionSource } from "@codemirror/autocomplete";
+import { fieldsOf } from "../../fields";
+import { queryOf, quoted } from "../../format";
+import type { JsonObject } from "../../json";
+import { ask, databasePath } from "../../server";
+import { sourceOf } from "./rql";
+
+const FUNCTIONS = `array average avg boost cmpxchg count counter counterRaw counters custom embedding.f32 embedding.f32_i1
+  embedding.f32_i8 embedding.forDoc embedding.i1 embedding.i8 embedding.Raw embedding.text embedding.text_i1
+  embedding.text_i8 endsWith exact exists explanations facet fuzzy getMetadata highlight hybrid id intersect key
+  lucene max min moreLikeThis now proximity random regex revisions score search spatial.circle spatial.contains
+  spatial.disjoint spatial.distance spatial.intersects spatial.point spatial.within spatial.wkt startsWith suggest
+  sum timeseries timings today vector.search verbatim`.split(/\s+/);
+const KEYWORDS = "from,where,and,or,not,in,all in,between,group by,order by,desc,load,as,select,distinct,include,filter,limit,offset,update,true,false,null".split(",");
+const SAMPLE_SIZE = 50;
+const PLAIN_NAME = /^[\p{L}_@][\p{L}\w]*$/u;
+
+const WORDS: Completion[] = [
+  ...KEYWORDS.map((label) => ({ label })),
+  ...FUNCTIONS.map((label) => ({ label, apply: `${label}(`, detail: "function", boost: -1 })),
+];
+
+export function completion(database: string, collections: string[]): CompletionSource {
+  const known = new Map<string, Promise<Completion[]>>();
+
+  async function fields(name: string, isIndex?: boolean): Promise<Completion[]> {
+    const Query = isIndex ? `from index ${quoted(name)}` : queryOf(name === "@all_docs" ? undefined : name);
+    const path = databasePath(database, "queries", { debug: isIndex ? "entries" : undefined });
+    const { value } = await ask<{ Results: JsonObject[] }>({ path, body: { Query, PageSize: SAMPLE_SIZE } });
+    return fieldsOf(value?.Results ?? []).filter(({ path }) => !path.endsWith("[]"))
+      .map(({ path, types }) => ({ label: path, detail: [...types.keys()].join(", "), boost: 1, apply: /^[\p{L}\w.[\]()]+$/u.test(path) ? path : quoted(path) }));
+  }
+
+  return async (context) => {
+    const word = context.matchBefore(/[\p{L}\w.@/[\]]*/u)!;
+    const before = context.state.sliceDoc(0, word.from);
+    const [, index, quote] = /\bfrom\s+(index\s+)?(['"]?)$/i.exec(before) ?? [];
+    if (quote !== undefined) {
+      const names = !index ? [...collections, "@all_docs"]
+        : (await ask<{ Results: string[] }>({ path: databasePath(database, "indexes", { namesOnly: true }) })).value?.Results ?? [];
+      const options = names.map((label) => ({ label, apply: quote || PLAIN_NAME.test(label) ? label : quoted(label) }));
+      return { from: word.from, options: index || quote ? options : [...options, { label: "index", boost: -1 }] };
+    }
+    const isInString = (before.replace(/\\./g, "").match(/'/g)?.length ?? 0) % 2;
+    if (isInString || before.endsWith("$") || /^\d/.test(word.text) || (!word.text && !context.explicit)) return null;
+    const { name, isIndex, alias } = sourceOf(context.state.doc.toString());
+    const key = `${isIndex} ${name}`;
+    if (name && !known.has(key)) known.set(key, fields(name, isIndex));
+    const options = (await known.get(key)) ?? [];
+    const owner = [alias, "this"].find((each) => each && word.text.startsWith(`${each}.`));
+    return owner ? { from: word.from + owner.length + 1, options } : { from: word.from, options: [...options, ...WORDS] };
+  };
+}
