@@ -61,7 +61,7 @@ cdef void patch_run(const Command* command, const Item* item, Span document, Out
     memcpy(&order, command.body, sizeof(PatchOrder))
     json = stored_steps + order.step_count * sizeof(StoredStep) + order.texts_size
     given = Span(json, command.body + command.header.body_size - json)
-    run.is_projection = run.given_up = False
+    memset(&run, 0, sizeof(Run))
     arena_init(&run.arena, PATCH_VALUES_BYTES_MAX)
     if order.step_count == 0:
         if has_plain_strings(document) and has_plain_strings(given):
