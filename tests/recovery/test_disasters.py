@@ -77,6 +77,7 @@ def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -
         held = stage.ask(1, "PUT", "/databases/Shop/cmpxchg?key=k&index=0", {"Object": 1})
         stage.kill(1)
         unseen = stage.ask(2, "PUT", "/databases/Shop/cmpxchg?key=unseen&index=0", {"Object": 1})
+        stage.put(2, "Shop", "stale", {})
         stage.kill(2, 4)
         follow(stage, tmp_path, "disasters", "Re-form a cluster", 0, 1, data=("/var/lib/pynori", stage.directory(1)))
         stage.start(1)
@@ -91,6 +92,7 @@ def test_a_lost_node_is_replaced_and_then_the_majority_is_lost(tmp_path: Path) -
         stage.start(2, 4, 5)  # the old majority returns
         wait_until(lambda: all(len(stage.cluster(node)["Topology"]["AllNodes"]) <= 1 for node in (2, 4)), WAIT_S)
         stage.refused("a write to an old node", lambda: stage.put(2, "Shop", "a", {}), "not found")
+        assert stage.get(1, "Shop", "stale") is None
         follow(stage, tmp_path, "disasters", "Re-form a cluster", 2)
         has_orders(stage, 5)
         shards_are_on(stage, 2)

@@ -120,18 +120,22 @@ class DatabaseReplication(Replication, Part):
         if hello.get("asks"):
             return tell_position(self._database, hello)
         if hello.get("kind") == INTERNAL:
+            self._check_node(hello)
             self._check_deletions(hello)
         return super().accept(hello)
 
     def _check_group(self, hello: Mapping[str, Any]) -> None:
-        """Raises: Forbidden, for a caller that means another database of the same name, or has left the cluster."""
+        """Raises: Forbidden, for a caller that means another database of the same name."""
         if hello.get("group") != self._group:
             name, node = self._database.name, hello.get("node")
             raise Forbidden(f"database '{name}' of node {node} is not the same as the database of that name here")
+
+    def _check_node(self, hello: Mapping[str, Any]) -> None:
+        """Raises: Forbidden, for a sender that has left the cluster and may not know."""
         known, node, url = self._state.topology, str(hello.get("node")), hello.get("url")
-        has_left = any((each["tag"], each["url"]) == (node, url) for each in topology.removed(known))
-        if has_left and topology.urls(known).get(node) != url:
-            raise Forbidden(f"node {node} at {url} was removed from the cluster")
+        # Its tag may be another node's by now. A node that has just started does not know its address yet.
+        if any(each["tag"] == node for each in topology.removed(known)) and topology.urls(known).get(node) != url:
+            raise Forbidden(f"node {node} was removed from the cluster, or has not told its address yet")
 
     # ------------------------------------------------------------ being fed again
 
