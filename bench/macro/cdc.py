@@ -1,6 +1,6 @@
 """The initial load of a CDC sink beside a bulk insert of the same documents, and then its stream and its idle cost.
 
-    python bench/macro/cdc.py [--rows 500000] [--rounds 3] [--idle 10]
+    python bench/macro/cdc.py [--rows 500000] [--rounds 3] [--idle 10] [--embedded 200000]
 
 The body of the bulk insert is ready in memory. The load is timed from the creation of the task to its last document.
 """
@@ -28,6 +28,31 @@ ORDERS = {
     "SourceTableName": "orders", "CollectionName": "Orders", "PrimaryKeyColumns": ["id"],
     "Columns": [{"Column": name, "Name": name} for name in COLUMNS],
 }  # fmt: skip
+LINES = """
+create table lines as select n as id, n / 4 + 1 as order_id, 'Product ' || n % 77 as product, n % 50 as count,
+    (n % 997 / 4.0)::numeric(8, 2) as price from generate_series(0, {rows} - 1) n;
+alter table lines add primary key (id); create table heads as select * from orders where id <= {rows} / 4;
+alter table heads add primary key (id); analyze lines, heads
+"""
+
+
+def embedded_load(server: Served, source: Any, rows: int) -> None:
+    """Four child rows for each root row."""
+    source.execute(LINES.format(rows=rows))
+    columns = [{"Column": name, "Name": name} for name in ("id", "product", "count", "price")]
+    lines = {"SourceTableName": "lines", "PropertyName": "Lines", "Columns": columns}
+    lines |= {"PrimaryKeyColumns": ["id"], "JoinColumns": ["order_id"]}
+    tables = [ORDERS | {"SourceTableName": "heads", "EmbeddedTables": [lines]}]
+    server.call("PUT", "/admin/databases", {"DatabaseName": "embedded"})
+    string = {"Name": "pg", "Type": "Sql", "FactoryName": "Npgsql", "ConnectionString": source.url}
+    server.call("PUT", "/databases/embedded/admin/connection-strings", string)
+    began, used = time.perf_counter(), processor_seconds(server.process.pid)
+    server.call(
+        "PUT", "/databases/embedded/admin/cdc-sink", {"Name": "e", "ConnectionStringName": "pg", "Tables": tables}
+    )
+    until_etag(server, "embedded", rows // 2)
+    seconds, used = time.perf_counter() - began, processor_seconds(server.process.pid) - used
+    print(f"initial load of embedded rows: {rows / seconds:,.0f}/s   {used / rows * 1e6:.1f} µs of CPU a row")
 
 
 def bulk_body(source: Any) -> bytes:
@@ -71,6 +96,7 @@ def main() -> None:
     parser.add_argument("--rows", type=int, default=500_000)
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--idle", type=float, default=10, help="seconds")
+    parser.add_argument("--embedded", type=int, default=200_000, help="child rows; at most four times --rows")
     options = parser.parse_args()
     source = PostgreSql().new_database()
     source.execute(TABLE.format(rows=options.rows))
@@ -95,6 +121,7 @@ def main() -> None:
         print(
             f"idle server with the task: {(processor_seconds(server.process.pid) - used) / options.idle:.2%} of a core"
         )
+        embedded_load(server, source, options.embedded)
 
 
 if __name__ == "__main__":

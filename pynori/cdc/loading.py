@@ -4,23 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from concurrent.futures import Future
-from contextlib import suppress
-from json.encoder import encode_basestring
-
-from pynori_core.base import EngineError
-from pynori_core.documents import Batch
 
 from pynori import limits
+from pynori.cdc import plain
 from pynori.cdc.assembly import orphans_prefix
-from pynori.cdc.mapping import Change, Key, Keys, MappedTable, RowFailed, Values, document_id, encode, sql_names
+from pynori.cdc.mapping import Change, Key, Keys, MappedTable, Values, document_id, sql_names
+from pynori.cdc.plain import Piece
 from pynori.cdc.state import CollectionState, TableState
 from pynori.cdc.stored import delete_all, documents, key_of_document
 from pynori.cdc.writer import REFUSALS, Writer
 from pynori.errors import Conflict, StatementFailed
-from pynori.sql.postgresql import Cells, Session
-from pynori.sql.postgresql_types import json_column
+from pynori.sql.postgresql import Session
 
-Piece = list[Cells]  # rows, by column
 _PLAIN_BATCH_COUNT = 3  # plain rows are so cheap that the hand-over of a commit would outweigh those of one batch
 
 
@@ -136,12 +131,15 @@ class Loader:
         if progress.last_key_values is not None:
             last = ", ".join(map(self._session.literal, progress.last_key_values))
             condition = f"({sql_names(table.place_columns)}) {'>' if table.is_unique else '>='} ({last})"
-        is_plain = table.parent is None and not table.definition.patch and not table.attachments
+        is_plain = plain.is_plain(table)
         running: tuple[Future[int], Piece, list[str] | None] | None = None
         for piece in self._read(table, condition, _PLAIN_BATCH_COUNT if is_plain else 1):
-            batch = _plain_batch(table, piece) if is_plain else None
+            batch = plain.new_documents(table, piece) if is_plain and table.parent is None else None
+            items = plain.new_items(table, piece) if is_plain and table.parent is not None else None
             self._settle(table, progress, running)
             running = None
+            if items is not None:  # the last commit may have changed their first document
+                batch = plain.with_items(writer.database, table, items)
             if batch is None:
                 self._write(table, progress, piece)
             else:
@@ -175,41 +173,3 @@ def _advance(table: MappedTable, progress: TableState, piece: Piece, count: int)
     last = [piece[table.read_columns.index(column)][count - 1] for column in table.place_columns]
     if None not in last:
         progress.last_key_values = [value or "" for value in last]
-
-
-def _plain_batch(root: MappedTable, piece: Piece) -> Batch | None:
-    """The fast path, column by column, for documents that do not exist yet. None: a row is unusual."""
-    cells = dict(zip(root.read_columns, piece, strict=True))
-    ids = _ids(root, root.collection, root.places[0], cells)
-    if None in ids or (not root.is_caseless and any(id and id[-1] in "/|" for id in ids)):
-        return None
-    with suppress(RowFailed, EngineError):
-        members = {name: json_column(to_json, cells[column]) for column, name, to_json in root.properties}
-        for link in root.definition.linked_tables:
-            linked = _ids(root, link.linked_collection_name, link.join_columns, cells)
-            members[link.property_name] = json_column(encode_basestring, linked)
-        rest = {child.name: child.empty() for child in root.children} | {"@metadata": {"@collection": root.collection}}
-        batch = Batch()
-        put = batch.put
-        for id, body in zip(ids, _objects(members, encode(rest).decode()[1:], len(ids)), strict=True):
-            put(id or "", body, "")
-        return batch
-    return None
-
-
-def _objects(members: dict[str, list[str]], ending: str, count: int) -> list[bytes]:
-    """JSON objects from columns of JSON. One string has them all, with NUL between, which PostgreSQL's lack."""
-    row = [part for name in members for part in (f",{encode_basestring(name)}:", "")] + [f",{ending}\0"]
-    row[0] = "{" + row[0][1:]
-    parts = row * count
-    for index, column in enumerate(members.values()):
-        parts[2 * index + 1 :: len(row)] = column
-    return "".join(parts).encode().split(b"\0")[:-1]
-
-
-def _ids(table: MappedTable, collection: str, columns: Sequence[str], cells: dict[str, Cells]) -> Cells:
-    if len(columns) == 1 and table.types[columns[0]].name in ("int2", "int4", "int8", "uuid"):
-        prefix = f"{collection}/"
-        return [value and prefix + value for value in cells[columns[0]]]
-    parts = [[value and table.key_part(column, value) for value in cells[column]] for column in columns]
-    return [None if None in key else document_id(collection, key) for key in zip(*parts, strict=True)]

@@ -47,6 +47,12 @@ def begin(message: bytes) -> tuple[int, float]:
     return _LONG(message, KIND + 1)[0], _LONG(message, KIND + 9)[0] / 1e6 + _EPOCH_SECONDS
 
 
+def transaction_id(message: bytes) -> int:
+    """Of a BEGIN: its lower 32 bits."""
+    id: int = _NUMBER(message, KIND + 17)[0]
+    return id
+
+
 def commit(message: bytes) -> int:
     """The position after the transaction."""
     lsn: int = _LONG(message, KIND + 10)[0]

@@ -24,6 +24,8 @@ _PUBLICATION = """
 SELECT pubinsert AND pubupdate AND pubdelete AND pubtruncate, obj_description(oid, 'pg_publication')
 FROM pg_publication WHERE pubname = $1
 """
+# Row filters came with PostgreSQL 15.
+_PUBLISHED = "SELECT schemaname, tablename, to_jsonb(p) ->> 'rowfilter' FROM pg_publication_tables p WHERE pubname = $1"
 
 
 @dataclass(frozen=True, slots=True)
@@ -114,9 +116,10 @@ def missing_setup(session: Session, roots: Sequence[MappedTable], publication: s
         statements[f"{create}; COMMENT ON PUBLICATION {name} IS '{_MARK}'"] = set(roots)
     elif found[0][0] != "t":
         raise OperationFailed(f"the publication {name} must publish insert, update, delete and truncate")
-    listing = "SELECT schemaname, tablename FROM pg_publication_tables WHERE pubname = $1"
-    published = set(map(tuple, session.query(listing, publication)))
+    published = {(schema, table): row_filter for schema, table, row_filter in session.query(_PUBLISHED, publication)}
     for table in tables:
+        if published.get(table.definition.source):  # the load would have rows whose changes never come
+            raise OperationFailed(f"the publication {name} must not have a row filter for '{table.source.title}'")
         if table.definition.source not in published:
             statements.setdefault(f"ALTER PUBLICATION {name} ADD TABLE {table.source.sql_name}", set()).add(table.root)
     return statements

@@ -15,9 +15,10 @@ from pynori import limits
 from pynori.cdc import pgoutput
 from pynori.cdc.catalog import read_tables
 from pynori.cdc.loading import Loader
-from pynori.cdc.mapping import Change, MappedTable
+from pynori.cdc.mapping import Change, Keys, MappedTable, Values
 from pynori.cdc.slots import Names, Slot, format_lsn, missing_setup, parse_lsn, read_slot
 from pynori.cdc.stored import doubt_conflicts, truncate
+from pynori.cdc.visibility import Visibility
 from pynori.cdc.writer import Writer
 from pynori.errors import OperationFailed, SqlFailed
 from pynori.sql.connections import SILENCE_SECONDS
@@ -48,7 +49,7 @@ class Stream:
     ) -> None:  # fmt: skip
         self._session, self._replication, self._names, self._roots = session, replication, names, roots
         self._writer, self._loader, self._activity = writer, loader, activity
-        self._now_ms = writer.clock.monotonic_ms
+        self._now_ms, self._visibility = writer.clock.monotonic_ms, Visibility(session, writer.interrupt)
         self._tables: dict[int, list[MappedTable]] = {}  # by oid
         for table in (table for root in roots for table in root.walk()):
             self._tables.setdefault(table.source.oid, []).append(table)
@@ -75,7 +76,7 @@ class Stream:
                 self._repeat_lsn = self._activity.slot.end_lsn
         pgoutput.start(self._replication, self._names, self._end_lsn)
         self._activity.phase = "streaming"
-        writer.after_commit = self._committed
+        writer.after_commit, writer.fetch = self._committed, self._fetch
         self._unconfirmed.append((writer.database.last_etag, self._end_lsn))
         while True:
             wait_ms = 0 if self._whole_count else max(0, self._tick_ms - self._now_ms())
@@ -103,6 +104,7 @@ class Stream:
         kind = message[pgoutput.KIND]
         if kind == pgoutput.BEGIN:
             (self._commit_lsn, self._committed_at), self._count = pgoutput.begin(message), 0
+            self._visibility.note(pgoutput.transaction_id(message))
         elif kind == pgoutput.COMMIT:
             self._end_lsn, self._commit_lsn, self._whole_count = pgoutput.commit(message), 0, len(self._changes)
         elif kind == pgoutput.RELATION:
@@ -144,6 +146,10 @@ class Stream:
         for root in self._roots:
             if self._commit_lsn >= self._since[root]:
                 truncate(self._writer, root, pgoutput.truncated(message))
+
+    def _fetch(self, table: MappedTable, keys: Keys) -> Values | None:
+        """Without a row, its document is read again later."""
+        return self._loader.fetch(table, keys) if self._visibility.is_complete() else None
 
     # ---- commits
 
@@ -215,7 +221,7 @@ class Stream:
         before, self._conflict_count = self._conflict_count, writer.database.conflict_count
         if self._conflict_count and (is_check_due or self._conflict_count != before):
             doubt_conflicts(writer, self._roots)
-        while writer.state.refreshing:
+        while writer.state.refreshing and self._visibility.is_complete():
             self._loader.refresh()
         self._confirm(always=now_ms - self._sent_ms >= limits.CDC_CHECK_PERIOD_MS)
         writer.report()

@@ -145,6 +145,8 @@ def create(
 @with_tls
 def update(database: str, name: str, script: IO[bytes] | None, url: str | None, max_failures: int | None) -> None:
     """Change a task. It keeps its position: `reset` sends everything again, `retry` the failed documents."""
+    if script is None and url is None and max_failures is None:
+        raise click.UsageError("give what to change with --script, --to or --max-failures")
     with remote_at(database) as remote:
         task = remote.definition(name)
         if script is not None:
@@ -156,7 +158,7 @@ def update(database: str, name: str, script: IO[bytes] | None, url: str | None, 
             remote.call("PUT", "/admin/connection-strings", string)
         if script is not None or max_failures is not None:
             task |= {} if max_failures is None else {"MaxFailedDocuments": max_failures}
-            remote.call("PUT", "/admin/etl", task, id=task["TaskId"])
+            remote.call("PUT", "/admin/etl" if "EtlType" in task else "/admin/cdc-sink", task, id=task["TaskId"])
 
 
 @command.command()

@@ -34,7 +34,7 @@ def command(
     """Load PostgreSQL tables into DATABASE, a URL, and keep following their changes.
 
     \b
-    pynori etl capture localhost:8080/Shop legacy --from postgresql://app@db/shop --table orders --embed lines
+    pynori etl capture http://127.0.0.1:8080/Shop legacy --from postgresql://app@db/shop --table orders --embed lines
 
     The parent of an embedded table is the first table before it to which it has a foreign key.
     """

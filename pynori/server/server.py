@@ -168,7 +168,7 @@ class Server:
             DatabaseService(self.databases, self.state, None if self.kv is None else self.kv.leader_changes),
             SubscriptionService(self.databases, self.state),
             EtlService(self.databases, self.state),
-            CdcSlots(self.state),
+            CdcSlots(self.state, self.databases.etl_folders),
             self.scrubber,
             self.backups,
             self.supervision,

@@ -10,8 +10,8 @@ An option that is not known is refused, since it may be a misspelt demand for TL
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator
-from dataclasses import dataclass, field
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field, replace
 from typing import Literal
 from urllib.parse import unquote
 
@@ -98,14 +98,12 @@ class SqlAddress:
     password: str = ""
     options: dict[str, str] = field(default_factory=dict, hash=False)  # by the names of `_OPTIONS`
 
-    @property
-    def files(self) -> list[str]:
-        """The local paths that a connection would use. A server checks them against the folders that it allows."""
+    def with_files(self, locate: Callable[[str], object]) -> SqlAddress:
+        """The address with what `locate` makes of the path of each local file. A server checks them that way."""
         if self.kind == "sqlite":
-            return [self.database]
-        sockets = [host for host in self.host.split(",") if host.startswith("/")]
-        named = [self.options[name] for name in FILE_OPTIONS if self.options.get(name)]
-        return sockets + [path for path in named if path != "system"]
+            return replace(self, database=str(locate(self.database)))
+        named = (name for name in FILE_OPTIONS if self.options.get(name, "") not in ("", "system"))
+        return replace(self, options=self.options | {name: str(locate(self.options[name])) for name in named})
 
     def hide(self, text: str) -> str:
         """A driver's message without the passwords of this address."""

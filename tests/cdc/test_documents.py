@@ -2,10 +2,12 @@
 
 import random
 from decimal import Decimal
+from urllib.parse import quote
 
 import pytest
 
 from pynori import limits
+from pynori.cdc import plain
 from tests.cdc import model
 from tests.cdc.sinks import child, root
 
@@ -147,3 +149,30 @@ def test_changes_of_the_schema(target):
     target.says("has no column 'n'")
     target.define(root("t", "id m"))
     target.holds("T/", {"3": {"id": 3, "m": 3}, "1-A": {}})
+
+
+def test_the_fast_path_of_embedded_rows_gives_the_documents_of_the_general_one(target, monkeypatch):
+    """Pieces end within documents. Some rows have no parent, a failed one, or invalid JSON."""
+    monkeypatch.setattr(limits, "CDC_BATCH_ROWS_MAX", 3)
+    target.sql("create table t (id text primary key); insert into t values ('a'), ('b/c'), ('d'), ('D'), ('z')")
+    target.sql("create table u (id int primary key, t text, price numeric, j text, other int)")
+    target.sql(
+        "insert into u select n, (array['a', 'b/c', 'd', 'D', 'e', 'z', null])[n % 7 + 1], n * 1.10, "
+        "case n when 71 then '{' else '[1.50, \"é\"]' end, nullif(n % 2, 0) from generate_series(1, 140) n"
+    )
+    link = {"PropertyName": "Other", "JoinColumns": ["other"], "LinkedCollectionName": "Others"}
+    lines = child("u", "id price j:Json", "t", LinkedTables=[link])
+    taken, with_items = [], plain.with_items
+    monkeypatch.setattr(plain, "with_items", lambda *given: taken.append(with_items(*given)) or taken[-1])
+    target.define(root("t", "id", EmbeddedTables=[lines]))
+    target.becomes(lambda: len(target.documents("T/").get("z", {}).get("u", ())), 20)
+    fast = target.documents("T/"), target.documents("@cdc-orphans/"), target.failures()
+    assert any(taken) and None in taken and len(fast[0]["a"]["u"]) == 20 and len(fast[2]) == 2
+
+    monkeypatch.setattr(plain, "is_plain", lambda table: False)
+    target.switch(False)
+    for id in fast[0]:
+        target.ask("DELETE", f"~/docs?id={quote('T/' + id)}")
+    target.ask("RESET", "~/admin/etl?configurationName=legacy")
+    target.switch(True)
+    target.becomes(lambda: (target.documents("T/"), target.documents("@cdc-orphans/"), target.failures()), fast)

@@ -3,6 +3,8 @@
 import json
 import subprocess
 import sys
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
 from pathlib import Path
 
 import msgspec
@@ -14,7 +16,7 @@ from ravendb.documents.operations.ongoing_tasks import GetOngoingTaskInfoOperati
 
 from pynori import limits
 from pynori.cdc.state import State
-from pynori.cli.etl_cdc import command
+from pynori.cli.etl import command
 from tests.cdc.sinks import Target, root
 from tests.sql.servers import PostgreSql
 from tests.waiting import wait_until
@@ -213,10 +215,54 @@ def test_capture_command(target):
     target.sql(
         ROWS + "; create table u (id int primary key, t int references t, j json); insert into u values (5, 2, '[1]')"
     )
-    words = [f"{target.url}/{target.name}", "legacy", "--from", target.source.url, "--table", "t", "--embed", "u"]
-    result = CliRunner().invoke(command, words, catch_exceptions=False)
-    assert result.exit_code == 0, result.output
+    database = f"{target.url}/{target.name}"
+
+    def run(subcommand, *words):
+        result = CliRunner().invoke(command, [subcommand, database, *words], catch_exceptions=False)
+        assert result.exit_code == 0, result.output
+        return result.output
+
+    run("capture", "legacy", "--from", target.source.url, "--table", "t", "--embed", "u")
     target.holds("t/", {"1": {"id": 1, "n": 1.5, "u": []}, "2": {"id": 2, "n": 2, "u": [{"id": 5, "t": 2, "j": [1]}]}})
+    run("update", "legacy", "--max-failures", "7")
+    assert target.ask("GET", "~/task?taskName=legacy&type=CdcSink")["Configuration"]["MaxFailedDocuments"] == 7
+    assert "legacy" in run("list")
+    run("remove", "legacy")
+    wait_until(lambda: not target.slots())
+
+
+def test_a_publication_with_a_row_filter_is_refused(target):
+    target.sql(f"{ROWS}; create publication part for table t where (id > 1)")
+    target.define(root("t", "id n"), Postgres={"PublicationName": "part"})
+    target.says("must not have a row filter")
+
+
+def test_a_commit_that_is_streamed_before_it_is_visible(server):
+    """It waits for a standby. It repairs a failed row, and changes a generated column, so both are read by queries."""
+    source = PostgreSql(synchronous_standby_names="absent", synchronous_commit="local")
+    with server.database() as name, ThreadPoolExecutor() as pool, closing(source.new_database()) as database:
+        target = Target(server.url, name, database)
+        target.sql("create table t (id int primary key, j text); insert into t values (1, '{')")
+        target.sql("create table u (id int primary key, n int, g int generated always as (2 * n) stored)")
+        target.sql("insert into u values (1, 1)")
+        target.define(root("t", "id j:Json"), root("u", "id n g"))
+        target.holds("U/", {"1": {"id": 1, "n": 1, "g": 2}})
+        with closing(database.connect()) as waiting:
+            commit = pool.submit(
+                waiting.execute, "set synchronous_commit = on; update t set j = '5'; update u set n = 2"
+            )
+            try:
+                target.becomes(lambda: target.documents("U/")["1"]["n"], 2)
+                target.becomes(lambda: target.statistics()["State"], "Active")
+                assert target.sql("select n from u") == [(1,)]
+            finally:
+                target.sql("select pg_cancel_backend(pid) from pg_stat_activity where wait_event = 'SyncRep'")
+                commit.result()
+        target.holds("U/", {"1": {"id": 1, "n": 2, "g": 4}})
+        target.holds("T/", {"1": {"id": 1, "j": 5}})
+        target.becomes(target.failures, {})
+    wait_until(lambda: not target.slots())
+    source.remove()
 
 
 def test_example(postgresql):

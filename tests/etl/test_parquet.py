@@ -108,3 +108,11 @@ def test_other_destinations_are_named(db):
     db.put("orders/1")
     db.define({"Type": "Olap", "AzureSettings": {"StorageContainer": "c"}}, BY_CITY)
     assert "ETL to Azure is not supported" in db.error()
+
+
+def test_numbers_of_64_bits_keep_their_digits(db, tmp_path):
+    fields = '"a": 9223372036854775807, "b": 18446744073709551615, "c": 1234567890.123456789012345678'
+    db.put_text("orders/1", f'{{{fields}, "@metadata": {{"@collection": "Orders"}}}}')
+    to_folder(db, tmp_path, "loadToOrders(noPartition(), { a: this.a, b: this.b, c: this.c })")
+    db.settle()
+    assert rows(tmp_path, "a, b, c") == [(2**63 - 1, Decimal(2**64 - 1), Decimal("1234567890.123456789012345678"))]

@@ -168,3 +168,44 @@ def test_a_test_can_run_its_statements_without_keeping_them(db, sqlite):
         "NOT NULL" in db.call("POST", "/admin/etl/sql/test", body | {"DocumentId": "orders/2"})["ProcessError"]["Error"]
     )
     assert sqlite.execute("SELECT * FROM t") == []
+
+
+@pytest.mark.parametrize("type", ["varchar(50)", "text", "varchar(50) CHARACTER SET latin1"])
+def test_a_collation_does_not_make_a_document_delete_the_rows_of_another(db, mariadb, type):
+    mariadb.execute(f"CREATE TABLE t (id {type}, n integer)")
+    db.put_all({"users/jose": {"N": 1}, "users/É": {"N": 0}})
+    db.define_sql(mariadb.url, "loadTot({ n: this.N })", "t")
+    db.settle()
+    db.put_all({"users/josé": {"N": 2}, "users/jose ": {"N": 3}, "Users/é": {"N": 4}})
+    db.settle()
+    assert mariadb.execute("SELECT n FROM t ORDER BY n") == [(1,), (2,), (3,), (4,)]
+
+
+def test_a_case_insensitive_column_follows_an_id_that_is_saved_in_another_case(db, sql):
+    kind = sql.url.partition(":")[0]
+    if kind == "postgresql":
+        sql.execute("CREATE EXTENSION citext")
+    type = {"postgresql": "citext", "mysql": "varchar(50)", "sqlite": "text COLLATE NOCASE"}[kind]
+    sql.execute(f"CREATE TABLE t (id {type}, n integer)")
+    db.put("orders/1", N=1)
+    db.define_sql(sql.url, "loadTot({ n: this.N })", "t")
+    db.settle()
+    db.put("Orders/1", N=2)
+    db.settle()
+    assert sql.execute("SELECT n FROM t") == [(2,)]
+
+
+@pytest.mark.parametrize("start", ["", "for (const each of [1]) load('none');"])
+def test_long_numbers_keep_their_digits(db, sql, start):
+    numbers = {"a": "9223372036854775807", "b": "18446744073709551615", "c": "-1234567890.123456789012345678"}
+    wide = "text" if sql.url.startswith("sqlite") else "decimal(50, 20)"
+    sql.execute(f"CREATE TABLE t (id varchar(50), a bigint, b {wide}, c {wide}, d bigint)")
+    fields = ", ".join(f'"{name}": {text}' for name, text in numbers.items())
+    db.put_text("other/1", '{"d": 9007199254740993}')
+    for id in ("orders/1", "orders/2"):
+        db.put_text(id, f'{{{fields}, "@metadata": {{"@collection": "Orders"}}}}')
+    other = "load('other/1').d" if start else "null"
+    db.define_sql(sql.url, f"{start} loadTot({{ a: this.a, b: this.b, c: this.c, d: {other} }})", "t")
+    db.settle()
+    found = [[each and Decimal(each) for each in row] for row in sql.execute("SELECT a, b, c, d FROM t")]
+    assert found == [[*map(Decimal, numbers.values()), 9007199254740993 if start else None]] * 2

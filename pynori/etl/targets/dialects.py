@@ -277,6 +277,17 @@ class MySql(Dialect):
             else None
         )
 
+    def _matching(self, relation: Relation, ids: Sequence[str]) -> Iterator[tuple[str, Sequence[Any]]]:
+        """The usual collations also ignore accents and trailing spaces, and would select other documents' rows."""
+        column = relation.id_column
+        exact = f"CAST(LOWER(CONVERT({self._name(column)} USING utf8mb4)) AS BINARY)"
+        for condition, part in super()._matching(relation, ids):
+            if "char" in column.type or "text" in column.type:
+                stored = [id.rstrip(" ") for id in part] if column.type.startswith("char") else part
+                yield f"{condition} AND {exact} IN ({', '.join(['LOWER(%s)'] * len(part))})", [*part, *stored]
+            else:
+                yield condition, part
+
     def _value(self, value: Any, column: Column) -> Any:
         """A timestamp is stored in UTC, since these types take no offset."""
         if isinstance(value, str) and column.type.startswith(("date", "timestamp")) and _WITH_ZONE.fullmatch(value):

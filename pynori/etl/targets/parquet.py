@@ -32,7 +32,7 @@ STRING, BOOLEAN, TIMESTAMP = "String", "Boolean", "DateTime"
 _NUMBERS: Final = ("Int64", "Decimal", "Double")  # each holds those before it
 _KINDS: Final = ("Local", "S3", "Azure", "Glacier", "GoogleCloud", "Ftp")
 _TIMESTAMP: Final = re.compile(r"\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d(?:\.\d{1,7})?(?:Z|[-+]\d\d:\d\d)?")
-_DECIMAL_STEP, _DECIMALS = Decimal("1e-18"), Context(prec=38)
+_DECIMAL_STEP, _DECIMAL_MIN, _DECIMALS = Decimal("1e-18"), Decimal("1e-9"), Context(prec=38)
 _NO_VALUE: Final = "__HIVE_DEFAULT_PARTITION__"  # readers take it for null
 _NAME_SIZE_MAX: Final = 255  # of a folder
 _PATH_SIZE_MAX: Final = 768  # a key in a bucket has 1,024 bytes
@@ -107,11 +107,15 @@ class ParquetTarget(Target):
 
     def load(self, entries: Sequence[Entry], failures_max: int) -> list[Failed]:
         self.open()
-        tables, failed = dict(self.memory), list[Failed]()
+        tables, failed, allowed = dict(self.memory), list[Failed](), set[str]()
         partitions: dict[tuple[str, str], list[dict[str, Any]]] = {}
         for change, loads in jobs.checked(entries):
             try:
                 rows = [(load.name, _folder_of(load), self._row(change, load)) for load in loads]
+                for _, folder, _ in rows:
+                    if folder not in allowed:
+                        self._check_folder(folder)
+                        allowed.add(folder)
                 tables = _widened(tables, rows)
             except Refused as refusal:
                 failed.append(Failed(change, LOAD, str(refusal)))
@@ -151,6 +155,14 @@ class ParquetTarget(Target):
             return (Schedule(frequency, "").due(now, now, now).at - now).total_seconds() * 1_000
         return max(0, limits.ETL_PARQUET_PAUSE_MS - idle_ms)
 
+    def _check_folder(self, folder: str) -> None:
+        """A table may have the name of a link, or of the data directory. Raises: Refused."""
+        try:
+            for base in self.paths(self.setting.task, self.setting.string):
+                self.setting.folders.allowed(f"{base.strip()}/{folder}")
+        except InvalidArgument as error:
+            raise Refused(str(error)) from None
+
     def _id_column(self, table: str) -> str:
         return self._id_columns.get(table.lower()) or ID_COLUMN
 
@@ -184,7 +196,7 @@ def _type_of(value: Any) -> str:
     if isinstance(value, int) and -(2**63) <= value < 2**63:
         return "Int64"
     if isinstance(value, int | Decimal):
-        return "Decimal" if not value or -9 <= Decimal(value).adjusted() < 19 else "Double"
+        return "Decimal" if not value or _DECIMAL_MIN <= Decimal(value).copy_abs() < 2**64 else "Double"
     return TIMESTAMP if isinstance(value, str) and _time_of(value) else STRING
 
 

@@ -23,7 +23,7 @@ from pynori.etl.targets.base import METADATA, HalvingTarget, Refused, Setting, o
 from pynori.etl.targets.dialects import DIALECTS, Dialect, Duplicate, Relation
 from pynori.parts.fields import NUMBER, OBJECTS, SWITCH, TEXT, typed
 from pynori.runtime.scheduling import jobs
-from pynori.sql.addresses import FILE_OPTIONS, SqlAddress, parse_address
+from pynori.sql.addresses import SqlAddress, parse_address
 from pynori.sql.connections import quote_name, require_driver
 
 Fields = dict[str, Any]
@@ -75,7 +75,7 @@ class SqlTarget(HalvingTarget):
     @classmethod
     def paths(cls, task: Definition, string: Definition) -> list[str]:
         address = _address_of(string, task)
-        return address.files if address.kind == "sqlite" else []
+        return [address.database] if address.kind == "sqlite" else []
 
     @classmethod
     def address(cls, string: Definition) -> str:
@@ -150,13 +150,9 @@ class SqlTarget(HalvingTarget):
 
     def _allowed(self, address: SqlAddress) -> SqlAddress:
         """The address with the real paths of its files."""
-        allowed, options = self.setting.folders.allowed, dict(address.options)
         if seconds := self.setting.task.get("CommandTimeout"):
-            options["command_timeout"] = str(max(0, seconds))
-        if address.kind == "sqlite":
-            return replace(address, database=str(allowed(address.database)), options=options)
-        paths = {name: str(allowed(options[name])) for name in FILE_OPTIONS if options.get(name) in address.files}
-        return replace(address, options=options | paths)
+            address = replace(address, options=address.options | {"command_timeout": str(max(0, seconds))})
+        return address.with_files(self.setting.folders.allowed)
 
     def _rows(self, entries: Sequence[Entry]) -> dict[Table, Rows]:
         """Raises: Refused."""

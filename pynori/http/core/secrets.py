@@ -30,10 +30,15 @@ def shown_to(request: Asker, value: Any) -> Any:
 def without_secrets(value: Any) -> Any:
     """A copy with null for each secret, and without the user and password of each URL."""
     if isinstance(value, dict):
-        return {name: None if _is_secret(name, each) else without_secrets(each) for name, each in value.items()}
+        return {name: None if _is_secret(name, each) else _shown(name, each) for name, each in value.items()}
     if isinstance(value, list):
         return [without_secrets(each) for each in value]
     return without_users(value) if isinstance(value, str) else value
+
+
+def _shown(name: str, value: Any) -> Any:
+    """A script stays whole, since a database admin stores again what was read, and code can look like a URL's user."""
+    return value if name in ("Script", "Patch") and isinstance(value, str) else without_secrets(value)
 
 
 def _is_secret(name: str, value: Any) -> bool:

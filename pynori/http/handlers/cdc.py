@@ -32,7 +32,7 @@ async def put(request: Request) -> Response:
 
     record, task = record_of(request), etl.definition_of(request, CDC_SINK, request.json_object())
     if string := CDC_SINK.string(record, task):
-        await asyncio.to_thread(source_address, string)
+        await asyncio.to_thread(source_address, string, request.server.databases.etl_folders)
     _compile(request, task)
     given, group = task.get("Postgres") or {}, group_id(record)
     task.pop(STATE_NAME, None)
@@ -142,9 +142,7 @@ async def _at_source(
     interrupt = Interrupt()
 
     def run() -> dict[str, Any]:
-        address = source_address(string)
-        for path in address.files:
-            request.server.databases.etl_folders.allowed(path)
+        address = source_address(string, request.server.databases.etl_folders)
         with closing(Session(address, interrupt)) as session:
             return work(session)
 

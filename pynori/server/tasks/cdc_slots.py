@@ -17,6 +17,7 @@ from pynori.cluster.consensus.store import Changed
 from pynori.cluster.model.records import group_id
 from pynori.cluster.state import ClusterState
 from pynori.errors import PynoriError
+from pynori.etl.folders import Folders
 from pynori.runtime import log
 from pynori.runtime.problems import Problem
 from pynori.server.base.service import Service
@@ -34,8 +35,8 @@ def slot_key(group: str, task_id: int) -> str:
 
 
 class CdcSlots(Service):
-    def __init__(self, state: ClusterState) -> None:
-        self._state = state
+    def __init__(self, state: ClusterState, folders: Folders) -> None:
+        self._state, self._folders = state, folders
         self._wake = asyncio.Event()
         self._problems: dict[str, Problem] = {}
         state.listen(self._changed)
@@ -72,7 +73,7 @@ class CdcSlots(Service):
     async def _drop(self, key: str, entry: Entry, *, is_retry: bool) -> None:
         living = [each for other, each in registered_slots(self._state).items() if self._has_task(other, each)]
         try:
-            await asyncio.to_thread(_remove, entry, living)
+            await asyncio.to_thread(_remove, entry, living, self._folders)
             await self._state.driver.propose("cdc_slot.put", {"key": key, "entry": None})
         except PynoriError as error:
             if not is_retry:  # its task may have yet to disconnect
@@ -84,13 +85,13 @@ class CdcSlots(Service):
             self._problems[key] = Problem(f"cdc-slot/{entry['Slot']}", text, advice)
 
 
-def _remove(entry: Entry, living: list[Entry]) -> None:
+def _remove(entry: Entry, living: list[Entry], folders: Folders) -> None:
     """A later task may have been given the same names."""
     from pynori.cdc.slots import Names, remove
     from pynori.sql.addresses import parse_address
     from pynori.sql.postgresql import Session
 
-    address = parse_address(entry["ConnectionString"], entry["FactoryName"])
+    address = parse_address(entry["ConnectionString"], entry["FactoryName"]).with_files(folders.allowed)
     near = [e for e in living if parse_address(e["ConnectionString"], e["FactoryName"]).database == address.database]
     unused = (
         "" if any(each[field] == entry[field] for each in near) else entry[field] for field in ("Slot", "Publication")

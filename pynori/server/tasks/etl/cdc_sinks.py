@@ -16,6 +16,7 @@ from pynori.cdc.streaming import Activity
 from pynori.cdc.writer import FailedRow, TooManyFailures, Writer
 from pynori.cluster.commands.task_statuses import status_id
 from pynori.errors import InvalidArgument, PynoriError, Unavailable
+from pynori.etl.folders import Folders
 from pynori.parts.fields import TEXT, typed
 from pynori.parts.runner import Task
 from pynori.runtime.clock import wire_time
@@ -58,14 +59,14 @@ def shape(kind: EtlKind, task: Definition, string: Definition) -> dict[str, Any]
     return {"FactoryName": string.get("FactoryName")}
 
 
-def source_address(string: Definition) -> SqlAddress:
-    """Raises: BadRequest."""
+def source_address(string: Definition, folders: Folders) -> SqlAddress:
+    """With the real paths of its files. Blocks. Raises: BadRequest."""
     string = typed(string, ConnectionString=TEXT, FactoryName=TEXT)
     found = parse_address(string.get("ConnectionString") or "", string.get("FactoryName"))
     if found.kind != "postgresql":
         raise InvalidArgument(f"a CDC sink can read only from PostgreSQL, not from {TITLES[found.kind]}")
     require_driver(found.kind)
-    return found
+    return found.with_files(folders.allowed)
 
 
 class CdcSink(Pipeline):
@@ -86,9 +87,10 @@ class CdcSink(Pipeline):
         progress, self.is_working = self.stored(), False
         kept = progress.failures if progress.discards == self.discards else []
         failures = {each.document_id: _failed_row(each) for each in kept}
+        address = await asyncio.to_thread(source_address, self._string, self.site.folders)
         entry = registered_slots(self.site.state).get(self._slot_key)
         plan = Plan(
-            self._state_name, parse_sink(self.task), await self._address(), self._names(), self.generation,
+            self._state_name, parse_sink(self.task), address, self._names(), self.generation,
             is_reset=entry is not None and entry["Generation"] != self.generation, has_run=bool(progress.position),
         )  # fmt: skip
         writer = Writer(self.site.database, self.site.clock, self, failures)
@@ -218,14 +220,8 @@ class CdcSink(Pipeline):
     def _names(self) -> Names:
         return names_of(self.task, self.site.group_id, status_id(self.task))
 
-    async def _address(self) -> SqlAddress:
-        found = await asyncio.to_thread(source_address, self._string)
-        for path in found.files:
-            await asyncio.to_thread(self.site.folders.allowed, path)
-        return found
-
     def _measure(self) -> None:
-        with suppress(PynoriError), closing(Session(source_address(self._string))) as session:
+        with suppress(PynoriError), closing(Session(source_address(self._string, self.site.folders))) as session:
             self._activity.slot = read_slot(session, self._names().slot)
 
 

@@ -1,0 +1,113 @@
+"""The fast path of a load: it converts rows column by column, and gives the same documents as `assembly.py`.
+
+It takes documents that do not exist yet, and new items of their arrays. A result of None means that some row is
+unusual, and leaves the whole piece to the general path.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from contextlib import closing, suppress
+from json.encoder import encode_basestring
+
+import msgspec
+from pynori_core.base import EngineError
+from pynori_core.documents import Batch
+
+from pynori import limits
+from pynori.cdc.mapping import Body, Key, MappedTable, RowFailed, decode, document_id, encode
+from pynori.documents.database import Database
+from pynori.sql.postgresql import Cells
+from pynori.sql.postgresql_types import json_column
+from pynori.text.filters import lower
+
+Piece = list[Cells]  # rows, by column
+Items = dict[str, list[bytes]]  # by the id of their document
+_decode_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def is_plain(table: MappedTable) -> bool:
+    """A root table, or an array of one whose rows cannot have the same key."""
+    definition = table.definition
+    has_distinct_keys = table.is_unique and (table.is_caseless or definition.case_sensitive_keys)
+    is_array = table.parent is table.root and definition.type == "Array" and has_distinct_keys and not table.children
+    return (table.parent is None or is_array) and not definition.patch and not table.attachments
+
+
+def new_documents(root: MappedTable, piece: Piece) -> Batch | None:
+    cells = dict(zip(root.read_columns, piece, strict=True))
+    ids = _ids(root, root.collection, root.places[0], cells)
+    if None in ids or (not root.is_caseless and any(id and id[-1] in "/|" for id in ids)):
+        return None
+    with suppress(RowFailed, EngineError):
+        rest = {child.name: child.empty() for child in root.children} | {"@metadata": {"@collection": root.collection}}
+        batch = Batch()
+        put = batch.put
+        for id, body in zip(ids, _objects(root, cells, rest), strict=True):
+            put(id or "", body, "")
+        return batch
+    return None
+
+
+def new_items(table: MappedTable, piece: Piece) -> Items | None:
+    cells = dict(zip(table.read_columns, piece, strict=True))
+    if any(None in cells[column] for column in table.place_columns):
+        return None
+    with suppress(RowFailed):
+        items: Items = {}
+        for id, item in zip(
+            _ids(table, table.collection, table.places[0], cells), _objects(table, cells, {}), strict=True
+        ):
+            items.setdefault(id or "", []).append(item)
+        return items
+    return None
+
+
+def with_items(database: Database, table: MappedTable, items: Items) -> Batch | None:
+    """The documents with these items at the end of their arrays."""
+    with suppress(EngineError, msgspec.DecodeError, RecursionError), closing(database.snapshot()) as snapshot:
+        batch, size_bytes = Batch(), 0
+        for id, new in items.items():
+            stored = snapshot.get(id)
+            if stored is None or stored.id != id or stored.collection != table.collection:
+                return None
+            members, added = _decode_members(json := stored.json), b"[%b]" % b",".join(new)
+            if (size_bytes := size_bytes + len(json)) > limits.CDC_BATCH_SIZE_BYTES:
+                return None
+            if (before := bytes(members.get(table.name, b"[]"))) != b"[]":
+                known = [table.key_of(each) for each in table.items({table.name: decode(before)})]
+                if not before.startswith(b"[") or not known or _has_any(table, known, decode(added)):
+                    return None
+                added = b"%b,%b" % (before[:-1], added[1:])
+            members[table.name] = msgspec.Raw(added)
+            batch.put(id, encode(members), stored.change_vector)
+        return batch
+    return None
+
+
+def _has_any(table: MappedTable, keys: list[Key], items: list[Body]) -> bool:
+    known = {tuple(map(lower, key)) for key in keys}
+    return any(tuple(map(lower, table.key_of(each))) in known for each in items)
+
+
+def _objects(table: MappedTable, cells: dict[str, Cells], rest: Body) -> list[bytes]:
+    """The JSON of each row. One string has them all, with NUL between, which PostgreSQL's lack. Raises: RowFailed."""
+    members = {name: json_column(to_json, cells[column]) for column, name, to_json in table.properties}
+    for link in table.definition.linked_tables:
+        linked = _ids(table, link.linked_collection_name, link.join_columns, cells)
+        members[link.property_name] = json_column(encode_basestring, linked)
+    ending = f",{encode(rest).decode()[1:]}" if rest else "}"
+    row = [part for name in members for part in (f",{encode_basestring(name)}:", "")] + [f"{ending}\0"]
+    row[0] = "{" + row[0][1:]
+    parts = row * len(cells[table.read_columns[0]])
+    for index, column in enumerate(members.values()):
+        parts[2 * index + 1 :: len(row)] = column
+    return "".join(parts).encode().split(b"\0")[:-1]
+
+
+def _ids(table: MappedTable, collection: str, columns: Sequence[str], cells: dict[str, Cells]) -> Cells:
+    if len(columns) == 1 and table.types[columns[0]].name in ("int2", "int4", "int8", "uuid"):
+        prefix = f"{collection}/"
+        return [value and prefix + value for value in cells[columns[0]]]
+    parts = [[value and table.key_part(column, value) for value in cells[column]] for column in columns]
+    return [None if None in key else document_id(collection, key) for key in zip(*parts, strict=True)]
