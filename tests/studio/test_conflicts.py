@@ -5,7 +5,7 @@ from collections.abc import Callable
 
 from playwright.sync_api import Page, expect
 
-from tests.studio.conftest import check_accessibility, click, confirm, press, visit, write
+from tests.studio.conftest import check_accessibility, click, confirm, press, write
 from tests.walk.stage import Stage
 
 DB = "Spade"
@@ -51,7 +51,10 @@ def test_conflicts(page: Page, stage: Stage) -> None:
     edit(stage, 2, "Doe", cart(Milk=1, Eggs=2))
     stage.start(1)
 
-    visit(page, stage.url(1), "databases/documents", database=DB)
+    attention = page.get_by_role("region", name="Needs attention")
+    expect(attention).to_contain_text("conflict", timeout=120_000)
+    check_accessibility(page, "attention")
+    click(attention, DB)
     click(page, "Conflicts 3")
     click(page, "users/1")
     expect(page.locator("mark")).to_have_text("Name")

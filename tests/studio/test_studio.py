@@ -8,7 +8,7 @@ from typing import Any
 from urllib.parse import quote
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 import pynori
 from tests.e2e.conftest import ROOT
@@ -273,7 +273,7 @@ def test_querying(page: Page, stage: Stage, shop: str) -> None:
     expect(page.locator("td[title]")).to_have_text(cells)
     with page.expect_download() as download:
         click(page, "Export CSV")
-    assert ",".join(cells[:2]) in download.value.path().read_text()
+    assert f'"{cells[0]}",{cells[1]}' in download.value.path().read_text()
     click(page, "Chart")
     expect(page.get_by_role("region", name="Count by C")).to_have_text("".join(cells))
     check_accessibility(page, "chart")
@@ -302,7 +302,7 @@ def test_patching(page: Page, stage: Stage, db: str) -> None:
     visit(page, stage.url(1), "databases/query", database=db)
     patch = "declare function twice(x) { return 2 * x }\nfrom Notes as n where n.N > 0 load n.Tag as t"
     run_query(page, f"{patch} update {{ n.N = twice(n.N) + $more; n.Tag = t.Name + '}}' }}", '{"more": 10}')
-    expect(page.get_by_role("status")).to_contain_text("2 documents would be patched")
+    expect(page.get_by_role("status")).to_contain_text("It would patch 2 documents")
     page.get_by_label("Tried on").select_option("notes/2")
     expect(page.locator("ins")).to_have_text(['"N": 14,', '"Tag": "hot}",'])
     check_accessibility(page, "patch")
@@ -317,6 +317,16 @@ def test_patching(page: Page, stage: Stage, db: str) -> None:
     confirm(page, "Delete")
     expect(page.get_by_text("The deletion is complete: 1 document")).to_be_visible()
     assert stage.get(1, db, "notes/0") is None
+
+    puts = [{"Type": "PUT", "Id": f"notes/{number}", "Document": note()} for number in range(300)]
+    stage.ask(1, "POST", f"/databases/{db}/bulk_docs", {"Commands": puts})
+    page.route(re.compile("staleTimeout"), lambda route: route.continue_(url=f"{route.request.url}&maxOpsPerSec=1"))
+    run_query(page, "from Notes update { this.Seen = true }")
+    press(page, "Patch these")
+    confirm(page, "Patch")
+    expect(page.get_by_role("progressbar")).to_have_attribute("max", "300")
+    press(page, "Cancel")
+    expect(page.get_by_text("The patch was cancelled")).to_be_visible()
 
 
 def test_what_users_wrote(page: Page, stage: Stage, db: str) -> None:
@@ -353,6 +363,23 @@ def test_another_site(browser: Browser, stage: Stage, db: str) -> None:
         page.goto(f"{stage.url(1).replace('127.0.0.1', 'localhost')}/build/version")
         page.evaluate(attempts, f"{stage.url(1)}/databases/{db}")
     assert stage.ask(1, "GET", f"/databases/{db}/collections/stats")["CountOfDocuments"] == 0
+
+
+def test_below_a_path(page: Page, stage: Stage, db: str) -> None:
+    """Behind a proxy that serves the node below a path, every request has that path."""
+
+    def forward(route: Route) -> None:
+        paths.add(route.request.url.split("/")[3])
+        route.fulfill(response=route.fetch(url=route.request.url.replace("/proxied/", "/")))
+
+    paths: set[str] = set()
+    page.route("**/*", forward)
+    visit(page, f"{stage.url(1)}/proxied", "databases/edit", database=db)
+    write(page, "Document", json.dumps(note()))
+    press(page, "Save")
+    expect(page.get_by_role("link", name="Notes 1")).to_be_visible()
+    page.unroute_all(behavior="ignoreErrors")
+    assert paths == {"proxied"}
 
 
 def test_an_embedded_database(page: Page) -> None:

@@ -101,8 +101,10 @@ export function Sidebar({ entry, known }: { entry?: PageEntry; known?: Collectio
   return (
     <nav class="sidebar" aria-label="Database">
       <div class="pages"><Menu entry={entry} database={given.database} conflicts={known?.CountOfConflicts} /></div>
-      {item("All documents", known?.CountOfDocuments)}
-      {collections.map(([name, documents]) => item(name, documents, name))}
+      <div class="collections">
+        {item("All documents", known?.CountOfDocuments)}
+        {collections.map(([name, documents]) => item(name, documents, name))}
+      </div>
     </nav>
   );
 }

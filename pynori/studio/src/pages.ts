@@ -22,12 +22,12 @@ export const PAGES: PageEntry[] = [
   { page: "databases/documents", needs: "read", load: async () => (await import("./pages/documents/Documents")).Documents },
   { page: "databases/edit", needs: "read", load: async () => (await import("./pages/documents/Document")).Document },
   { page: "databases/query", title: "Query", needs: "read", load: async () => (await import("./pages/query/Query")).Query },
-  { page: "databases/import", title: "Import, export", needs: "write", load: async () => (await import("./pages/start/Import")).Import },
+  { page: "databases/import", title: "Import", needs: "write", load: async () => (await import("./pages/start/Import")).Import },
   { page: "databases/conflicts", title: "Conflicts", needs: "server", load: async () => (await import("./pages/conflicts/Conflicts")).Conflicts },
   { page: "databases/deleted", title: "Deleted", needs: "server", load: async () => (await import("./pages/documents/Revisions")).Deleted },
+  ...ADMINISTRATION,
   {
     page: "databases/cmpxchg", title: "Compare-exchange", needs: "server",
     load: async () => (await import("./pages/documents/CompareExchange")).CompareExchange,
   },
-  ...ADMINISTRATION,
 ];

@@ -17,10 +17,14 @@ export const route = signal(read());
 /** Set while an editor has changes that leaving its page would lose. */
 export const unsaved = { isThere: false };
 
+/** What a page is about. While this stays, its editor does. */
+const subjectOf = ({ page, given }: ReturnType<typeof read>) =>
+  JSON.stringify([page, given.database, given.id, given.clone, given.newId, given.collection]);
+
 addEventListener("beforeunload", (event) => unsaved.isThere && event.preventDefault());
 addEventListener("hashchange", (event) => {
   if (JSON.stringify(read()) === JSON.stringify(route.value)) return;
-  if (unsaved.isThere && !confirm("Discard the unsaved changes?")) history.pushState(null, "", event.oldURL);
+  if (unsaved.isThere && subjectOf(read()) !== subjectOf(route.value) && !confirm("Discard the unsaved changes?")) history.pushState(null, "", event.oldURL);
   else route.value = read();
 });
 

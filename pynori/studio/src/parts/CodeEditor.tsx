@@ -1,6 +1,6 @@
 // The editor of JSON, JavaScript and RQL. It is in a shadow root, where CodeMirror styles it by a constructed style
 // sheet: the page's Content-Security-Policy refuses the style element that it would add otherwise.
-import { type CompletionSource, acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap } from "@codemirror/autocomplete";
+import { type CompletionSource, acceptCompletion, autocompletion, closeBrackets, closeBracketsKeymap, closeCompletion } from "@codemirror/autocomplete";
 import { defaultKeymap, history, historyKeymap } from "@codemirror/commands";
 import { bracketMatching } from "@codemirror/language";
 import { linter, setDiagnostics } from "@codemirror/lint";
@@ -59,7 +59,7 @@ const diagnosticsOf = (mark: Mark | undefined, length: number) => (!mark ? [] : 
 
 function extensionsOf(now: { current: EditorProps }, onText: (text: string) => void): Extension[] {
   const { label, language, onChange, complete } = now.current;
-  const submit = () => (now.current.onSubmit?.(), Boolean(now.current.onSubmit));
+  const submit = (view: EditorView) => (closeCompletion(view), now.current.onSubmit?.(), Boolean(now.current.onSubmit));
   return [
     THEME, TYPING_OVER, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
     placeholder(now.current.placeholder ?? ""),

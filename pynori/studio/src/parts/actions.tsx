@@ -20,6 +20,7 @@ const notice = signal<(Performed & { text: string }) | undefined>(undefined);
 
 /** Sends a call, adds it to the recent actions, and refreshes the page. A notice tells of success if `done` is given. */
 export async function perform<Value>(label: string, call: Call, done?: string): Promise<Answer<Value>> {
+  notice.value = undefined;
   const answer = await ask<Value>(call);
   const entry = { label, curl: asCurl(call), error: answer.error };
   performed.value = [entry, ...performed.value].slice(0, HISTORY_MAX);

@@ -1,5 +1,5 @@
 // The documents in conflict, and for one of them its versions side by side with a proposed merge.
-import { useMemo, useState } from "preact/hooks";
+import { useMemo, useRef, useState } from "preact/hooks";
 import { counted } from "../../format";
 import { Action, Form } from "../../parts/actions";
 import { Empty, Heading, Moment, Pager, Pending, Tabs, Vector, chosenTab, documentLink } from "../../parts/basics";
@@ -81,12 +81,14 @@ function Merge({ database, id, versions }: { database: string; id: string; versi
 }
 
 function Conflict({ database, id }: { database: string; id: string }) {
-  const answer = useAnswer<string>(versionsCall(database, id));
-  const versions = useMemo(() => versionsOf(answer.value ?? "{}"), [answer.value]);
+  const answer = useAnswer<string>(versionsCall(database, id), POLL_MS);
+  const last = useRef<string>(); // a poll that fails must not close the editor
+  const response = (last.current = answer.value ?? last.current);
+  const versions = useMemo(() => versionsOf(response ?? "{}"), [response]);
   return (
     <>
       <Heading title={id} note={versions.length ? `${counted(versions.length, "version")} in conflict` : ""} />
-      {!answer.value ? <Pending answer={answer} />
+      {!response ? <Pending answer={answer} />
         : versions.length ? <Merge key={versions.map((each) => each.vector).join()} database={database} id={id} versions={versions} />
         : <Empty title="This document is not in conflict"><p><a href={documentLink(id)}>Open it</a></p></Empty>}
     </>

@@ -1,5 +1,5 @@
 // The rules that resolve conflicts, and an editor of merge scripts with a test run.
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { type Json, spell } from "../../json";
 import { jsonProblem, pretty } from "../../jsonText";
 import { Action, Field, Form, perform } from "../../parts/actions";
@@ -49,6 +49,8 @@ function ScriptEditor(props: Props & { collection: string }) {
   const [{ value, error }, setTried] = useState<Answer<Tried>>({});
   const path = databasePath(database, "replication/conflicts", { pageSize: OFFERED_CONFLICTS });
   const ids = useAnswer<{ Results: { Id: string }[] }>({ path }).value?.Results.map((each) => each.Id) ?? [];
+  const end = useRef<HTMLDivElement>(null);
+  useEffect(() => void ((value || error) && end.current!.scrollIntoView({ block: "nearest" })), [value, error]);
   const close = () => go(linkWith({ script: "", new: "" }));
 
   async function take(id: string) {
@@ -99,6 +101,7 @@ function ScriptEditor(props: Props & { collection: string }) {
           {value.Result && <JsonView value={value.Result} />}
         </div>
       )}
+      <div ref={end} />
     </>
   );
 }

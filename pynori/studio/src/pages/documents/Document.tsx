@@ -112,7 +112,7 @@ interface Draft {
 /** Shown when the stored document is no longer the one from which the draft came. */
 function Clash({ draft, stored, onDraft }: { draft: Draft; stored?: Stored; onDraft: (draft?: Draft) => void }) {
   const rebased = (text: string) => onDraft({ text, base: stored?.text ?? "", vector: stored ? metadata(stored.head, "@change-vector") : "" });
-  const merge = stored && !jsonProblem(draft.text) ? merged([draft.text, stored.text], draft.base) : undefined;
+  const merge = stored && draft.text.trimStart().startsWith("{") && !jsonProblem(draft.text) ? merged([draft.text, stored.text], draft.base) : undefined;
   return (
     <section class="stack clash" aria-label="Concurrent change">
       <div class="bar">
@@ -144,7 +144,8 @@ function Existing({ database, id }: { database: string; id: string }) {
     ({ ChangeVector }) => {
       const text = pretty(shown!.text);
       setSaved({ text, base: text, vector: ChangeVector, over: stored });
-      setDraft(undefined);
+      // What was typed while the save was on its way remains a draft.
+      setDraft((last) => (last && last.text !== shown!.text ? { text: last.text, base: text, vector: ChangeVector } : undefined));
     },
   );
   useUnsaved(Boolean(draft));

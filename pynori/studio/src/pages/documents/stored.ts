@@ -10,6 +10,7 @@ export const resultsOf = (response: string) => itemsOf(membersOf(response).get("
 export function editable(text: string): string {
   const members = membersOf(text);
   const kept = [...membersOf(members.get("@metadata"))].filter(([name]) => !SET_BY_SERVER.includes(name));
+  members.delete("@metadata"); // so that it comes last
   return pretty(objectOf(members.set("@metadata", objectOf(kept))));
 }
 
@@ -52,5 +53,5 @@ export function merged(versions: string[], base?: string): Merge {
     const known = new Set(first);
     return `[${[...first, ...new Set(changed.slice(1).flatMap((each) => itemsOf(each!)).filter((each) => !known.has(each)))]}]`;
   }
-  return { text: pretty(join(versions.map(pretty), base && pretty(base), "") ?? "{}"), clashes };
+  return { text: editable(join(versions.map(pretty), base && pretty(base), "") ?? "{}"), clashes };
 }

@@ -13,7 +13,7 @@ import { type Call, databasePath, urlOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { editable } from "../documents/stored";
 import { Bars, ResultChart, ResultMap } from "./pictures";
-import { isReshaped, patchOf, sourceOf, withTimings } from "./rql";
+import { isNarrowed, isReshaped, patchOf, sourceOf, withTimings } from "./rql";
 
 const EXTRAS = ["Includes", "Highlightings", "Explanations"] as const;
 const STALE_WAIT = "00:00:15";
@@ -102,15 +102,15 @@ function Paging({ shown, hasMore }: { shown: number; hasMore: boolean }) {
   );
 }
 
-function Changes({ asked, total, onStarted }: { asked: Asked; total: number; onStarted: (started: Started & { label: string }) => void }) {
+function Changes({ asked, hit, onStarted }: { asked: Asked; hit: string; onStarted: (started: Started & { label: string }) => void }) {
   const isPatch = Boolean(patchOf(asked.query));
   const verb = isPatch ? "Patch" : "Delete";
   const path = databasePath(asked.database, "queries", { staleTimeout: STALE_WAIT });
-  if (!total || (!isPatch && isReshaped(asked.query))) return null;
+  if (!isPatch && isReshaped(asked.query)) return null;
   return (
     <Action<Started>
       label={`${verb} these`} kind={isPatch ? "primary" : "danger"} needs="write" submit={verb} done=""
-      title={`${verb} ${counted(total, "document")} of ${sourceOf(asked.query).name}?`}
+      title={`${verb} ${hit} of ${sourceOf(asked.query).name}?`}
       call={isPatch ? { method: "PATCH", path, body: `{"Query": ${bodyOf(asked)}}` } : { method: "DELETE", path, body: bodyOf(asked) }}
       onDone={(started) => onStarted({ ...started, label: isPatch ? "The patch" : "The deletion" })}
     >
@@ -128,6 +128,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
   const rows = found.Results.slice(start, start + size);
   const hasMore = found.Results.length > start + size;
   const total = hasMore ? found.TotalResults : found.Results.length;
+  const hit = `${hasMore && isNarrowed(query) ? "at most " : ""}${counted(total, "document")}`;
   const extras = EXTRAS.filter((name) => Object.keys(found[name] ?? {}).length);
   const views = patch ? [...(may("write") && rows.length ? ["Trial"] : []), "Table", "JSON"] : ["Table", "JSON", "Chart", "Map", "Plan", ...extras];
   const view = chosenTab(views);
@@ -137,7 +138,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
     <>
       <div class="bar">
         <p class="quiet grow" role="status">
-          <strong>{patch ? `${counted(total, "document")} would be patched` : hasMore ? `${count(total)} found` : counted(total, "result")}</strong>
+          <strong>{patch ? `It would patch ${hit}` : hasMore ? `${count(total)} found` : counted(total, "result")}</strong>
           {`${patch ? ", found" : ""} in ${spell(found.DurationInMs)} ms from `}
           {/^(collection\/|AllDocs$)/.test(found.IndexName) || !may("server") ? index : <a href={linkWithin("databases/indexes", { name: found.IndexName })}>{index}</a>}{" "}
           {found.IsStale && <span class="badge warning">The index is still catching up</span>}
@@ -145,7 +146,7 @@ export function Outcome({ asked, found }: { asked: Asked; found: Found }) {
         {!patch && total > 0 && may("server") && (
           <><a class="button" href={exported("csv")} download>Export CSV</a><a class="button" href={exported("jsonl")} download="results.jsonl">Export JSON</a></>
         )}
-        <Changes asked={asked} total={total} onStarted={setStarted} />
+        {total > 0 && <Changes asked={asked} hit={hit} onStarted={setStarted} />}
       </div>
       {started && (
         <Operation<{ Total: number }> id={started.OperationId} database={database} label={started.label}>

@@ -8,7 +8,7 @@ import { Chart } from "../../parts/heavy";
 import { linkWith, replace, route } from "../../route";
 
 const BARS_MAX = 200;
-const MAP = { width: 900, height: 440, margin: 40 };
+const MAP = { width: 1_010, height: 320, margin: 30 };
 const GRID_STEPS = [0.001, 0.002, 0.005, 0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 20, 45];
 
 const numberOf = (value: Json | undefined) => (isNumber(value) ? Number(`${value}`) : null);

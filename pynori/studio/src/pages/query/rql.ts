@@ -36,6 +36,9 @@ export function patchOf(query: string): { finder: string; script: string } | und
 /** Whether its results are not simply the documents that it finds. */
 export const isReshaped = (query: string) => /\b(select|group\s+by)\b/i.test(outline(query));
 
+/** Whether it may return fewer documents than the server counts as found. */
+export const isNarrowed = (query: string) => /\b(limit|offset|filter)\b/i.test(outline(query));
+
 export function withTimings(query: string): string {
   const shape = outline(query);
   const include = /\binclude\b/i.exec(shape);

@@ -9,7 +9,6 @@ import { CreateDatabase, DatabaseForFile, LoadSample } from "./creating";
 
 const POLL_MS = 3_000;
 const ALERTS_SHOWN = 5;
-const GROUP_PAGE = "databases/group";
 
 interface Alert {
   Id: string;
@@ -51,7 +50,7 @@ function Buttons({ database: { Name, Disabled, DocumentsCount } }: { database: D
   const refusal = ({ Status }: { Status: { Reason?: string }[] }) => Status[0].Reason;
   return (
     <div class="bar buttons">
-      <a class="button" href={link(GROUP_PAGE, { database: Name })}>Manage group</a>
+      <a class="button" href={link("databases/group", { database: Name })}>Manage group</a>
       {Disabled ? <Action label="Enable" call={{ path: "admin/databases/enable", body }} check={refusal} /> : (
         <Action label="Disable" title={`Disable the database ${Name}?`} call={{ path: "admin/databases/disable", body }} check={refusal}>
           <p>All nodes close it, and its clients get errors until you enable it again. Its data is kept.</p>
@@ -107,6 +106,7 @@ export function Databases() {
       ) : may("operator") ? (
         <Empty title="There is no database yet">
           <p>Create an empty one, load the sample shop to look around, or drop a file below.</p>
+          <p>You can also <a href={link("server", { view: "Restore" })}>restore a backup</a>.</p>
         </Empty>
       ) : <Empty title="This certificate has no database"><p>An operator can give it access to one.</p></Empty>}
       {may("operator") && <DatabaseForFile taken={names} />}

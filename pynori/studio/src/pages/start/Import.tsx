@@ -1,7 +1,7 @@
 // Imports a file after a preview of its columns and types, and exports the database as a dump.
 import { useEffect, useState } from "preact/hooks";
 import { count, counted, size } from "../../format";
-import { type JsonObject, isObject, member } from "../../json";
+import { type JsonObject, member } from "../../json";
 import { Field, type Values, perform } from "../../parts/actions";
 import { Copy, Heading, Pending, Problem, download } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
@@ -13,6 +13,7 @@ import { type Answer, type Call, asCurl, ask, databasePath, urlOf } from "../../
 import { droppedFile, stemOf } from "./creating";
 
 const PREVIEW_SIZE_BYTES = 16 * 2 ** 20; // of a text file, only so much is sent for a preview
+const PEEK_SIZE_BYTES = 65_536;
 const TYPING_PAUSE_MS = 400;
 const REJECTED_SHOWN = 100;
 const TYPES = ["text", "number", "boolean", "date", "json"];
@@ -137,9 +138,7 @@ function TableImport({ database, file }: { database: string; file: File }) {
       const found = await ask<Preview>({ path, body: isCut ? file.slice(0, PREVIEW_SIZE_BYTES) : file, as: "exact" }, controller.signal);
       if (controller.signal.aborted) return;
       // An export names the collection of each document itself.
-      const isExport = !answer.status && found.value?.Rows.some((each) => isObject(each.Document["@metadata"]))
-        && !(await ask<Preview>({ path: databasePath(database, "import", { name: file.name, "dry-run": true }), body: file.slice(0, PREVIEW_SIZE_BYTES) })
-          .then(({ value }) => !value?.Rows.length || value.RejectedRows.length));
+      const isExport = !answer.status && (await file.slice(0, PEEK_SIZE_BYTES).text()).includes("@collection");
       setAnswer(found);
       if (isExport) setOptions({});
     }, answer.status ? TYPING_PAUSE_MS : 0);
