@@ -18,6 +18,7 @@ SCRIPTS = [
     "this.o.p = id(this);", "this.no.such = 1;", "this.n = this.n;", "this['@metadata']['@collection'] = args.v;",
     "this['@metadata']['@expires'] = args.v;", "this.s = this.s.trim();", "this['@metadata'].own = args.v;", " ",
     "this.list.push(this.n, args.v, args.v);",
+    "this.n = args.missing;", "this.o = { gone: undefined, list: [undefined] };",
 ]  # fmt: skip
 PATHS = [
     "/n", "/new", "/list/0", "/list/-", "/list/2", "/list/01", "/list/9", "/list/1/k/0", "/o/", "/o/a~1b", "/s/x", "",
