@@ -79,7 +79,7 @@ def parse_operation(given: Document | Mapping[str, Any]) -> PatchOperation:
     if kind in ("add", "replace", "test") and "value" not in given:
         raise InvalidArgument(f"the JSON patch operation '{kind}' has no 'value'")
     source = parse_pointer(given.get("from"), "from") if kind in ("move", "copy") else ()
-    return PatchOperation(kind, parse_pointer(given.get("path"), "path"), source, given.get("value"))
+    return PatchOperation(kind, parse_pointer(given.get("path"), "path"), source, opened(given).get("value"))
 
 
 def parse_pointer(text: Any, name: str) -> tuple[str, ...]:
@@ -143,9 +143,7 @@ APPLY = {
 
 def opened(value: Any) -> Any:
     """A container of the engine as a dict or list that may be changed; what it holds stays as it is."""
-    if isinstance(value, Document):
-        return dict(value.items())
-    return list(value) if isinstance(value, Items) else value
+    return value.opened() if isinstance(value, Document | Items) else value
 
 
 def closed(value: Any) -> Document:

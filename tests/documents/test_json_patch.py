@@ -18,6 +18,15 @@ def test_a_patch_leaves_its_own_values_as_they_are() -> None:
         assert json.loads(patch.apply(b'{"b":0}')) == {"a": [1], "b": {"c": [2]}}
 
 
+def test_numbers_keep_their_digits() -> None:
+    patch = JsonPatch.parse(b"""{"Operations": [
+        {"op": "add", "path": "/list/-", "value": 2.50}, {"op": "move", "from": "/list/0", "path": "/moved"},
+        {"op": "copy", "from": "/price", "path": "/copy"}, {"op": "test", "path": "/price", "value": 1.5}
+    ]}""")
+    patched = patch.apply(b'{"price":1.50,"list":[1e2,-0,0.10]}')
+    assert patched == b'{"price":1.50,"list":[-0,0.10,2.50],"moved":1e2,"copy":1.50}'
+
+
 def test_any_object_with_apply_is_a_patch() -> None:
     class Doubling:
         def apply(self, document: bytes) -> bytes:

@@ -94,6 +94,15 @@ cdef object value_object(const BlittableValue* value, object owner):
     return number_object(value)
 
 
+cdef object spelt_object(const BlittableValue* value, object owner):
+    cdef Value number
+    if value.type not in (BLITTABLE_DECIMAL, BLITTABLE_NUMBER_TEXT):
+        return value_object(value, owner)
+    number = Value.__new__(Value)
+    number.value, number.owner = value[0], owner
+    return number
+
+
 cdef object python_object(const BlittableValue* value, bint floats):
     """The same with dicts and lists; recursion is bounded by BLITTABLE_DEPTH_MAX."""
     cdef BlittableTable table
@@ -323,6 +332,20 @@ cdef class Value:
         floats: the nearest float stands in the place of a Decimal.
         """
         return python_object(&self.value, floats)
+
+    def opened(self):
+        """The members as a dict or a list. A number other than a plain integer stays a Value, with its digits."""
+        cdef BlittableTable table
+        cdef BlittableValue child
+        cdef uint32_t i
+        members = []
+        if blittable_count(&self.value):
+            blittable_open(&self.value, &table)
+            for i in range(table.count):
+                let_others_run(i)
+                blittable_slot(&self.value, &table, i, &child)
+                members.append(spelt_object(&child, self.owner))
+        return dict(zip(self.keys(), members)) if self.value.type == BLITTABLE_OBJECT else members
 
     def __bytes__(self):
         """Blittable bytes: those of the whole document for its root, a new document for a part of it."""
