@@ -24,13 +24,13 @@ COUNTED = "groupBy(x => x.City).aggregate(g => ({ City: g.key, Count: g.values.r
 
 class OneNode(Stage):
     def line(self, node: int) -> list[str]:
-        return [*super().line(node), "--slow-query-ms", "100", "--rpc-addr", f"127.0.0.1:{self.rpc_port}"]
+        key_value = ("--rpc-addr", f"127.0.0.1:{free_port()}", "--total-shards", "16")
+        return [*super().line(node), "--slow-query-ms", "100", *key_value]
 
 
 @pytest.fixture(scope="module")
 def stage() -> Iterator[Stage]:
     running = OneNode("studio", quiet=True)
-    running.rpc_port = free_port()
     running.start(1)
     yield running
     running.end()
@@ -186,7 +186,6 @@ def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
         check_accessibility(page, "tasks")
         assert sql.execute("SELECT count(*) FROM Users").fetchone() == (3,)
         click(page, "SQL ETL to reports")
-        write(page, "Script", "")
         write(page, "Script", "loadToUsers({ Name: this.Name + '!' })")
         page.get_by_label("Apply it to all documents again").check()
         press(page, "Save")
@@ -201,6 +200,24 @@ def test_tasks(page: Page, stage: Stage, database: str, tmp_path: Path) -> None:
     press(row(page, "reports"), "Delete")
     confirm(page, "Delete")
     expect(main(page)).to_contain_text("No connection strings")
+
+
+def test_other_etl(page: Page, stage: Stage, database: str, tmp_path: Path, dead_url: str) -> None:
+    """The example script of each other type passes its test, and can be saved."""
+    visit(page, stage.url(1), "databases/tasks", database=database)
+    for kind, string in {
+        "ETL to a database": {"URLs": dead_url, "Database": "copy"},
+        "ETL to Parquet": {"Folder": str(tmp_path)},
+        "ETL to a queue": {"Bootstrap_servers": dead_url.removeprefix("http://")},
+    }.items():
+        new_task(page, kind)
+        new_connection(page, Name="target", **string)
+        fill(page, Test_with_the_document="users/2")
+        press(page, "Test script")
+        expect(main(page)).to_contain_text("N2")
+        press(page, "Save")
+        press(row(page, kind), "Delete")
+        confirm(page, "Delete")
 
 
 def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
@@ -225,7 +242,7 @@ def test_capture(page: Page, stage: Stage, database: str, postgresql) -> None:
 
 
 def test_activity(page: Page, stage: Stage, database: str) -> None:
-    """A long query is listed, cancelled and then found among the slow ones, and requests appear as they come."""
+    """A long query is listed and cancelled, a slow one is found, and requests appear as they come."""
     visit(page, stage.url(1), "databases/activity", database=database)
     expect(main(page)).to_contain_text("No query is running")
     stage.ask(
@@ -239,8 +256,10 @@ def test_activity(page: Page, stage: Stage, database: str) -> None:
         expect(page.get_by_label("Notices")).to_contain_text("The query was cancelled")
         with suppress(IncompleteRead, ConnectionError):
             assert unread.read().count(b'"@id"') < 64
+    slow = "from Users as u select { N: (() => { const end = Date.now() + 150; while (Date.now() < end); })() } limit 1"
+    stage.ask(1, "POST", f"/databases/{database}/queries", {"Query": slow})
     click(page, "Slow queries")
-    expect(row(page, "from Users")).to_contain_text("retrieve")
+    expect(row(page, "Date.now")).to_contain_text("retrieve")
     check_accessibility(page, "slow-queries")
     click(page, "Requests")
     wait_until(lambda: stage.get(1, database, "users/2") and row(page, "docs?id=users/2").count())
@@ -327,5 +346,7 @@ def test_keys(page: Page, stage: Stage) -> None:
     expect(row(page, "%ff")).to_have_count(0)
     click(page, "Shards")
     page.get_by_label("Shards and their leaders").get_by_role("link").first.click()
-    expect(main(page)).to_contain_text("Replicas:")
+    press(page, "Move")
+    confirm(page, "Move")
+    expect(main(page)).to_contain_text("The transfer is complete")
     check_accessibility(page, "shards")

@@ -72,7 +72,7 @@ def lose_one_of_two(b: Page, stage: Stage) -> None:
     press(b, "Add node")
     fill(b, URL=stage.url(3))
     press(b.get_by_role("dialog"), "Add node")
-    expect(b.get_by_role("dialog").get_by_role("alert")).to_contain_text("majority")
+    expect(b.get_by_role("dialog").get_by_role("alert")).to_contain_text("no leader")
     press(b, "Close")
     stage.start(1)
     expect(b.get_by_role("cell", name="leader", exact=True)).to_be_visible()
@@ -97,7 +97,7 @@ def change_roles(a: Page, b: Page, stage: Stage) -> None:
 
 
 def move_work(b: Page, stage: Stage) -> None:
-    """A promotable waits for its index; a lost member becomes a rehab, and its task moves."""
+    """A lost member becomes a rehab and its task moves; a new node stays promotable while the supervisor rests."""
     stage.create(2, "Copy", members=["D"])
     visit(b, stage.url(2), "databases/tasks", database="Spade")
     new_task(b, "External replication")

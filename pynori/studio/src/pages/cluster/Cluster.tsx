@@ -50,7 +50,8 @@ function Nodes({ cluster }: Props) {
   function reach({ tag }: Node) {
     const seen = status[tag];
     if (!seen) return <Badge text="this node" isPlain />;
-    return seen.Connected ? <Badge text="reachable" /> : <><Badge text="unreachable" isBad /> {seen.SilentForMs ? `for ${duration(seen.SilentForMs)}` : ""}</>;
+    return seen.Connected ? <><Badge text="reachable" />{Boolean(seen.EntriesBehind) && <small>{count(seen.EntriesBehind!)} behind in the Raft log</small>}</>
+      : <><Badge text="unreachable" isBad /> {seen.SilentForMs ? `for ${duration(seen.SilentForMs)}` : ""}</>;
   }
   if (cluster.CurrentState === "Passive") {
     return <Empty title="This node belongs to no cluster yet"><p>Create a database or add a node to start a cluster here, or add this node from the Studio of another one.</p></Empty>;
@@ -70,7 +71,6 @@ function Nodes({ cluster }: Props) {
         { title: "Role", cell: (each) => <Badge text={each.role} isPlain={each.role !== "leader"} /> },
         { title: "Connection", cell: reach },
         { title: "Address", cell: (each) => <a href={studioOf(each.url, link("cluster", {}))} target="_blank" rel="noreferrer">{each.url}</a> },
-        { title: "Log entries behind", kind: "number", cell: (each) => status[each.tag]?.EntriesBehind ?? "–" },
         { title: "Actions", kind: "actions", cell: (each) => <NodeButtons cluster={cluster} node={each} /> },
       ]} />
     </>

@@ -1,5 +1,5 @@
 // The group of a database: its members, promotables and rehabs, their links with lag, and changes of all that.
-import { count, counted } from "../../format";
+import { counted } from "../../format";
 import { Action } from "../../parts/actions";
 import { Heading } from "../../parts/basics";
 import { List } from "../../parts/List";
@@ -65,9 +65,9 @@ function Topology({ group, instances, isDown }: { group: GroupInfo; instances: I
         <div class="box"><GroupGraph nodes={nodes} instances={instances} isDown={isDown} /></div>
         {links.length > 0 && (
           <List label="Replication links" rows={links} columns={[
-            { title: "Link", cell: (each) => `${each.from} → ${each.To}` },
-            { title: "State", kind: "wrap", cell: (each) => <><Badge text={each.IsConnected ? "connected" : "disconnected"} isBad={!each.IsConnected} />{each.Failure && <small>{each.Failure}</small>}</> },
-            { title: "Lag", kind: "number", cell: (each) => (each.LagEtags ? `${count(each.LagEtags)} etags, ${seconds(each.LagSeconds)}` : "none") },
+            { title: "Link", kind: "wrap", cell: (each) => <>{each.from} → {each.To}{each.Failure && <small>{each.Failure}</small>}</> },
+            { title: "State", cell: (each) => <Badge text={each.IsConnected ? "connected" : "disconnected"} isBad={!each.IsConnected} /> },
+            { title: "Lag", kind: "number", cell: (each) => (each.LagEtags ? <>{counted(each.LagEtags, "etag")}<small>{seconds(each.LagSeconds)}</small></> : "none") },
           ]} />
         )}
       </div>

@@ -12,7 +12,7 @@ function Arrow({ from, to, link }: { from: Point; to: Point; link: Link }) {
   const [alongX, alongY] = [(to.x - from.x) / length, (to.y - from.y) / length];
   // Each direction runs on its own side of the line between the centres.
   const at = (distance: number, aside: number) => ({ x: from.x + alongX * distance - alongY * aside, y: from.y + alongY * distance + alongX * aside });
-  const [start, end, label] = [at(NODE_RADIUS + 3, 5), at(length - NODE_RADIUS - 5, 5), at(length * 0.42, 12)];
+  const [start, end, label] = [at(NODE_RADIUS + 3, 5), at(length - NODE_RADIUS - 5, 5), at(length * 0.42, 18 + 16 * Math.abs(alongY))];
   return (
     <>
       <line x1={start.x} y1={start.y} x2={end.x} y2={end.y} class={link.IsConnected ? "" : "down"} marker-end="url(#arrow)" />
@@ -50,7 +50,8 @@ export function GroupGraph({ nodes, instances, isDown }: { nodes: GroupNode[]; i
       })}
       {outside.map((name) => {
         const place = places.get(`task ${name}`)!;
-        return <g><rect x={place.x - 17} y={place.y - 17} width="34" height="34" rx="5" />{caption(place, name.length > NAME_LENGTH_MAX ? `${name.slice(0, NAME_LENGTH_MAX)}…` : name)}</g>;
+        const short = name.replace(/^External Replication to /, "");
+        return <g><rect x={place.x - 17} y={place.y - 17} width="34" height="34" rx="5" />{caption(place, short.length > NAME_LENGTH_MAX ? `${short.slice(0, NAME_LENGTH_MAX)}…` : short)}</g>;
       })}
     </svg>
   );

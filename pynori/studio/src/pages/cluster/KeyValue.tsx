@@ -6,7 +6,7 @@ import { Empty, Heading, Tabs, chosenTab } from "../../parts/basics";
 import { List } from "../../parts/List";
 import { Operation, type Started } from "../../parts/Operation";
 import { linkWith, route } from "../../route";
-import { useAnswer } from "../../server";
+import { pathOf, useAnswer } from "../../server";
 import { may } from "../../session";
 import { Badge, Facts, Loaded, POLL_MS, post, words } from "../operations/shared";
 import { Keys } from "./Keys";
@@ -31,7 +31,7 @@ interface Placement {
 function ShardDetails({ shard }: { shard: Shard }) {
   const [started, setStarted] = useState<Started>();
   return (
-    <section class="box" aria-label={`Shard ${shard.Id}`}>
+    <section class="box chosen-shard" aria-label={`Shard ${shard.Id}`}>
       <div class="bar">
         <h2>Shard {shard.Id}</h2>
         <span class="grow">Leader: {shard.Leader ?? "none"}. Replicas: {shard.Replicas.join(", ")}.{shard.MovingTo?.length ? ` Moving to ${shard.MovingTo.join(", ")}.` : ""}</span>
@@ -57,7 +57,7 @@ function ShardMap({ placement: { Nodes: nodes, Shards: shards, ...totals } }: { 
         { title: "Name", cell: (each) => each.Name }, { title: "Address", cell: (each) => each.Address }, { title: "Zone", cell: (each) => each.Zone },
         { title: "State", cell: (each) => <Badge text={each.IsLeaving ? `${each.State}, leaving` : each.State} isPlain /> },
         { title: "Replicas", kind: "number", cell: (each) => count(each.Replicas) }, { title: "Leads", kind: "number", cell: (each) => count(each.Leads) },
-        { title: "Actions", kind: "actions", cell: (each) => each.IsLeaving && <Action label="Keep" needs="clusterAdmin" call={post(`admin/cluster/node/keep?nodeTag=${encodeURIComponent(each.Tag)}`)} /> },
+        { title: "Actions", kind: "actions", cell: (each) => each.IsLeaving && <Action label="Keep" needs="clusterAdmin" call={post(pathOf("admin/cluster/node/keep", { nodeTag: each.Tag }))} /> },
       ]} />
       {chosen && <ShardDetails key={chosen.Id} shard={chosen} />}
       {shards.length ? (

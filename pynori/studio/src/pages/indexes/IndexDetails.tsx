@@ -60,7 +60,7 @@ function Errors(props: Props) {
 function TermsOf({ field, ...props }: Props & { field: string }) {
   const { after } = route.value.given;
   return (
-    <Loaded answer={useOf<{ Terms: string[] }>(props, "indexes/terms", { field, fromValue: after, pageSize: TERMS_PAGE })}>{({ Terms: terms }) => (
+    <Loaded answer={useOf<{ Terms: string[] }>(props, "indexes/terms", { field, fromValue: after, pageSize: TERMS_PAGE }, 2 * POLL_MS)}>{({ Terms: terms }) => (
       <>
         {terms.length ? <ul class="plain-list terms" aria-label={`Terms of ${field}`}>{terms.map((each) => <li><bdi>{each}</bdi></li>)}</ul> : <Empty title="No terms" />}
         {terms.length === TERMS_PAGE && <div class="bar"><a class="button" href={linkWith({ after: terms.at(-1) })}>Next terms</a></div>}
@@ -71,7 +71,7 @@ function TermsOf({ field, ...props }: Props & { field: string }) {
 
 function Terms(props: Props) {
   return (
-    <Loaded answer={useOf<{ Fields: string[] }>(props, "indexes/fields", { entries: Math.sign(props.index.EntriesCount) })}>{({ Fields: fields }) => fields.length ? (
+    <Loaded answer={useOf<{ Fields: string[] }>(props, "indexes/fields", {}, 2 * POLL_MS)}>{({ Fields: fields }) => fields.length ? (
       <>
         <div class="bar filters"><Argument name="field" label="Field" options={fields} otherwise={fields[0]} /><Argument name="after" label="After the term" /></div>
         <TermsOf {...props} field={chosenTab(fields, "field")} />

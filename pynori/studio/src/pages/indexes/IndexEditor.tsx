@@ -1,12 +1,12 @@
 // The editor of a static index, with a test run. Parts of a definition that it has no field for are kept.
-import { useContext, useState } from "preact/hooks";
+import { useState } from "preact/hooks";
 import { Field, Form } from "../../parts/actions";
-import { Heading, KnownCollections, Pending } from "../../parts/basics";
+import { Heading, Pending } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
 import { linkWithin, route } from "../../route";
 import { databasePath, useAnswer } from "../../server";
 import { may } from "../../session";
-import { leave, useDraft, useKept, withItem } from "../operations/draft";
+import { leave, useDraft, useFirstCollection, useKept, withItem } from "../operations/draft";
 import { Loaded, post } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { type Trial, TrialView } from "./TrialView";
@@ -20,6 +20,7 @@ interface Options {
 
 interface Definition {
   Name: string;
+  State?: string;
   Maps: string[];
   Reduce?: string | null;
   OutputReduceToCollection?: string | null;
@@ -57,7 +58,10 @@ function DefinitionForm({ database, stored, collection }: { database: string; st
   const { Maps: maps, Reduce: reduce } = draft;
   const Name = draft.Name.trim();
   const isNew = Name.toLowerCase() !== stored?.Name.toLowerCase();
-  const definition = { ...draft, Name, Reduce: reduce?.trim() || null, Fields: Object.fromEntries(draft.Fields.map(({ name, ...each }) => [name.trim(), each])) };
+  const definition = {
+    ...draft, Name, Reduce: reduce?.trim() || null, Fields: Object.fromEntries(draft.Fields.map(({ name, ...each }) => [name.trim(), each])),
+    State: draft.State === "Disabled" ? "Disabled" : "Normal", // the server reports the state of the running index
+  };
   const test = useTest<Trial>("Test", () => post(databasePath(database, "indexes/try", { id: id.trim() || undefined }), { ...definition, Name: Name || "Test" }));
   function save() {
     if (isNew && taken?.some((each) => each.toLowerCase() === Name.toLowerCase())) throw new Error(`The index ${Name} already exists. Choose another name, or edit that index.`);
@@ -103,8 +107,7 @@ function DefinitionForm({ database, stored, collection }: { database: string; st
 export function IndexEditor({ database }: { database: string }) {
   const { name } = route.value.given;
   const answer = useAnswer<{ Results: Definition[] }>(name ? { path: databasePath(database, "indexes", { name }) } : undefined);
-  const collections = useContext(KnownCollections)?.Collections;
-  const collection = Object.keys(collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";
+  const collection = useFirstCollection();
   const stored = useKept(answer.value?.Results[0], name);
   return (
     <>

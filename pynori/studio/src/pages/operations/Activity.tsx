@@ -45,7 +45,7 @@ function Storage({ database }: { database: string }) {
         const whole = total(parts);
         return (
           <>
-            <Facts facts={{ "Data file": size(file.AllocatedSpaceInBytes), "Free in it": size(file.FreeSpaceInBytes), Journals: size(journals.AllocatedSpaceInBytes), Indexes: size(total(indexes)) }} />
+            <Facts facts={{ "Data file": size(file.AllocatedSpaceInBytes), "Free space in the file": size(file.FreeSpaceInBytes), Journals: size(journals.AllocatedSpaceInBytes), Indexes: size(total(indexes)) }} />
             <div class="bar">
               <code class="grow quiet">{path}</code>
               <Action<Started> label="Compact" needs="operator" title={`Compact ${database} on this node?`} done="The compaction has started." onDone={setStarted} call={post("admin/compact", { DatabaseName: database, Documents: true })}>

@@ -1,5 +1,5 @@
 // The test button of an editor, and the result of its last run.
-import { useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { perform } from "../../parts/actions";
 import type { Answer, Call } from "../../server";
 
@@ -7,6 +7,8 @@ import type { Answer, Call } from "../../server";
 export function useTest<Value>(label: string, call: () => Call) {
   const [answer, setAnswer] = useState<Answer<Value>>();
   const isBusy = answer !== undefined && !answer.value && !answer.error;
+  const button = useRef<HTMLButtonElement>(null);
+  useEffect(() => void (answer && !isBusy && button.current?.scrollIntoView({ block: "center" })), [answer]); // the result is below it
   async function run() {
     setAnswer({});
     try {
@@ -15,5 +17,5 @@ export function useTest<Value>(label: string, call: () => Call) {
       setAnswer({ error: (error as Error).message });
     }
   }
-  return { answer, button: <button type="button" aria-busy={isBusy} onClick={() => isBusy || run()}>{label}</button> };
+  return { answer, button: <button ref={button} type="button" aria-busy={isBusy} onClick={() => isBusy || run()}>{label}</button> };
 }

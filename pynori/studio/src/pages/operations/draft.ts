@@ -1,5 +1,6 @@
 // The value that an editor changes. Leaving its page with unsaved changes asks first.
-import { useEffect, useRef, useState } from "preact/hooks";
+import { useContext, useEffect, useRef, useState } from "preact/hooks";
+import { KnownCollections } from "../../parts/basics";
 import { go, unsaved } from "../../route";
 
 export function useDraft<Draft extends object>(first: Draft): [Draft, (changed: Partial<Draft>) => void] {
@@ -26,3 +27,6 @@ export function useKept<Value>(value: Value | undefined, key?: string): Value | 
   if (value || key !== kept.current.key) kept.current = { key, value };
   return kept.current.value;
 }
+
+/** The collection that the example in a new definition reads. */
+export const useFirstCollection = () => Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";

@@ -6,12 +6,11 @@ import { Problem } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { databasePath, useAnswer } from "../../server";
-import { useDraft, withItem } from "../operations/draft";
+import { useDraft, useFirstCollection, withItem } from "../operations/draft";
 import { Loaded, post, words } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import { useConnections } from "./Connections";
 import { type Common, type EditorProps, KINDS } from "./kinds";
-import { useFirstCollection } from "./simpleEditors";
 import { TaskFrame } from "./TaskFrame";
 
 interface Transform {
@@ -22,7 +21,8 @@ interface Transform {
 }
 
 interface Etl extends Common {
-  Transforms: Transform[];
+  /** A disabled task that came with a database record is not checked, and may lack anything. */
+  Transforms?: Transform[];
   SqlTables?: { TableName: string; DocumentIdColumn: string }[];
   RunFrequency?: string | null;
 }
@@ -80,7 +80,7 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
   const collection = useFirstCollection();
   const [draft, change] = useDraft({
     Name: "", ...(type === "SqlEtl" && { SqlTables: [{ TableName: collection, DocumentIdColumn: "Id" }] }), ...stored,
-    Transforms: stored?.Transforms.map((each): Script => ({ ...each, typed: each.Collections.join(", ") })) ?? [newScript(type, collection, 1)],
+    Transforms: stored?.Transforms?.map((each): Script => ({ ...each, typed: each.Collections?.join(", ") ?? "" })) ?? [newScript(type, collection, 1)],
   });
   const { Transforms: scripts, SqlTables: tables } = draft;
   const EtlType = KINDS[type].stringType!;
@@ -91,7 +91,7 @@ export function EtlEditor({ stored, ...props }: EditorProps<Etl>) {
   return (
     <TaskFrame {...props} draft={draft} change={change} call={call}>
       {scripts.map((script, index) => (
-        <ScriptEditor database={database} script={script} isStored={Boolean(stored?.Transforms.some((each) => each.Name === script.Name))}
+        <ScriptEditor database={database} script={script} isStored={Boolean(stored?.Transforms?.some((each) => each.Name === script.Name))}
           tested={(transform) => [`admin/etl/${EtlType.toLowerCase()}/test`, task([transform])]} set={(changed) => change({ Transforms: withItem(scripts, index, changed) })} />
       ))}
       {tables?.map((table, index) => (

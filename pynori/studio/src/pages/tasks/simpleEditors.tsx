@@ -1,21 +1,18 @@
 // The editors of external replication and of subscriptions.
-import { useContext } from "preact/hooks";
 import { queryOf } from "../../format";
 import type { Json } from "../../json";
 import { Field } from "../../parts/actions";
-import { Empty, KnownCollections } from "../../parts/basics";
+import { Empty } from "../../parts/basics";
 import { Editor } from "../../parts/heavy";
 import { JsonView } from "../../parts/JsonView";
 import { databasePath } from "../../server";
-import { useDraft } from "../operations/draft";
+import { useDraft, useFirstCollection } from "../operations/draft";
 import { Loaded, post, timespanOf, timespanText } from "../operations/shared";
 import { useTest } from "../operations/Test";
 import type { Common, EditorProps } from "./kinds";
 import { TaskFrame } from "./TaskFrame";
 
 const TEST_DOCUMENTS = 5;
-
-export const useFirstCollection = () => Object.keys(useContext(KnownCollections)?.Collections ?? {}).find((each) => !each.startsWith("@")) ?? "Orders";
 
 export function ReplicationEditor({ stored, ...props }: EditorProps<Common & { DelayReplicationFor?: string }>) {
   const [draft, change] = useDraft({ Name: "", ...stored, DelayReplicationFor: timespanText(stored?.DelayReplicationFor).replace(/^00:00:00$/, "") });
