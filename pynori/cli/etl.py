@@ -11,7 +11,7 @@ import msgspec
 
 from pynori import limits
 from pynori.cli import etl_cdc, exit_codes
-from pynori.cli.etl_targets import connection_string, kind_fields
+from pynori.cli.etl_targets import connection_string, kind_fields, sql_tables
 from pynori.cli.place import ending_on_errors
 from pynori.cli.server import node_with, server_at, with_tls
 from pynori.cli.terminal import AS_JSON, end, print_json, say, show
@@ -140,17 +140,26 @@ def create(
 @DATABASE
 @NAME
 @click.option("--script", type=click.File("rb"), help="The file with a new script.")
+@click.option(
+    "--table", "tables", multiple=True, metavar="TABLE:COLUMN",
+    help="A SQL table that the new script adds, and its column for the document's id; repeatable.  [default: id]",
+)  # fmt: skip
 @click.option("--to", "url", metavar="URL", help="A new address or password for the task's connection string.")
 @click.option("--max-failures", type=int, help="The number of failed documents past which the task stops.")
 @with_tls
-def update(database: str, name: str, script: IO[bytes] | None, url: str | None, max_failures: int | None) -> None:
+def update(
+    database: str, name: str, script: IO[bytes] | None, tables: tuple[str, ...], url: str | None,
+    max_failures: int | None,
+) -> None:  # fmt: skip
     """Change a task. It keeps its position: `reset` sends everything again, `retry` the failed documents."""
     if script is None and url is None and max_failures is None:
         raise click.UsageError("give what to change with --script, --to or --max-failures")
     with remote_at(database) as remote:
         task = remote.definition(name)
+        if tables and (script is None or "SqlTables" not in task):
+            raise click.UsageError("--table applies only to a new script of a SQL task")
         if script is not None:
-            _only_script(task)["Script"] = _text_of(script)
+            _set_script(task, _text_of(script), tables)
         if url is not None:
             string = connection_string(url) | {"Name": task["ConnectionStringName"]}
             if string["Type"] != task.get("EtlType", "Sql"):
@@ -179,7 +188,7 @@ def test(
         if "Transforms" not in task:
             end(exit_codes.FAILED, f"the task '{name}' has no script to test")
         if script is not None:
-            _only_script(task)["Script"] = _text_of(script)
+            _set_script(task, _text_of(script))
         options = {"DocumentId": id, "IsDelete": delete, "PerformRolledBackTransaction": execute, "IncludeRows": True}
         path, results = f"/admin/etl/{task['EtlType'].lower()}/test", []
         for transform in _reading(remote, task["Transforms"], id):
@@ -359,11 +368,18 @@ def _set_state(database: str, name: str, disables: str) -> None:
         remote.call("POST", "/admin/tasks/state", key=task["TaskId"], type=task["TaskType"], disable=disables)
 
 
-def _only_script(task: dict[str, Any]) -> dict[str, Any]:
-    if len(task.get("Transforms") or ()) != 1:
-        end(exit_codes.FAILED, f"--script needs a task with one script, and '{task['Name']}' has another number")
-    found: dict[str, Any] = task["Transforms"][0]
-    return found
+def _set_script(task: dict[str, Any], source: str, tables: tuple[str, ...] = ()) -> None:
+    """SQL tables that it adds follow the known ones, and are insert-only if those are."""
+    if (count := len(task.get("Transforms") or ())) != 1:
+        end(exit_codes.FAILED, f"--script needs a task with one script, but '{task['Name']}' has {count}")
+    task["Transforms"][0]["Script"] = source
+    if known := task.get("SqlTables"):
+        names = {each["TableName"].lower() for each in known}
+        for table in tables:
+            if table.partition(":")[0].lower() in names:
+                raise click.UsageError(f"--table must name a table that the task does not have yet, got '{table}'")
+        listed = sql_tables(source, tables, all(each["InsertOnlyMode"] for each in known))
+        known += [each for each in listed if each["TableName"].lower() not in names]
 
 
 def _text_of(file: IO[bytes] | None) -> str:

@@ -83,7 +83,7 @@ def _find(known: list[Json], name: str) -> Json:
             if not table["PrimaryKeyColumns"]:
                 raise click.UsageError(f"table '{name}' has no primary key")
             return table
-    raise click.UsageError(f"the source has no table '{name}'")
+    raise click.UsageError(f"the source has no table '{name}'. Names are case-sensitive.")
 
 
 def _mapped(table: Json) -> Json:

@@ -86,19 +86,25 @@ def kind_fields(
     ):  # fmt: skip
         if is_given and kind not in kinds:
             raise InvalidArgument(f"{option} does not apply to this kind of target")
-    columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
     if kind == "Sql":
-        loaded = Transform.of(
-            {"Name": "", "Script": script, "ApplyToAllDocuments": True, "DocumentIdPostfix": ""}
-        ).loaded()
-        given = {name.lower() for name in columns}
-        columns = {name: "" for name in loaded if name.lower() not in given} | columns
-        listed = [
-            {"TableName": name, "DocumentIdColumn": column or "id", "InsertOnlyMode": is_insert_only}
-            for name, column in columns.items()
-        ]
-        return {"EtlType": kind, "SqlTables": listed}
+        return {"EtlType": kind, "SqlTables": sql_tables(script, tables, is_insert_only)}
     if kind == "Olap":
+        columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
         named = [{"TableName": name, "DocumentIdColumn": column or None} for name, column in columns.items()]
         return {"EtlType": kind, "OlapTables": named, "RunFrequency": schedule}
     return {"EtlType": kind, **({"BrokerType": string.get("BrokerType")} if kind == "Queue" else {})}
+
+
+def sql_tables(script: str, tables: Sequence[str], is_insert_only: bool) -> list[dict[str, Any]]:
+    """Those of `--table`, after the others that the script loads to. Raises: InvalidArgument."""
+    transform = Transform.of({"Name": "", "Script": script, "ApplyToAllDocuments": True, "DocumentIdPostfix": ""})
+    loaded = {name.lower(): name for name in transform.loaded()}
+    columns = {name: column for name, _, column in (each.partition(":") for each in tables)}
+    for name in columns:
+        if loaded.pop(name.lower(), None) is None:
+            named = ", ".join(transform.loaded()) or "none"
+            raise InvalidArgument(f"--table must name a table that the script loads to ({named}), got '{name}'")
+    return [
+        {"TableName": name, "DocumentIdColumn": column or "id", "InsertOnlyMode": is_insert_only}
+        for name, column in (dict.fromkeys(loaded.values(), "") | columns).items()
+    ]

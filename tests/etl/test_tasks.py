@@ -3,7 +3,9 @@
 import json
 
 import pytest
+from click.testing import CliRunner
 
+from pynori.cli.etl import command
 from pynori.client.http import RequestFailed
 from pynori.etl.source import Position
 from tests.access.conftest import started
@@ -187,3 +189,16 @@ def test_rights_folders_and_encryption(certificates, tmp_path):
         assert "not reached by TLS" in admin.call("PUT", "/databases/vault/admin/etl", task, 400)["Message"]
         admin.refusal("PUT", "/databases/vault/admin/etl", task | {"AllowEtlOnNonEncryptedChannel": True})
         node.root.call("PUT", "/databases/vault/admin/etl", task | {"AllowEtlOnNonEncryptedChannel": True})
+
+
+def test_the_command_keeps_the_tables_of_a_task_those_of_its_script(db, table):
+    def run(subcommand, script, *words):
+        return CliRunner().invoke(command, [subcommand, db.url, "task", "--script", "-", *words], input=script)
+
+    table.execute("CREATE TABLE u (document text, n integer)")
+    assert "loads to (t), got 'ts'" in run("create", COPY, "--to", table.url, "--table", "ts:id").output
+    assert run("create", COPY, "--to", table.url).exit_code == 0
+    assert run("update", f"{COPY}; loadTou({{ n: 2 }})", "--table", "u:document").exit_code == 0
+    db.put("orders/1", N=1)
+    wait_until(lambda: table.execute("SELECT * FROM u") == [("orders/1", 2)])
+    assert numbers(table) == [1]

@@ -43,7 +43,6 @@ def _reach_sql(request: Request, given: dict[str, Any]) -> str:
     from pynori.sql.connections import connect, sql_errors
 
     address = parse_address(given.get("ConnectionString") or "", given.get("FactoryName"))
-    for path in address.files:
-        request.server.databases.etl_folders.allowed(path)
-    with sql_errors(address, "cannot connect to"), closing(connect(address, read_only=True)):
+    located = address.with_files(request.server.databases.etl_folders.allowed)
+    with sql_errors(address, "cannot connect to"), closing(connect(located, read_only=True)):
         return str(address)
