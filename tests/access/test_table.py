@@ -37,7 +37,10 @@ UNUSUAL = {
     ),
     "write": "GET ~/hilo/next",
     "database admin": "POST ~/debug/queries/kill, GET ~/debug/queries/running, POST ~/studio/sample-data",
-    "operator": "PUT ~/admin/connection-strings, PUT ~/admin/journals, POST ~/admin/replication/pause, GET /metrics",
+    "operator": (
+        "PUT ~/admin/connection-strings, POST ~/admin/connection-strings/test, PUT ~/admin/journals, "
+        "POST ~/admin/replication/pause, GET /metrics"
+    ),
     "cluster admin": (
         "POST /admin/certificates/replace-cluster-cert, POST /admin/cluster/demote, POST /admin/cluster/promote, "
         "DELETE /admin/cluster/node, PUT /admin/cluster/node, POST /admin/console, "
