@@ -37,7 +37,7 @@ alter table heads add primary key (id); analyze lines, heads
 
 
 def embedded_load(server: Served, source: Any, rows: int) -> None:
-    """Four child rows for each root row."""
+    """Four child rows for each root row. Each document is written twice, and the time includes both."""
     source.execute(LINES.format(rows=rows))
     columns = [{"Column": name, "Name": name} for name in ("id", "product", "count", "price")]
     lines = {"SourceTableName": "lines", "PropertyName": "Lines", "Columns": columns}
@@ -121,7 +121,7 @@ def main() -> None:
         print(
             f"idle server with the task: {(processor_seconds(server.process.pid) - used) / options.idle:.2%} of a core"
         )
-        embedded_load(server, source, options.embedded)
+        embedded_load(server, source, min(options.embedded, 4 * options.rows) // 4 * 4)
 
 
 if __name__ == "__main__":

@@ -28,8 +28,9 @@ class Visibility:
 
     def is_complete(self) -> bool:
         """It waits only briefly, and once for a transaction: the standby that a commit waits for may be this task."""
-        is_patient = not self._hidden
+        earlier = self._hidden
         self._look()
+        is_patient = earlier.isdisjoint(self._hidden)
         for seconds in _PAUSES_SECONDS:
             if is_patient and self._hidden:
                 self._interrupt.sleep(seconds)
