@@ -23,7 +23,7 @@ from pynori.importer.rows import BrokenFile, Row
 _KEY_SIZE_BYTES = 12
 _HASHES = struct.Struct("<QQ")
 _TEXT, _VALUES = slice(12, 20), slice(20, 28)
-_encode = msgspec.json.Encoder().encode
+_encode = msgspec.json.Encoder(enc_hook=str).encode  # a cell of a workbook may be of a subclass of str
 _TO_COMMAS = bytes.maketrans(b";\t|", b",,,")
 _decode_block = msgspec.json.Decoder(tuple[list[bytes], list[str]]).decode
 

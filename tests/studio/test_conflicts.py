@@ -87,3 +87,7 @@ def test_conflicts(page: Page, stage: Stage) -> None:
     check_accessibility(page, "rules")
     click(page, "Open")
     expect(page.get_by_text("There are no conflicts")).to_be_visible()
+
+    click(page, "Databases")
+    press(page, "Load the sample")  # on this node, whichever the cluster would choose
+    expect(page.get_by_role("link", name="Orders 830")).to_be_visible()

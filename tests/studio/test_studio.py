@@ -7,6 +7,7 @@ from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
+import openpyxl
 import pytest
 from playwright.sync_api import Browser, Page, Route, expect
 
@@ -91,6 +92,25 @@ def test_the_first_minute(page: Page, stage: Stage, tmp_path: Path) -> None:
     check_accessibility(page, "dialog")
     confirm(page, "Delete")
     expect(card).to_have_count(0)
+
+
+def test_workbooks_and_exports(page: Page, stage: Stage, db: str, tmp_path: Path) -> None:
+    """A workbook gets the chosen types; an export keeps its own collections; a row that does not fit is listed."""
+    workbook = openpyxl.Workbook()
+    for row in (["name", "age"], ["Ann", 7], ["Bo", "unknown"]):
+        workbook.active.append(row)
+    workbook.save(tmp_path / "pets.xlsx")
+    (tmp_path / "export.jsonl").write_text(json.dumps({"@metadata": {"@id": "notes/1", "@collection": "Notes"}}))
+    visit(page, stage.url(1), "databases/import", database=db)
+    page.get_by_label("Drop or choose a file").set_input_files(tmp_path / "pets.xlsx")
+    page.get_by_label("age", exact=True).select_option("number")
+    expect(page.get_by_role("region", name="Rejected rows")).to_contain_text("unknown")
+    press(page, "Import")
+    expect(page.get_by_role("link", name="Pets 1")).to_be_visible()
+    page.get_by_label("Drop or choose another file").set_input_files(tmp_path / "export.jsonl")
+    expect(page.get_by_label("Collection")).to_have_value("")
+    press(page, "Import")
+    expect(page.get_by_role("link", name="Notes 1")).to_be_visible()
 
 
 def test_browsing(page: Page, stage: Stage, shop: str) -> None:
@@ -225,7 +245,12 @@ def test_extensions(page: Page, stage: Stage, db: str) -> None:
     page.get_by_label("Values").fill("1.5 2")
     confirm(page, "Append")
     expect(page.get_by_role("cell", name="2,701")).to_be_visible()
-    click(page.get_by_role("main"), "Document")
+    click(page, "Query")
+    run_query(page, "from Notes select timeseries(from \"Tom's\" group by '1 hour' select max())")
+    click(page, "Chart")
+    expect(page.get_by_role("img", name="by From").locator("canvas")).to_be_visible()
+    click(page, "Notes 1")
+    click(page, "notes/1")
     write(page, "Document", json.dumps(note(Name="coffee")))
     page.keyboard.press("Control+s")
     expect(page.get_by_text("The document is saved")).to_be_visible()
@@ -277,6 +302,10 @@ def test_querying(page: Page, stage: Stage, shop: str) -> None:
     click(page, "Chart")
     expect(page.get_by_role("region", name="Count by C")).to_have_text("".join(cells))
     check_accessibility(page, "chart")
+    run_query(page, "from Orders select facet(ShipTo.Country)")
+    expect(page.get_by_role("region", name="Count by Range")).to_contain_text(f"{cells[0].lower()}{cells[1]}")
+    run_query(page, "from Orders select OrderedAt, Freight")
+    expect(page.get_by_role("img", name="Freight by OrderedAt").locator("canvas")).to_be_visible()
     click(page, "Table")
     run_query(page, "from Orders select Freight limit 20, 103")
     click(page, "Next")
@@ -291,7 +320,7 @@ def test_querying(page: Page, stage: Stage, shop: str) -> None:
     check_accessibility(page, "query-error")
     press(page, "History")
     click(page, "from Companies where Address.Country != 'Spain'")
-    expect(page.get_by_role("status")).to_contain_text("found")
+    expect(page.get_by_role("status")).to_contain_text("from Auto/Companies")
 
 
 def test_patching(page: Page, stage: Stage, db: str) -> None:

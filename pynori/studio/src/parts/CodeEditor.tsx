@@ -60,12 +60,17 @@ const diagnosticsOf = (mark: Mark | undefined, length: number) => (!mark ? [] : 
 function extensionsOf(now: { current: EditorProps }, onText: (text: string) => void): Extension[] {
   const { label, language, onChange, complete } = now.current;
   const submit = (view: EditorView) => (closeCompletion(view), now.current.onSubmit?.(), Boolean(now.current.onSubmit));
+  // A list that arrives after the focus has left would stay open.
+  const offer: CompletionSource = async (context) => {
+    const found = await now.current.complete!(context);
+    return context.view?.hasFocus ? found : null;
+  };
   return [
     THEME, TYPING_OVER, lineNumbers(), history(), bracketMatching(), closeBrackets(), highlighting(language), EditorView.lineWrapping,
     placeholder(now.current.placeholder ?? ""),
     EditorState.readOnly.of(!onChange),
     EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
-    complete ? autocompletion({ override: [(context) => now.current.complete!(context)], icons: false }) : [],
+    complete ? autocompletion({ override: [offer], icons: false }) : [],
     language !== "json" || !onChange ? [] : linter(({ state: { doc } }) =>
       diagnosticsOf(doc.length ? jsonProblem(doc.toString()) : undefined, doc.length), { delay: 300 }),
     keymap.of([

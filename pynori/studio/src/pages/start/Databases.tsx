@@ -26,7 +26,7 @@ function Attention() {
     <div key={Id} class="alert">
       <span class={Severity === "hint" ? "badge plain" : "badge warning"}>{Severity}</span>
       <p class="grow">
-        {Database && <><a href={link("databases/documents", { database: Database })}>{Database}</a>: </>}{Text}{" "}
+        {Database && <><a href={link("databases/documents", { database: Database })}>{Database}</a>: </>}{Text}<br />
         <span class="quiet">{Advice} Since <Moment utc={Since} />.</span>
       </p>
       {may(Database ? "admin" : "operator", Database ?? "") && (

@@ -6,6 +6,7 @@ import { Problem } from "../../parts/basics";
 import { FileDrop } from "../../parts/FileDrop";
 import { go, link } from "../../route";
 import { type Call, databasePath, pathOf, useAnswer } from "../../server";
+import { nodeTag } from "../../session";
 
 /** The file that waits for the import page. */
 export const droppedFile = signal<File | undefined>(undefined);
@@ -32,6 +33,9 @@ function creation({ name, copies = "1", ...rest }: Values): Call {
   };
 }
 
+/** The page goes on to fill this database, so it must be on this node. A node outside a cluster has no tag yet. */
+const creationHere = ({ name }: Values) => creation({ name, [`node ${nodeTag.value}`]: /^\w+$/.test(nodeTag.value ?? "") ? "true" : "" });
+
 export function CreateDatabase() {
   const topology = useAnswer<{ Topology: { AllNodes: Record<string, string> } }>({ path: "cluster/topology" }).value;
   const nodes = Object.keys(topology?.Topology.AllNodes ?? {}).sort();
@@ -55,7 +59,7 @@ export function LoadSample({ taken }: { taken: string[] }) {
   async function load() {
     const database = unused("Sample", taken);
     setState({ isBusy: true });
-    const error = (await perform("Create database", creation({ name: database }))).error
+    const error = (await perform("Create database", creationHere({ name: database }))).error
       ?? (await perform("Load the sample", { method: "POST", path: databasePath(database, "studio/sample-data") })).error;
     setState({ error });
     if (!error) go(link("databases/documents", { database }));
@@ -80,7 +84,7 @@ export function DatabaseForFile({ taken }: { taken: string[] }) {
       {file && (
         <Dialog title={`A new database for ${file.name}`} onClose={() => setFile(undefined)}>
           <Form
-            label="Create and preview" call={creation} onDone={open}
+            label="Create and preview" call={creationHere} onDone={open}
             fields={[{ name: "name", label: "Name", value: unused(stemOf(file), taken), required: true }]}
           />
         </Dialog>
