@@ -175,6 +175,8 @@ class ReadyQueries(ReadyRequests):
                 return found
             if (found := await self._run_in(threads, running, call, index, name)) is None:
                 self.rest(shape)
+            else:
+                shape.rested = 0
             return found
         finally:
             shape.in_threads -= not waiter.cancelled()
