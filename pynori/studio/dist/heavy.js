@@ -1,0 +1,1 @@
+import{S as e,nt as t}from"./studio.js";var n=e(async()=>(await t(async()=>{let{CodeEditor:e}=await import(`./CodeEditor.js`);return{CodeEditor:e}},[],import.meta.url)).CodeEditor),r=e(async()=>(await t(async()=>{let{LineChart:e}=await import(`./LineChart.js`);return{LineChart:e}},[],import.meta.url)).LineChart);export{n,r as t};
