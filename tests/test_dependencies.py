@@ -39,7 +39,8 @@ def imported(folder: Path) -> set[str]:
 
 
 @pytest.mark.parametrize(
-    ("folder", "extras"), [("pynori", ["cloud", "kafka", "rabbitmq", "mysql", "postgresql", "security", "tables"]), ("bench", ["bench"])]
+    ("folder", "extras"),
+    [("pynori", ["cloud", "kafka", "rabbitmq", "mysql", "postgresql", "security", "tables"]), ("bench", ["bench"])],
 )
 def test_what_is_imported_is_installed(folder: str, extras: list[str]) -> None:
     """The requirements of the package, with those of its extras, cover the imports of a folder."""

@@ -207,6 +207,7 @@ class IndexWorker:
                 before, seen = seen, self._database.last_etag
                 if seen == before or seen - first >= limits.INDEX_BATCH_DOCUMENTS_ENOUGH:
                     return
+
     async def _keep_rate(self) -> None:
         """Wait until the database's limit on background I/O has paid for what the index has written."""
         background, store = background_of(self._database.id), self._index.store

@@ -84,7 +84,10 @@ def _log_line(line: Report) -> Report:
     is_harmless = line["src"] in _HARMLESS and "err" not in line
     kept["msg"] = without_users(line["msg"] if is_harmless else _without_cause(line["msg"]))
     if "err" in line:
-        kept |= {"err": line["err"].partition(":")[0], "stack": [e.strip() for e in _FRAME.findall(line.get("stack", ""))]}
+        kept |= {
+            "err": line["err"].partition(":")[0],
+            "stack": [e.strip() for e in _FRAME.findall(line.get("stack", ""))],
+        }
     return kept
 
 
