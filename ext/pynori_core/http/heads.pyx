@@ -5,6 +5,7 @@ twice, a valid Host, one way to end the body, and no field that asks for more th
 nothing. Whatever is not plain is left to llhttp and `check_head`, which accept each plain request with the same result.
 """
 
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
 from cpython.unicode cimport PyUnicode_DecodeASCII
 
 cdef enum:

@@ -1,6 +1,8 @@
 """A finished response, one that waits for a future, and the bytes of either on the wire."""
 
 cimport cython
+from cpython.bytes cimport PyBytes_AS_STRING, PyBytes_FromStringAndSize
+from libc.string cimport memcpy
 from libc.stdint cimport uint8_t
 
 from pynori_core.base cimport Output, output_append, output_decimal
