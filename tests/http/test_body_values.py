@@ -71,7 +71,8 @@ def test_too_many_values_are_refused(run, open_api, path: str, opening: str, clo
 def test_documents_do_not_count(run, open_api, monkeypatch) -> None:
     monkeypatch.setattr(body_values, "BODY_VALUES_MAX", 50)
     put = {"Type": "PUT", "Id": "a", "Document": {"n": list(range(100))}}
-    patch = {"Type": "PATCH", "Id": "a", "Patch": {"Script": "this.n = $n", "Values": {"n": list(range(200))}}}
+    script = "this.n = $n.map(each => each)"  # the values of a simple script never become Python objects
+    patch = {"Type": "PATCH", "Id": "a", "Patch": {"Script": script, "Values": {"n": list(range(200))}}}
 
     async def main() -> None:
         async with open_api() as api:

@@ -89,7 +89,7 @@ def test_only_an_operator_changes_limits(run, open_api) -> None:
             ):
                 assert (await admin.ask("PUT", DB + SETTINGS, json.dumps(settings).encode())).status == status
             opened = api.server.databases.find("db")
-            assert list(opened.limits.limits.values()) == [0, 7, 0, 0, 50]
+            assert list(opened.limits.limits.values()) == [0, 7, 0, 0, 50, 0, 0]
             assert opened.record["Settings"]["Indexing.MapBatchSize"] == "5"
             admin.writer.close()
 
