@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from pynori import limits
-from pynori.cluster.consensus import transport
+from pynori.cluster.consensus import channels
 from pynori.cluster.membership.swim_types import Liveness
 from pynori.runtime.net.channel import Channel, ChannelClosed
 from pynori.server.parts import replication
@@ -50,7 +50,7 @@ class Links:
         self.cuts.clear()
 
 
-CONNECT = transport.connect
+CONNECT = channels.connect
 
 
 @pytest.fixture(autouse=True)
@@ -60,7 +60,7 @@ def links(monkeypatch: pytest.MonkeyPatch) -> Iterator[Links]:
     monkeypatch.setattr(limits, "REPORT_FRESH_MS", 300)
     monkeypatch.setattr(replication, "destinations", lambda topology, tag: [])
     made = Links()
-    monkeypatch.setattr(transport, "connect", made.connect)
+    monkeypatch.setattr(channels, "connect", made.connect)
     yield made
 
 

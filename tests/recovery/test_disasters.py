@@ -140,6 +140,21 @@ def test_damage_is_repaired_and_a_deletion_is_undone(tmp_path: Path) -> None:
             has_orders(stage, 1, 2, 3)
 
 
+def test_a_node_that_hears_of_a_repair_all_at_once_makes_the_new_copy() -> None:
+    """It never sees a state without its instance, and must still forget that the old files did not open."""
+    with shop(1, 2, 3) as stage:
+        stage.stop(2)
+        data = stage.directory(2) / "Databases" / "Shop" / "data.pynori"
+        data.write_bytes(b"\xff" * data.stat().st_size)
+        stage.start(2)
+        stage.freeze(2)
+        deletion = {"DatabaseNames": ["Shop"], "HardDelete": True, "FromNodes": ["B"]}
+        stage.ask(1, "DELETE", "/admin/databases", deletion | {"TimeToWaitForConfirmation": "00:00:00"})
+        stage.ask(1, "PUT", "/admin/databases/node?name=Shop&node=B")
+        stage.thaw(2)
+        has_orders(stage, 2)
+
+
 def test_a_node_issues_a_new_certificate(tmp_path: Path) -> None:
     with socket.create_server(("127.0.0.1", 0)) as free:
         url = f"https://127.0.0.1:{free.getsockname()[1]}"

@@ -172,6 +172,7 @@ class Instances:
         name = self._state.files.deleted_here(key)
         if name is not None:
             await self._remove_deleted(name, database)
+            self._databases.forget_failure(key)  # it was that of these files, and a new instance may be wanted by now
             await self._state.files.removed(name)
 
     async def _remove_deleted(self, name: str, database: Database | None) -> None:
