@@ -71,7 +71,7 @@ set_up() {
             echo "Rebuilding the engine"
             PATH="$venv/bin:$PATH" "$root/ci/build"
         else
-            echo "Building Pynori in $venv. This takes about two minutes on two cores."
+            echo "Building Pynori in $venv. This takes two to three minutes on two cores."
             "$python" -m venv "$venv"
             install_requirements
             "$venv/bin/python" -m pip install --quiet --no-build-isolation --editable "$root"
