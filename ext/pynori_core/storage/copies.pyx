@@ -3,11 +3,11 @@
 A reader in the middle of a page cannot be told that the page is lost. So when the data file fails to give the page a
 second time, it comes from here. The copies are sealed, and lie in a ring of files without names.
 
-They belong to a window (`window.pyx`), whose mutex guards them.
+They belong to a window (`window.pyx`), whose mutex guards them. Its signal handler calls these functions, so they must
+not use `malloc`.
 """
 
 from libc.stdint cimport uint8_t, uint64_t
-from libc.stdlib cimport free, malloc
 from libc.string cimport memcpy
 
 cdef extern from "pynori_memory.h":
@@ -34,9 +34,11 @@ cdef bint copies_add(PageCopies* copies, uint64_t page, uint8_t* plain) noexcept
     cdef CopyFile** file = &copies.files[copies.count // COPIES_PER_FILE % COPY_FILES_MAX]
     cdef uint64_t index = copies.count % COPIES_PER_FILE
     if file[0] == NULL:
-        file[0] = <CopyFile*>malloc(sizeof(CopyFile))
-        if file[0] == NULL or copies.disk.spill(copies.disk, COPIES_PER_FILE * PAGE_SIZE, &file[0].base) != 0:
-            free(file[0])
+        file[0] = <CopyFile*>memory_take(sizeof(CopyFile), False)
+        if file[0] == NULL:
+            return False
+        if copies.disk.spill(copies.disk, COPIES_PER_FILE * PAGE_SIZE, &file[0].base) != 0:
+            memory_give(file[0], sizeof(CopyFile))
             file[0] = NULL
             return False
     file[0].pages[index] = page
@@ -67,6 +69,6 @@ cdef void copies_drop(PageCopies* copies) noexcept nogil:
     for index in range(COPY_FILES_MAX):
         if copies.files[index] != NULL:
             copies.disk.unspill(copies.disk, copies.files[index].base, COPIES_PER_FILE * PAGE_SIZE)
-            free(copies.files[index])
+            memory_give(copies.files[index], sizeof(CopyFile))
             copies.files[index] = NULL
     copies.count = 0
