@@ -55,6 +55,9 @@ def test_a_backup_on_another_node(pair: tuple[Node, Node]) -> None:
         "PinToMentorNode": True, "BackupEncryptionSettings": {"Key": key},
     }  # fmt: skip
     id = first.root.call("POST", f"{OWN}/admin/periodic-backup", task)["TaskId"]
+    wait_until(
+        lambda: f'"TaskId": {id}' in json.dumps(second.root.call("GET", f"{OWN}/tasks")), ignore=(AssertionError,)
+    )
     begun = tenant.call("POST", f"{OWN}/admin/backup/database?taskId={id}")
     assert begun["OperationNodeTag"] == "B"
     there, state = Client(second, tenant.credential), f"{OWN}/operations/state?id={begun['OperationId']}"

@@ -5,10 +5,12 @@ from __future__ import annotations
 import asyncio
 import gzip
 import json
+import subprocess
+import sys
 from typing import Any
 
 import pytest
-from pynori_core.documents import Batch, DocumentReader
+from pynori_core.documents import DocumentReader
 
 from pynori import limits
 from pynori.config.page import LIMITS, value_of
@@ -16,7 +18,6 @@ from pynori.documents.database import Database, DatabaseOptions
 from pynori.http.connection.listener import ListenerLimits
 from pynori.js.engine import ScriptLimits
 from pynori.limits import MIB
-from pynori.runtime.resources import private_bytes
 
 DB = "/databases/db"
 USERS = {"@metadata": {"@collection": "Users"}}
@@ -67,11 +68,16 @@ def test_the_largest_save_travels_on_with_its_conflicts(run: Any) -> None:
 
 
 def test_a_large_document_leaves_no_memory_behind() -> None:
-    """The builder that has parsed it is not kept for the next one."""
-    body = b'{"a":[%b0]}' % (b"0," * 8_000_000)
-    before = private_bytes()
-    Batch().put("a", body)
-    assert private_bytes() - before < 16 * MIB
+    """The builder that has parsed it is not kept for the next one. In a new process, whose heap no test has shaped."""
+    program = """if True:
+        from pynori.documents.database import Batch
+        from pynori.runtime.resources import private_bytes
+        body = b'{"a":[%b0]}' % (b"0," * 8_000_000)
+        before = private_bytes()
+        Batch().put("a", body)
+        print(private_bytes() - before)
+    """
+    assert int(subprocess.run([sys.executable, "-c", program], capture_output=True, check=True).stdout) < 16 * MIB
 
 
 def test_rows_that_are_mostly_empty(run: Any, open_api: Any) -> None:
