@@ -21,7 +21,9 @@ import msgspec
 import pynori
 from pynori import limits
 from pynori.api.backend import Backend, Query
+from pynori.documents.shortening import shortened
 from pynori.errors import Forbidden, InvalidArgument, PynoriError, RouteNotFound, with_our_errors
+from pynori.rql.parser import syntax_error
 from pynori.runtime.net.address import SERVER, Address
 from pynori.runtime.rand import SystemRand
 from pynori.runtime.scheduling import threads
@@ -62,6 +64,8 @@ class Page(ThreadingTCPServer):
         backend = self.backend
         if path == "/build/version":
             return {"PynoriVersion": pynori.__version__, "IsEmbedded": True}
+        if path in ("/certificates/whoami", "/alerts"):
+            return {}
         if path == "/databases":
             return {"Databases": [{"Name": backend.name, "State": "Online", "DocumentsCount": backend.count()}]}
         route = unquote(path).removeprefix(f"/databases/{backend.name}")
@@ -73,10 +77,13 @@ class Page(ThreadingTCPServer):
         if route == "/docs" and "id" in query:
             stored = backend.read(query["id"])
             return None if stored is None else {"Results": [msgspec.Raw(stored.json)], "Includes": {}}
-        if route in ("/docs", "/collections/docs"):
+        if route == "/queries/check":
+            return {"Error": syntax_error(str(msgspec.json.decode(body, type=dict[str, Any]).get("Query")))}
+        if route in ("/docs", "/collections/docs", "/collections/preview"):
             start, count = int(query.get("start", 0)), int(query.get("pageSize", PAGE_SIZE_DEFAULT))
             scan = backend.scan(None, query.get("name"), "", start, count, True)
-            return {"Results": list(scan.of(lambda each: msgspec.Raw(each.json)))}
+            shown = shortened if route == "/collections/preview" else msgspec.Raw
+            return {"Results": list(scan.of(lambda each: shown(each.json)))}
         raise RouteNotFound(f"{path} is only available on a server")
 
 

@@ -45,7 +45,7 @@ class AutoReduceFeeder:
             )
         wholes = [each.path for each in definition.group_by if each.as_whole]
         try:
-            self._paths = GroupPaths(self._keys, definition.summed_paths, as_array=wholes)
+            self.paths = GroupPaths(self._keys, definition.summed_paths, as_array=wholes)
         except ValueError as error:
             raise CompilationError(str(error), "Fields") from None
         # A key that is also asked for in another way is kept in that way too.
@@ -64,8 +64,8 @@ class AutoReduceFeeder:
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
     ) -> FeedResult:
         assert self._groups is not None, "start comes first"
-        fed = self._groups.feed(documents, collection, since_etag, self._paths, documents_max=documents_max)
-        return result_of(fed, self._paths)
+        fed = self._groups.feed(documents, collection, since_etag, self.paths, documents_max=documents_max)
+        return result_of(fed, self.paths)
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]
@@ -88,12 +88,12 @@ class AutoReduceFeeder:
         result = FeedResult(0)
         names = [*self._keys, *self._sums, self._count]
         is_plain = sorted(names) == sorted({*names, *self._options})  # each is kept once, under a name of its own
-        for group in self._groups.reduce(self._paths.reduce, plain_fields(self._entries, names) if is_plain else ()):
+        for group in self._groups.reduce(self.paths.reduce, plain_fields(self._entries, names) if is_plain else ()):
             if group.result is None:
                 writer.put(group.entry_id, [])
                 continue
             try:
-                document = self._document(group.key, group.result)
+                document = self.document(group.key, group.result)
             except ValueError as error:  # a number in it is beyond a double
                 writer.put(group.entry_id, [])
                 result.refuse("", "Reduce", f"{group.key.decode(errors='replace')[:100]}: {error}")
@@ -104,8 +104,9 @@ class AutoReduceFeeder:
         result.documents = self._groups.reduced_count
         return result
 
-    def _document(self, key: bytes, row: bytes) -> dict[str, Any]:
-        count, sums = self._paths.reduce.unpack(row)
+    def document(self, key: bytes, row: bytes) -> dict[str, Any]:
+        """The result that a row of a group stands for. Raises: ValueError."""
+        count, sums = self.paths.reduce.unpack(row)
         document: dict[str, Any] = dict(zip(self._keys, msgspec.json.decode(key), strict=True))
         for name, total in zip(self._sums, sums, strict=True):
             document[name] = 0 if total is None else total

@@ -122,7 +122,7 @@ class ExtensionFeeder:
                 last = _last_time(writer, (id, name), row) if self.kind is Kind.SEGMENT else 0
                 writer.set_meta(key, msgspec.msgpack.encode(KnownRow(id, name, last)))
                 result.documents += 1
-                if (shown := self._shown(documents, row)) is None:
+                if (shown := map_input(documents, self.kind, row)) is None:
                     self._inner.remove(writer, key)
                 else:
                     items.append(MapItem(key, msgspec.json.encode(shown), shown["Name"]))
@@ -139,13 +139,15 @@ class ExtensionFeeder:
                 self.references.note(key, ())
             result.documents += 1
 
-    def _shown(self, documents: DocumentSnapshot, row: StreamItem) -> dict[str, Any] | None:
-        head = documents.head(row.id)
-        id = row.id if head is None else head.id
-        if self.kind is Kind.SEGMENT:
-            return _segment(documents, id, row)
-        counter = Counter.of(row)
-        return {"DocumentId": id, "Name": counter.name, "Value": counter.value}
+
+def map_input(documents: DocumentSnapshot, kind: Kind, row: StreamItem) -> dict[str, Any] | None:
+    """What the maps get for a counter or a segment; None for a segment without entries."""
+    head = documents.head(row.id)
+    id = row.id if head is None else head.id
+    if kind is Kind.SEGMENT:
+        return _segment(documents, id, row)
+    counter = Counter.of(row)
+    return {"DocumentId": id, "Name": counter.name, "Value": counter.value}
 
 
 def for_source(maps: Maps, feeder: StaticMapFeeder | StaticReduceFeeder) -> Feeder:

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from contextlib import closing
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import TYPE_CHECKING, Any
 
 import msgspec
@@ -18,20 +19,23 @@ from pynori_core.reduce import ReduceStore
 from pynori import limits
 from pynori.errors import InvalidArgument, PynoriError
 from pynori.indexes.definition import IndexDefinition
+from pynori.indexes.extension_feeder import KINDS, map_input
 from pynori.indexes.feeders import make_feeder
-from pynori.indexes.feeding import FeedResult, collections_to_read, documents_of, each_document
+from pynori.indexes.feeding import FeedResult, MapItem, collections_to_read, documents_of, each_document
 from pynori.indexes.maps import MapInput, Mapped, Maps, make_maps
 from pynori.indexes.reducers import Reducer, make_reducer
 from pynori.indexes.static_feeder import in_parts
+from pynori.text.filters import lower
 
 if TYPE_CHECKING:
-    from pynori_core.documents import DocumentSnapshot
+    from pynori_core.documents import DocumentSnapshot, StreamItem
 
     from pynori.documents.database import Database
 
 SHOWN_MAX = 100  # of entries, groups and errors
 GROUP_ROWS_SHOWN_MAX = 20
 _PART_DOCUMENTS = 256
+_DOCUMENT_ROWS_MAX = 10_000  # counters or segments of one document
 _ROWS_SIZE_BYTES_MAX = 16 * 1024 * 1024  # reading ends there
 _encode = msgspec.json.Encoder(enc_hook=str).encode  # points, shapes and other marked values are shown as strings
 
@@ -86,13 +90,12 @@ class _Trial:
 def try_definition(definition: IndexDefinition, database: Database, documents_max: int, id: str = "") -> dict[str, Any]:
     """The entries of the first documents of each collection, or their groups with rows and results. Blocks.
 
+    Over counters or time series, each counter or segment counts as a document.
     id: only the entries of this document, or only the groups to which it contributes.
     Raises: InvalidArgument, CompilationError.
     """
     feeder = make_feeder(definition, database)
     maps = make_maps(definition, database.scripts, database.value_of, database.id)
-    if maps.source != "Documents":
-        raise InvalidArgument("only an index over documents can be tested, not one over counters or time series")
     reducer = make_reducer(definition, maps, database.scripts, database.id) if definition.is_map_reduce else None
     trial, is_complete = _Trial(maps, reducer, definition.type.startswith("JavaScript")), True
     with closing(database.snapshot()) as snapshot:
@@ -100,7 +103,8 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
         keys = _take_one(trial, snapshot, collections, id) if id else None
         for collection in collections if keys is None or keys else ():
             read = FeedResult(0)
-            for part in in_parts(each_document(snapshot, collection, 0, documents_max, read), _PART_DOCUMENTS):
+            size = 1 if maps.source == "TimeSeries" else _PART_DOCUMENTS  # a segment has many entries
+            for part in in_parts(_inputs(maps, snapshot, collection, documents_max, read), size):
                 if trial.size_bytes > _ROWS_SIZE_BYTES_MAX:
                     read.more = True
                     break
@@ -119,12 +123,48 @@ def try_definition(definition: IndexDefinition, database: Database, documents_ma
 def _take_one(trial: _Trial, snapshot: DocumentSnapshot, collections: list[str], id: str) -> set[bytes]:
     """Returns the keys of the document's groups."""
     for collection in collections:
-        if found := list(documents_of(snapshot, collection, [id], FeedResult(0))):
-            trial.documents += 1
+        if found := list(_inputs_of(trial.maps, snapshot, collection, id)):
+            trial.documents += len(found)
             for document, mapped in trial.outputs(snapshot, collection, found):
                 trial.take(document, mapped, None)
             return set(trial.groups)
-    raise InvalidArgument(f"there is no document '{id[:200]}' in {', '.join(collections)[:200] or 'the database'}")
+    having = {"Counters": " with such a counter", "TimeSeries": " with such a time series"}.get(trial.maps.source, "")
+    place = ", ".join(collections)[:200] or "the database"
+    raise InvalidArgument(f"there is no document '{id[:200]}'{having} in {place}")
+
+
+def _inputs(
+    maps: Maps, snapshot: DocumentSnapshot, collection: str, count: int, read: FeedResult
+) -> Iterator[MapInput]:
+    """The first documents, counters or segments of a collection. `read` notes whether there are more."""
+    if maps.source not in KINDS:
+        yield from each_document(snapshot, collection, 0, count, read)
+        return
+    kind = KINDS[maps.source]
+    while rows := snapshot.extensions_since(kind, read.last_etag, _PART_DOCUMENTS):
+        read.last_etag = rows[-1].etag
+        for item in _items(maps, snapshot, collection, rows):
+            read.more = read.documents == count
+            if read.more:
+                return
+            read.documents += 1
+            yield item
+
+
+def _inputs_of(maps: Maps, snapshot: DocumentSnapshot, collection: str, id: str) -> Iterator[MapInput]:
+    if maps.source not in KINDS:
+        return documents_of(snapshot, collection, [id], FeedResult(0))
+    rows = snapshot.extensions(KINDS[maps.source], id, count=_DOCUMENT_ROWS_MAX)
+    return islice(_items(maps, snapshot, collection, rows), SHOWN_MAX)
+
+
+def _items(maps: Maps, snapshot: DocumentSnapshot, collection: str, rows: list[StreamItem]) -> Iterator[MapItem]:
+    kind = KINDS[maps.source]
+    for row in rows:
+        if not row.deleted and lower(row.collection) == lower(collection):
+            shown = map_input(snapshot, kind, row)
+            if shown is not None and maps.reads(collection, shown["Name"]):
+                yield MapItem(shown["DocumentId"], msgspec.json.encode(shown), shown["Name"])
 
 
 def _reduced(trial: _Trial, reducer: Reducer) -> Iterator[dict[str, Any]]:

@@ -68,6 +68,15 @@ def parse_text(text: str) -> Query:
     return Parser(text).query()
 
 
+def syntax_error(text: str) -> str | None:
+    """The message with which `parse` refuses a text, or None."""
+    try:
+        parse_text(text)
+    except InvalidQuery as error:
+        return error.message
+    return None
+
+
 _cached = functools.lru_cache(maxsize=RQL_CACHED_QUERIES)(parse_text)
 
 

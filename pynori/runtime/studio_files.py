@@ -18,8 +18,9 @@ CONTENT_TYPES: Final = {
 # A page loads files of this server alone, turns no text into markup or script, and stands in no other page.
 PAGE_FIELDS: Final = {
     "Content-Security-Policy": (
-        "default-src 'none'; connect-src 'self'; img-src 'self' data:; script-src 'self'; style-src 'self'; "
-        "base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'"
+        "default-src 'none'; connect-src 'self'; img-src 'self' data:; media-src 'self'; script-src 'self'; "
+        "style-src 'self'; base-uri 'none'; form-action 'none'; frame-ancestors 'none'; "
+        "require-trusted-types-for 'script'"
     ),
     "X-Content-Type-Options": "nosniff",
     "Cache-Control": "no-cache",

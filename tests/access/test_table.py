@@ -31,7 +31,7 @@ UNUSUAL = {
     "read": (
         "POST ~/attachments, POST ~/attachments/bulk, POST ~/docs, POST ~/docs/versions, POST ~/indexes/has-changed, "
         "POST ~/multi_get, POST ~/queries, POST ~/smuggler/export, POST ~/streams/queries, "
-        "POST ~/subscriptions/try, "
+        "POST ~/subscriptions/try, POST ~/queries/check, "
         "PUT /kv/{key}, DELETE /kv/{key}, POST /admin/alerts/dismiss, "
         "POST /admin/backup-task/delay, POST /admin/replication/conflicts/solver"  # their handlers ask for more
     ),

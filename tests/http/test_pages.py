@@ -9,6 +9,7 @@ from pynori.http.core.compression import compress
 
 ROOT = Path(__file__).resolve().parent.parent.parent
 STUDIO = ROOT / "pynori" / "studio" / "dist"
+START = "studio/index.html"  # relative, for a proxy that serves the node below a path
 TYPES = {".html": "text/html", ".css": "text/css", ".js": "text/javascript", ".svg": "image/svg+xml",
          ".txt": "text/plain"}  # fmt: skip
 
@@ -20,7 +21,10 @@ def test_the_start_page(run, open_api) -> None:
         async with open_api() as api:
             for path in ("/", "/studio", "/studio/"):
                 answer = await api.call("GET", path)
-                assert (answer.status, answer.fields["location"]) == (302, "/studio/index.html")
+                assert (answer.status, answer.fields["location"]) == (
+                    302,
+                    "index.html" if path == "/studio/" else START,
+                )
             files = sorted(STUDIO.iterdir())
             assert "index.html" in [each.name for each in files]
             for each in files:

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Mapping
+from contextlib import closing
+from functools import partial
 from typing import Any
 
+from pynori.errors import with_our_errors
 from pynori.http.core.request import Request
 from pynori.http.core.response import Reply, Response, etag_field, json_response
 from pynori.http.core.shapes import size_shape
 from pynori.http.handlers.large_responses import listing
 
 PAGE_SIZE_BYTES = 8_192
+PREVIEW_ROWS_MAX = 1_000
 MEASURED = (("Documents", "document", 1), ("Tombstones", "tombstone", 1), ("Revisions", "revision", 0))
 
 
@@ -70,3 +74,20 @@ def documents(request: Request) -> Reply:
         lambda reader: reader.list_collection(name, start=start, page_size=count, descending=True),
         lambda snapshot: snapshot.of_collection(name, start=start, count=count, descending=True),
     )  # fmt: skip
+
+
+async def preview(request: Request) -> Response:
+    """Return a page of the collection `name` or of all documents, the newest first, with large documents shortened."""
+    from pynori.documents.shortening import shortened
+
+    database, name = request.open_database().database, request.text("name")
+    start, count = request.number("start", 0), request.number("pagesize", PREVIEW_ROWS_MAX, 0, PREVIEW_ROWS_MAX)
+
+    @with_our_errors
+    def read() -> Response:
+        with closing(database.snapshot()) as snapshot:
+            of_collection = partial(snapshot.of_collection, name, descending=True)
+            with (of_collection if name else snapshot.recent)(start=start, count=count) as scan:
+                return json_response({"Results": [shortened(each.json) for each in scan]})
+
+    return await asyncio.to_thread(read)

@@ -21,10 +21,12 @@ from pynori.http.core.access import Permission
 from pynori.http.core.request import Request, one_spelling
 from pynori.http.core.response import Response, json_response
 from pynori.http.core.secrets import shown_to
+from pynori.runtime.clock import wire_time
 from pynori.server.base.bodies import OBJECT, SWITCH, TEXTS, typed
 from pynori.server.databases.record_checks import checked_settings, checked_topology
 from pynori.server.parts.tenants.settings import stated_limits, with_limits_of
 from pynori.server.sample.shop import load_shop
+from pynori.server.sample.trading_house import fill_sample
 
 # The server alone writes these, and clients send them back in another form.
 BOOKKEEPING = ("AutoIndexes", "IndexesHistory", "RollingIndexes")
@@ -202,6 +204,8 @@ def database_info(request: Request, name: str) -> dict[str, Any]:
         "DeletionInProgress": dict.fromkeys(state.files.deletions(name), "HardDelete"),
         "IsHere": state.records.is_here(name),
     }
+    last_backup = request.server.backups.last_success(name)
+    info["BackupInfo"] = {"LastBackup": wire_time(last_backup)} if last_backup else None
     databases = request.server.databases
     unloaded = databases.unloaded.get(name.lower())
     try:
@@ -407,7 +411,10 @@ def setting(**values: Any) -> Callable[[dict[str, Any]], None]:
 
 
 async def load_sample(request: Request) -> Response:
-    """Fill an empty database with the sample shop and its indexes."""
+    """Fill an empty database with RavenDB's example shop or, with `own=true`, with the data of `serve --sample`."""
+    if request.flag("own"):
+        await fill_sample(request.open_database().database)
+        return Response(204)
     kinds = {kind.strip().lower() for text in request.texts("operateontypes") for kind in text.split(",")}
     wanted = (not kinds or each in kinds for each in ("indexes", "attachments", "revisiondocuments"))
     await load_shop(request.open_database(), *wanted)

@@ -8,6 +8,7 @@ from pynori.errors import InvalidArgument
 from pynori.http.core.access import Permission
 from pynori.http.core.request import Request
 from pynori.http.core.response import Response, json_response
+from pynori.indexes.auto import AutoIndexDefinition
 from pynori.indexes.definition import IndexDefinition
 from pynori.indexes.entries import BOOST
 
@@ -26,15 +27,18 @@ async def try_index(request: Request) -> Response:
 async def reduce_tree(request: Request) -> Response:
     """Return groups of a map-reduce index with their rows, computed from the first `documents`; `id` selects groups."""
     index = request.open_database().indexes.find(request.required("name"))
-    if not isinstance(index.definition, IndexDefinition) or not index.is_map_reduce:
-        raise InvalidArgument(f"only a static map-reduce index has a tree, and '{index.name}' is of type {index.type}")
+    if not index.is_map_reduce:
+        raise InvalidArgument(f"only a map-reduce index has a tree, and '{index.name}' is of type {index.type}")
     return await _tried(request, index.definition)
 
 
-async def _tried(request: Request, definition: IndexDefinition) -> Response:
+async def _tried(request: Request, definition: IndexDefinition | AutoIndexDefinition) -> Response:
+    from pynori.indexes.auto_trial import auto_tree
     from pynori.indexes.trial import try_definition
 
     database, count = request.open_database().database, request.number("documents", DOCUMENTS_DEFAULT, 1, DOCUMENTS_MAX)
+    if isinstance(definition, AutoIndexDefinition):
+        return json_response(await asyncio.to_thread(auto_tree, definition, database, count, request.text("id")))
     return json_response(await asyncio.to_thread(try_definition, definition, database, count, request.text("id")))
 
 

@@ -58,6 +58,17 @@ async def import_dump(request: Request) -> Response:
     return json_response(operation.state()["Result"])
 
 
+async def preview_dump(request: Request) -> Response:
+    """Return the collections, indexes and other items of the RavenDB dump in the body. Nothing is stored."""
+    async with _operation(request, "DatabaseImport") as (operation, _), _upload(request, operation) as upload:
+        from pynori.dumps.preview import preview
+
+        found = await request.server.imports.run(operation, lambda _: preview(upload.file, operation.check_killed))
+        while request.stream is not None and await request.stream.read():  # browsers read no response before that
+            pass
+    return json_response(found)
+
+
 async def import_csv(request: Request) -> Response:
     """Import a CSV file into `collection`, following RavenDB's rules."""
     async with (

@@ -14,10 +14,9 @@ import msgspec
 from pynori.documents.attachments import put_attachment
 from pynori.documents.revisions import force_revision
 from pynori.documents.uploads import Upload
-from pynori.errors import OperationFailed
 from pynori.server.databases.open_database import OpenDatabase
 from pynori.server.sample import words
-from pynori.server.sample.trading_house import PICTURE, SEED, Document, SampleMaker, entry, id_of
+from pynori.server.sample.trading_house import PICTURE, SEED, Document, SampleMaker, check_empty, entry, id_of
 
 COUNTS = {
     "Categories": 8, "Companies": 91, "Employees": 9, "Orders": 830, "Products": 77, "Regions": 4, "Shippers": 3,
@@ -61,8 +60,7 @@ async def load_shop(
 ) -> None:
     """Write the documents in one transaction. Raises: OperationFailed when the database has documents."""
     database = opened.database
-    if database.statistics().documents:
-        raise OperationFailed("You cannot create sample data in a database that already contains documents")
+    check_empty(database)
     batch = database.batch()
     for id, document in ShopMaker(SEED).documents():
         collection = document["@metadata"]["@collection"]

@@ -1,7 +1,7 @@
 """The sample database: a small trading house, made from a seed, the same in every place.
 
 Categories, suppliers, products, cities, companies (its customers), employees and orders refer to one another by id, as
-documents of a real application do. Their names and texts come from the word lists in `sample_words.py`.
+documents of a real application do. Their names and texts come from the word lists in `words.py`.
 """
 
 from __future__ import annotations
@@ -13,6 +13,8 @@ from typing import Any
 
 import msgspec
 
+from pynori.documents.database import Database
+from pynori.errors import OperationFailed
 from pynori.runtime import log
 from pynori.runtime.rand import SeededRand
 from pynori.server.databases.databases import Databases
@@ -37,13 +39,24 @@ async def load_sample(databases: Databases) -> None:
         await databases.create({"DatabaseName": NAME}, 1)
     await databases.loading.load(NAME)
     database = databases.find(NAME).database
-    if database.statistics().documents:
-        return
+    if not database.statistics().documents:
+        log.info("sample", f"database {NAME} has {await fill_sample(database)} documents")
+
+
+async def fill_sample(database: Database) -> int:
+    """Write the documents in one transaction, and return their number. Raises: as `check_empty`."""
+    check_empty(database)
     batch = database.batch()
     for id, document in sample_documents():
         batch.put(id, msgspec.json.encode(document))
     await database.submit(batch)
-    log.info("sample", f"database {NAME} has {len(batch)} documents")
+    return len(batch)
+
+
+def check_empty(database: Database) -> None:
+    """Raises: OperationFailed when the database has documents."""
+    if database.statistics().documents:
+        raise OperationFailed("You cannot create sample data in a database that already contains documents")
 
 
 def sample_documents(seed: int = SEED) -> Iterator[tuple[str, Document]]:

@@ -128,6 +128,12 @@ class Backups(Service):
             status.progress = None  # its node has died
         return status
 
+    def last_success(self, database: str) -> datetime | None:
+        """When the last backup began that succeeded, whether a task made it or a request."""
+        ids = [0, *(task["TaskId"] for task in backup_tasks(self._state.records.shared(database)))]
+        destinations = (each for id in ids for each in self.status(database, id).destinations.values())
+        return max((each.current_at for each in destinations if each.current_at), default=None)
+
     def next_backup(self, plan: Plan, status: Status) -> Due:
         return min(status.due(plan, self._clock.now()).values())
 

@@ -1,0 +1,53 @@
+"""Shortens the JSON of a large document for a table, which shows only the beginning of each value."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+import msgspec
+
+WHOLE_SIZE_BYTES_MAX: Final = 16_384  # a larger document is shortened, to about this size
+VALUE_SIZE_BYTES_MAX: Final = 1_024
+_KEPT_METADATA: Final = ("@id", "@collection", "@change-vector", "@last-modified", "@flags")
+_TOKEN: Final = re.compile(rb'"(?:[^"\\]|\\u[0-9a-fA-F]{4}|\\[^u])*+("?)|[][{},:]')
+_members = msgspec.json.Decoder(dict[str, msgspec.Raw]).decode
+
+
+def shortened(json: bytes) -> msgspec.Raw:
+    """A small document as it is; of a large one the beginning of its first members, marked `@shortened`."""
+    if len(json) <= WHOLE_SIZE_BYTES_MAX:
+        return msgspec.Raw(json)
+    members, size_bytes = _members(json), 0
+    metadata = _members(members.pop("@metadata", b"{}"))
+    kept: dict[str, object] = {}
+    for name, value in members.items():
+        kept[name] = msgspec.Raw(beginning := _beginning(memoryview(value)))
+        size_bytes += len(name) + len(beginning)
+        if size_bytes > WHOLE_SIZE_BYTES_MAX:
+            break
+    kept["@metadata"] = {name: metadata[name] for name in _KEPT_METADATA if name in metadata} | {"@shortened": True}
+    return msgspec.Raw(msgspec.json.encode(kept))
+
+
+def _beginning(value: memoryview) -> bytes:
+    """Valid JSON: the value up to its last whole item, or into a string, with the open brackets closed."""
+    if len(value) <= VALUE_SIZE_BYTES_MAX or value[0] not in b'"[{':
+        return bytes(value)
+    text = bytes(value[:VALUE_SIZE_BYTES_MAX])
+    closers = ending = previous = b""
+    end = 0
+    for token in _TOKEN.finditer(text):
+        if token[1] == b"":  # a string that does not end
+            if previous == b":" or not closers.startswith(b"}"):
+                end, ending = token.end(), '…"'.encode() + closers
+            break
+        previous = token[0]
+        if previous in (b"[", b"{"):
+            closers = (b"]" if previous == b"[" else b"}") + closers
+            end, ending = token.end(), closers
+        elif previous in (b"]", b"}"):
+            closers = closers[1:]
+        elif previous == b",":
+            end, ending = token.start(), closers
+    return text[:end].decode(errors="ignore").encode() + ending

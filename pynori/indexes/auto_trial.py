@@ -1,0 +1,79 @@
+"""The groups of an automatic map-reduce index, with what each document adds to them. Nothing is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from contextlib import closing
+from typing import TYPE_CHECKING, Any
+
+from pynori_core.index import IndexStore
+from pynori_core.reduce import ReduceStore
+
+from pynori.errors import InvalidArgument
+from pynori.indexes.auto import AutoIndexDefinition
+from pynori.indexes.auto_reduce_feeder import AutoReduceFeeder
+from pynori.indexes.feeding import FeedResult, collections_to_read, documents_of, each_document
+from pynori.indexes.trial import GROUP_ROWS_SHOWN_MAX, SHOWN_MAX
+
+if TYPE_CHECKING:
+    from pynori_core.documents import DocumentSnapshot, StoredDocument
+
+    from pynori.documents.database import Database
+
+
+def auto_tree(definition: AutoIndexDefinition, database: Database, documents_max: int, id: str = "") -> dict[str, Any]:
+    """As `try_definition`. Blocks. Raises: InvalidArgument, CompilationError."""
+    feeder = AutoReduceFeeder(definition)
+    rows: dict[bytes, list[tuple[str, bytes]]] = {}  # (document, row) by key
+    count, is_complete = 0, True
+    with closing(database.snapshot()) as snapshot, closing(IndexStore.create(None)) as store, store.write() as writer:
+        groups, collections = ReduceStore(writer), collections_to_read(feeder, snapshot)
+        chosen = [each for name in collections if id for each in documents_of(snapshot, name, [id], FeedResult(0))]
+        if id and not chosen:
+            raise InvalidArgument(f"there is no document '{id[:200]}' in {', '.join(collections)[:200]}")
+        for document in chosen:
+            count += 1
+            rows = {key: [(document.id, row)] for key, row in _rows(feeder, groups, snapshot, document)[:SHOWN_MAX]}
+        for collection in collections:
+            read = FeedResult(0)
+            for document in each_document(snapshot, collection, 0, documents_max, read):
+                if not chosen or document.etag != chosen[0].etag:
+                    count += 1
+                    for key, row in _rows(feeder, groups, snapshot, document):
+                        if key in rows or (not chosen and len(rows) < SHOWN_MAX):
+                            rows.setdefault(key, []).append((document.id, row))
+            is_complete &= not read.more
+        errors = [{"Document": each, "Action": step, "Error": text} for each, step, text in feeder.paths.take_errors()]
+        shown = list(_reduced(feeder, groups, rows, errors))
+    return {"Documents": count, "IsComplete": is_complete, "Entries": [], "Groups": shown, "Errors": errors[:SHOWN_MAX]}
+
+
+def _rows(
+    feeder: AutoReduceFeeder, groups: ReduceStore, snapshot: DocumentSnapshot, document: StoredDocument
+) -> list[tuple[bytes, bytes]]:
+    """The groups of a store that holds only this document are its rows."""
+    groups.feed(snapshot, document.collection, document.etag - 1, feeder.paths, documents_max=1)
+    found = [(each.key, each.result) for each in groups.reduce(feeder.paths.reduce) if each.result is not None]
+    groups.delete(document.id)
+    return found
+
+
+def _reduced(
+    feeder: AutoReduceFeeder, groups: ReduceStore, rows: dict[bytes, list[tuple[str, bytes]]],
+    errors: list[dict[str, str]],
+) -> Iterator[dict[str, Any]]:  # fmt: skip
+    for number, (key, row) in enumerate((key, row) for key, each in rows.items() for _, row in each):
+        groups.put(str(number), [(key, row)])
+    for group in groups.reduce(feeder.paths.reduce):
+        if group.result is None:
+            continue
+        name, listed = group.key.decode(errors="replace"), rows[group.key]
+        try:
+            result = feeder.document(group.key, group.result)
+        except ValueError as error:  # a number in it is beyond a double
+            errors.append({"Document": "", "Action": "Reduce", "Error": f"{name[:100]}: {error}"})
+            continue
+        first = [
+            {"Document": id, "Fields": feeder.document(group.key, row)} for id, row in listed[:GROUP_ROWS_SHOWN_MAX]
+        ]
+        yield {"Key": name, "Results": [result], "RowsCount": len(listed), "Rows": first}
