@@ -15,7 +15,7 @@ from pynori_core.base import EngineError
 
 from pynori.config import Settings
 from pynori.errors import PynoriError
-from pynori.http.connection.listener import Listener, listen
+from pynori.http.connection.listener import Listener, ListenerLimits, listen
 from pynori.runtime.net.address import Address
 from pynori.runtime.rand import SeededRand
 from pynori.server.databases.open_database import OpenDatabase
@@ -133,7 +133,7 @@ class Node:
 
     async def _start(self, rand: SeededRand) -> None:
         server = await Server.start(self._settings, NodeClock(self), rand, on_demand=True)
-        self._listener = await listen(server, Address("http", self.name, 8080))
+        self._listener = await listen(server, Address("http", self.name, 8080), ListenerLimits(has_rounds=False))
         server.announce(self.url, "")
         self.server = server
         self._note(f"is up as {server.node_tag}")

@@ -70,7 +70,7 @@ class Shared:
     watcher: Callable[[Any, int], None] | None
     def __init__(
         self, request_type: type[RequestBase], streamed: object, bounds_ms: tuple[float, ...],
-        compressed_size_bytes_min: int,
+        compressed_size_bytes_min: int, loop: asyncio.AbstractEventLoop | None = None,
     ) -> None: ...  # fmt: skip
     @property
     def heads(self) -> dict[int, bytes]: ...

@@ -12,7 +12,7 @@ cdef enum:
     TARGET_BYTES_MAX = 8192            # of the request target, and of one field
     HEAD_BYTES_MAX = 32768             # of target and fields together
     FIELDS_MAX = 100
-    LINES_KEPT = 24                    # of the last head of a connection
+    LINES_KEPT = 24                    # of the last head
     LENGTH_DIGITS_MAX = 7
     CHUNK_DIGITS_MAX = 5
     CHUNKED = -1                       # in the place of a length
@@ -41,7 +41,7 @@ cdef class FieldLine:
 @cython.final
 @cython.internal
 cdef class PlainReader:
-    """Of one connection. A line that the last head had at the same position is not read again."""
+    """Of one listener. A line that the last head had at the same position is not read again."""
 
     cdef list lines
     cdef str path                      # of the last request

@@ -3,6 +3,8 @@
 A plain request (heads.pyx) that arrives alone is read here. Many clients send a head and its body one after the other,
 so the beginning of a small one is held back for a moment. All other bytes go to the parser of the Python half, whose
 callbacks for target and fields land here too.
+
+When requests arrive faster than they are served, those of one poll wait for a *round* (rounds.pyx).
 """
 
 from asyncio import CancelledError
@@ -21,6 +23,7 @@ cdef enum:
     HELD_BYTES_MAX = 65536             # of a request whose rest is awaited; no such body has to claim memory
     HELD_READS_MAX = 4                 # each reads the request from its start again
     JOINED_BYTES_MAX = 65536           # a larger body is handed over beside its head instead of copied behind it
+    BUSY_GAP_US_MAX = 12               # from one request's end to the next one's arrival; no client responds sooner
     DISK_WAIT_US_MIN = 60              # a handler that took less has not waited for the disk
 
 # Fields that must not come twice: two readers of such a request could understand it differently.
@@ -43,8 +46,14 @@ cdef class Shared:
     cdef Py_ssize_t compressed_size_bytes_min
     cdef dict counters                 # by operation
     cdef long disk_waits               # of the loop's thread, when they were last looked at
+    cdef PlainReader reader
+    cdef object loop                   # runs the rounds; None: there are none
+    cdef list waiting                  # the connections of the next round
+    cdef list responded                # those with `unsent` bytes
+    cdef double left_us                # when the last request or round ended
 
-    def __init__(self, type request_type not None, streamed, tuple bounds_ms not None, compressed_size_bytes_min):
+    def __init__(self, type request_type not None, streamed, tuple bounds_ms not None, compressed_size_bytes_min,
+                 loop=None):
         if not issubclass(request_type, RequestBase):
             raise TypeError("the type of requests must derive from RequestBase")
         self.request_type = request_type
@@ -54,6 +63,13 @@ cdef class Shared:
         self.heads = {}
         self.counters = {}
         self.disk_waits = disk_waits()
+        self.reader = PlainReader.__new__(PlainReader)
+        self.loop = loop
+        self.waiting = []
+        self.responded = []
+
+    def run_round(self):
+        round_run(self)
 
 
 cdef class Wire:
@@ -73,9 +89,10 @@ cdef class Wire:
     cdef public double active_at       # when something last arrived or was answered, in seconds
     cdef public long requests          # taken in on this connection
 
-    cdef PlainReader reader
-    cdef bytes held                    # the beginning of a plain request, or None
+    cdef bytes held                    # the beginning of a plain request, or what waits for the round; or None
     cdef int held_reads
+    cdef bint is_in_round              # its plain request is being started by a round
+    cdef bytes unsent                  # the response to that request, until the round sends it; or None
 
     # The message that the parser is reading.
     cdef public bint in_head           # its head has begun and is not complete
@@ -92,7 +109,6 @@ cdef class Wire:
         self.listener = listener
         self.shared = shared
         self.active_at = shared.now
-        self.reader = PlainReader.__new__(PlainReader)
         self.target = b""
         self.fields = {}
 
@@ -100,14 +116,20 @@ cdef class Wire:
 
     def data_received(self, bytes data not None):
         """Called by the event loop with what has arrived."""
-        self.active_at = self.shared.now
+        cdef Shared shared = self.shared
+        self.active_at = shared.now
         if self.held is None:
             self.held_reads = 0
         else:
             data, self.held = self.held + data, None
-        if self.current is not None or self.in_head or self.in_body or self.closing or self.last_request:
+        if not wire_is_idle(self):
             self.parse(data)
-        elif self.write_paused or self.queue or not wire_take(self, data):
+        elif shared.loop is not None and len(data) <= HELD_BYTES_MAX and (
+                shared.waiting or now_us() - shared.left_us < BUSY_GAP_US_MAX):
+            round_join(self, data)
+        elif wire_take(self, data, False):
+            shared.left_us = now_us()
+        else:
             self.parse(data)
 
     def release_held(self):
@@ -186,11 +208,18 @@ cdef class Wire:
         wire_count(self, request, status)
 
 
-cdef bint wire_take(Wire wire, bytes data) except -1:
+cdef inline bint wire_is_idle(Wire wire) except -1:
+    """Whether the next bytes begin a request that can be started at once."""
+    return not (wire.current is not None or wire.in_head or wire.in_body or wire.closing or wire.last_request
+                or wire.write_paused or wire.queue)
+
+
+cdef bint wire_take(Wire wire, bytes data, bint is_in_round) except -1:
     """Start a plain request, or hold its beginning back. False: these bytes are for the parser."""
+    cdef PlainReader reader = wire.shared.reader
     cdef RequestBase request = RequestBase.__new__(wire.shared.request_type)
     cdef int arrival
-    if not wire.reader.read_head(data, request):
+    if not reader.read_head(data, request):
         return False
     try:
         route, request.database_name = wire.listener.find(request.method, request.path)
@@ -200,7 +229,7 @@ cdef bint wire_take(Wire wire, bytes data) except -1:
         route = route.for_fields(request.fields)
     if route.body is wire.shared.streamed:
         return False
-    arrival = wire.reader.read_body(data, request)
+    arrival = reader.read_body(data, request)
     if arrival == INCOMPLETE:
         return wire_hold(wire, data)
     if arrival == NOT_PLAIN or (request.body and len(request.body) > route.body_size_bytes_max):
@@ -209,12 +238,16 @@ cdef bint wire_take(Wire wire, bytes data) except -1:
     if b"content-encoding" in request.fields and not wire.decompress(request):
         return False
     wire.requests += 1
-    wire_start(wire, request)
+    wire.is_in_round = is_in_round
+    try:
+        wire_start(wire, request)
+    finally:
+        wire.is_in_round = False
     return True
 
 
 cdef bint wire_hold(Wire wire, bytes data) except -1:
-    if max(len(data), wire.reader.length) > HELD_BYTES_MAX or wire.held_reads == HELD_READS_MAX:
+    if max(len(data), wire.shared.reader.length) > HELD_BYTES_MAX or wire.held_reads == HELD_READS_MAX:
         return False
     if wire.shared.draining or wire.listener.gates:  # a gate counts a request from its head on
         return False
@@ -265,7 +298,7 @@ cdef double wire_respond(Wire wire, RequestBase request, Response response) exce
         body, lines = wire.compressed(request, body)
         fields += lines
     if close or (request.stream is not None and not request.stream.ended):
-        close = True
+        close, wire.is_in_round = True, False
         fields += b"Connection: close\r\n"
     wire_write(wire, request, response, fields, body)
     wire.active_at = wire.shared.now
@@ -285,14 +318,23 @@ cdef int wire_write(Wire wire, RequestBase request, Response response, bytes fie
         if is_kept:
             wire.shared.heads[status] = head
     if is_bare:
-        wire.transport.write(message_of(head, -1, fields, b""))
+        wire_send(wire, message_of(head, -1, fields, b""))
     elif request.method == "HEAD":
         # A handler of HEAD itself does not know how long the body of a GET is.
-        wire.transport.write(message_of(head, -1 if request.route.method == "HEAD" else len(body), fields, b""))
+        wire_send(wire, message_of(head, -1 if request.route.method == "HEAD" else len(body), fields, b""))
     elif len(body) <= JOINED_BYTES_MAX:
-        wire.transport.write(message_of(head, len(body), fields, body))
+        wire_send(wire, message_of(head, len(body), fields, body))
     else:
         wire.transport.writelines((message_of(head, len(body), fields, b""), body))
+    return 0
+
+
+cdef int wire_send(Wire wire, bytes message) except -1:
+    if wire.is_in_round:
+        wire.unsent = message
+        wire.shared.responded.append(wire)
+    else:
+        wire.transport.write(message)
     return 0
 
 

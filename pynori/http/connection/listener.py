@@ -87,7 +87,13 @@ class Listener:
         self.stored_waits = StoredWaits()
         self.linger_s = limits.linger_ms / 1_000
         self.loop = asyncio.get_running_loop()
-        self.shared = Shared(Request, Body.STREAM, DURATION_BOUNDS_MS, COMPRESSED_SIZE_BYTES_MIN)
+        self.shared = Shared(
+            Request,
+            Body.STREAM,
+            DURATION_BOUNDS_MS,
+            COMPRESSED_SIZE_BYTES_MIN,
+            self.loop if limits.has_rounds else None,
+        )
         self.connections: set[Connection] = set()
         self.workers: set[asyncio.Protocol] | None = None  # of subscriptions; None: this address serves none
         self.handshakes: Handshakes | None = None
