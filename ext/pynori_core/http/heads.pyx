@@ -44,6 +44,9 @@ cdef class PlainReader:
     """Of one listener. A line that the last head had at the same position is not read again."""
 
     cdef list lines
+    cdef bytes block                   # all field lines of the last plain head, and the empty line; or None
+    cdef dict fields                   # of that block; its requests share them, so nobody changes them
+    cdef bint keep_alive               # of that block
     cdef str path                      # of the last request
     cdef Py_ssize_t body_offset        # of the last request
     cdef Py_ssize_t length             # of its body, or CHUNKED
@@ -57,12 +60,22 @@ cdef class PlainReader:
         cdef const char* text = data
         cdef const char* end = text + min(len(data), <Py_ssize_t>HEAD_BYTES_MAX // 2)
         cdef const char* here = self.read_line(text, end, request)
+        if here == NULL:
+            return False
+        if not (self.block is not None and begins_with(here, end, self.block)) and not self.read_block(here, end):
+            return False
+        self.body_offset = here + len(self.block) - text
+        request.fields = self.fields
+        request.keep_alive = self.keep_alive
+        return True
+
+    cdef bint read_block(self, const char* text, const char* end) except -1:
+        cdef const char* here = text
         cdef dict fields = {}
         cdef Py_ssize_t count = 0
         cdef int roles = 0
         cdef FieldLine line
-        if here == NULL:
-            return False
+        self.block = None
         self.length = 0
         while end - here >= 2 and here[0] != c"\r":
             line = self.field_line(count, here, end)
@@ -76,10 +89,10 @@ cdef class PlainReader:
             count += 1
         if end - here < 2 or here[1] != c"\n" or len(fields) != count:
             return False
-        self.body_offset = here + 2 - text
-        request.fields = fields
-        request.keep_alive = not roles & (1 << CLOSE)
-        return roles & (1 << HOST) != 0 and not (roles & (1 << LENGTH) and roles & (1 << CODING))
+        if not roles & (1 << HOST) or (roles & (1 << LENGTH) and roles & (1 << CODING)):
+            return False
+        self.block, self.fields, self.keep_alive = text[:here + 2 - text], fields, not roles & (1 << CLOSE)
+        return True
 
     cdef const char* read_line(self, const char* text, const char* end, RequestBase request) except? NULL:
         """Behind the request line; NULL: it is not plain."""
@@ -109,7 +122,7 @@ cdef class PlainReader:
         cdef FieldLine line
         if position < len(self.lines):
             line = <FieldLine>self.lines[position]
-            if len(line.text) <= end - text and memcmp(text, <const char*>line.text, len(line.text)) == 0:
+            if begins_with(text, end, line.text):
                 return line
         line = field_read(text, end)
         if line is not None and position < len(self.lines):
@@ -127,6 +140,10 @@ cdef class PlainReader:
             return INCOMPLETE if size < self.length else NOT_PLAIN
         request.body = data[self.body_offset:] if size else b""
         return COMPLETE
+
+
+cdef inline bint begins_with(const char* text, const char* end, bytes start) except -1:
+    return len(start) <= end - text and memcmp(text, <const char*>start, len(start)) == 0
 
 
 cdef inline bint spells(str wanted, const char* text, Py_ssize_t size) except -1:

@@ -88,3 +88,27 @@ cdef bytes message_of(bytes head, Py_ssize_t length, bytes fields, bytes body):
 cdef inline char* append(char* here, const char* text, Py_ssize_t size) noexcept nogil:
     memcpy(here, text, size)
     return here + size
+
+
+def result_member(Response response not None, bint is_first):
+    """A response as one of the results of a multi-get; None: it has other fields than an ETag."""
+    cdef bytes fields = response.fields
+    cdef const char* lines = fields
+    cdef Py_ssize_t etag_size = len(fields) - 10
+    cdef bint has_body = response.body and response.status != 304 and response.content_type == JSON_TYPE
+    cdef bytes body = response.body if has_body else b"null"
+    cdef char status[3]
+    cdef bytes member
+    cdef char* here
+    if fields and (etag_size < 0 or memcmp(lines, b'ETag: "', 7)
+                   or first_of(lines, lines + len(fields), c"\n") != lines + len(fields) - 1):
+        return None
+    status[:] = [c"0" + response.status // 100, c"0" + response.status // 10 % 10, c"0" + response.status % 10]
+    member = PyBytes_FromStringAndSize(NULL, 42 - is_first + len(body) + (etag_size + 13 if fields else 0))
+    here = append(PyBytes_AS_STRING(member), <const char*>b',{"Result":' + is_first, 11 - is_first)
+    here = append(append(append(here, body, len(body)), b',"StatusCode":', 14), status, 3)
+    here = append(here, b',"Headers":{', 12)
+    if fields:
+        here = append(append(append(here, b'"ETag":"\\"', 10), lines + 7, etag_size), b'\\""', 3)
+    append(here, b"}}", 2)
+    return member

@@ -33,6 +33,18 @@ cdef frozenset SINGLE_FIELDS = frozenset(
 
 
 @cython.final
+@cython.internal
+cdef class Target:
+    """What a method and a path lead to."""
+
+    cdef str method
+    cdef str path
+    cdef object route
+    cdef str database_name
+    cdef bint is_simple                # the route reads its body as a whole, whatever its type
+
+
+@cython.final
 cdef class Shared:
     """What all connections of a listener share."""
 
@@ -47,6 +59,7 @@ cdef class Shared:
     cdef dict counters                 # by operation
     cdef long disk_waits               # of the loop's thread, when they were last looked at
     cdef PlainReader reader
+    cdef Target target                 # of the last plain request, or None
     cdef object loop                   # runs the rounds; None: there are none
     cdef list waiting                  # the connections of the next round
     cdef list responded                # those with `unsent` bytes
@@ -218,17 +231,15 @@ cdef bint wire_take(Wire wire, bytes data, bint is_in_round) except -1:
     """Start a plain request, or hold its beginning back. False: these bytes are for the parser."""
     cdef PlainReader reader = wire.shared.reader
     cdef RequestBase request = RequestBase.__new__(wire.shared.request_type)
+    cdef Target target = wire_target(wire, request) if reader.read_head(data, request) else None
     cdef int arrival
-    if not reader.read_head(data, request):
+    if target is None:
         return False
-    try:
-        route, request.database_name = wire.listener.find(request.method, request.path)
-    except Exception:
-        return False  # the parser's way meets the same error, and responds to it
-    if route.multipart is not None and b"content-type" in request.fields:
+    route, request.database_name = target.route, target.database_name
+    if not target.is_simple:
         route = route.for_fields(request.fields)
-    if route.body is wire.shared.streamed:
-        return False
+        if route.body is wire.shared.streamed:
+            return False
     arrival = reader.read_body(data, request)
     if arrival == INCOMPLETE:
         return wire_hold(wire, data)
@@ -244,6 +255,22 @@ cdef bint wire_take(Wire wire, bytes data, bint is_in_round) except -1:
     finally:
         wire.is_in_round = False
     return True
+
+
+cdef Target wire_target(Wire wire, RequestBase request):
+    """None: there is no route. The parser's way meets the same error, and responds to it."""
+    cdef Target target = wire.shared.target
+    if target is not None and target.path is request.path and target.method is request.method:
+        return target
+    target = Target.__new__(Target)
+    try:
+        target.route, target.database_name = wire.listener.find(request.method, request.path)
+    except Exception:
+        return None
+    target.method, target.path = request.method, request.path
+    target.is_simple = target.route.multipart is None and target.route.body is not wire.shared.streamed
+    wire.shared.target = target
+    return target
 
 
 cdef bint wire_hold(Wire wire, bytes data) except -1:

@@ -13,10 +13,11 @@ from types import ModuleType
 
 from pynori.http.core.body import GZIP, GZIP_WINDOW_BITS, ZSTD
 from pynori.http.core.request import Request
-from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX
+from pynori.limits import ACCEPT_ENCODINGS_CACHED, COMPRESSED_SIZE_BYTES_MAX, KIB
 from pynori.runtime.zstd import zstd
 
 LEVEL = 1
+FIXED_CODES_SIZE_BYTES_MAX = 16 * KIB  # below it, making a body's own Huffman codes takes as long as all the rest
 OFFER = re.compile(rb"([a-z*]+)(?:\s*;\s*q=([01](?:\.[0-9]*)?))?")
 
 
@@ -37,6 +38,7 @@ def accepted_coding(accept_encoding: bytes) -> bytes:
     return best if weights[best] > 0 and weights[best] >= weights.get(b"identity", 0) else b""
 
 
+@cache
 def coding_fields(coding: bytes) -> bytes:
     """The header lines of a compressed answer."""
     return b"Content-Encoding: %b\r\nVary: Accept-Encoding\r\n" % coding
@@ -62,7 +64,9 @@ def _frame_encoder() -> zstd.ZstdCompressor:
 def compress(body: bytes, coding: bytes) -> bytes:
     if coding == ZSTD:
         return _frame_encoder().compress(body, zstd.ZstdCompressor.FLUSH_FRAME)
-    return bytes(_zlib().compress(body, LEVEL, GZIP_WINDOW_BITS))
+    library = _zlib()
+    level = getattr(library, "ISAL_BEST_SPEED", LEVEL) if len(body) <= FIXED_CODES_SIZE_BYTES_MAX else LEVEL
+    return bytes(library.compress(body, level, GZIP_WINDOW_BITS))
 
 
 async def compress_chunks(chunks: AsyncIterator[bytes], coding: bytes) -> AsyncIterator[bytes]:

@@ -10,6 +10,7 @@ from collections.abc import AsyncIterator, Awaitable
 from typing import Any
 
 import msgspec
+from pynori_core.http import result_member
 
 from pynori.errors import IndexDoesNotExist, InvalidArgument, LimitExceeded
 from pynori.http.core.body_values import check_values
@@ -32,6 +33,8 @@ MISSING = b'{"Results":[null],"Includes":{}}'
 OPENING = b'{"Results":['
 NO_REQUESTS = "the body must have 'Requests', a list of objects"
 NULL = msgspec.Raw(b"null")
+QUOTE = ord('"')
+STREAM = Body.STREAM  # a member of an enum is slow to look up
 
 
 class Entry(msgspec.Struct, rename="pascal", gc=False):
@@ -63,8 +66,8 @@ def post(request: Request) -> Reply:
         inner, reply = begin(request, entry)
         if type(reply) is not Response:
             return rest_of(request, made, entries[place:], finish(request, entry, (inner, reply)))
-        made.append(whole_result(reply, place))
-        size += len(made[-1])
+        made.append(result := result_member(reply, not place) or whole_result(reply, place))
+        size += len(result)
     made.append(b"]}")
     return Response(200, b"".join(made))
 
@@ -184,17 +187,18 @@ def inner_request(outer: Request, entry: Entry) -> Request:
     path, method, fields = entry.url, entry.method or "GET", entry.headers or {}
     if not isinstance(path, str) or not isinstance(method, str) or not isinstance(fields, dict):
         raise InvalidArgument("a request in a multi-get must have a 'Url', and may have a 'Method' and 'Headers'")
-    route, database_name = outer.listener.find(method.upper(), path)
-    if route.handler is post or route.body is Body.STREAM or route.operation == "attachment":
+    listener, method = outer.listener, method.upper()
+    route, database_name = listener.find(method, path)
+    if route.handler is post or route.body is STREAM or route.operation == "attachment":
         raise InvalidArgument(f"a multi-get cannot contain {method} {path}")
     if database_name != outer.database_name and database_name.lower() != outer.database_name.lower():
         raise InvalidArgument("all requests of a multi-get must be for the database of its URL")
-    body = bytes(entry.content)
-    if body == b"null" or body.startswith(b'"'):
-        body = b"" if body == b"null" else msgspec.json.decode(body).encode()
+    body = b"" if entry.content == NULL else bytes(entry.content)
+    if body and body[0] == QUOTE:
+        body = msgspec.json.decode(body).encode()
     query = str(entry.query or "").removeprefix("?")
     lowered = lowered_fields(fields) if fields else {}
-    return Request(outer.listener, outer.caller, method.upper(), path, query, lowered, route, database_name, body)
+    return Request(listener, outer.caller, method, path, query, lowered, route, database_name, body)
 
 
 def lowered_fields(fields: dict[str, Any]) -> dict[bytes, bytes]:
@@ -207,6 +211,4 @@ def lowered_fields(fields: dict[str, Any]) -> dict[bytes, bytes]:
 
 def fields_json(fields: bytes) -> bytes:
     """The header lines of a response as an object."""
-    if fields.startswith(b'ETag: "') and fields.count(b"\r\n") == 1:
-        return b'{"ETag":"\\"%b\\""}' % fields[7:-3]
     return encode_json(dict(line.split(": ", 1) for line in fields.decode("latin-1").split("\r\n") if line))
