@@ -1,8 +1,8 @@
 """Compiles simple patches, projections and ETL scripts to native steps (`pynori_core.bulk`), which need no engine.
 
-A simple script reads, sets and deletes properties, appends to arrays, computes, compares, and decides by `if`. This
-module accepts only texts that are valid JavaScript and whose meaning it knows. Everything else is left to the engine,
-which also words all errors.
+A simple script reads, sets and deletes properties, adds and removes items of arrays, computes, compares, and decides by
+`if`. This module accepts only texts that are valid JavaScript and whose meaning it knows. Everything else is left to
+the engine, which also words all errors.
 """
 
 from __future__ import annotations
@@ -180,6 +180,9 @@ class _Compiler:
         owner, name = self._target(read)
         if name == "push" and self._next == "(":
             return self._pushes(owner)
+        if name == "splice" and self._takes("("):
+            position = self._closed(self._closed(self._expression(), ","), "1")
+            return self._closed(self._step("splice", owner, position), ")")
         if not self._begins_line and (operator := self._takes("++", "--")):
             value = self._step("-", read, self._json("-1" if operator == "++" else "1"))  # `+` would join texts
         elif operator := self._takes("+=", "-=", "*=", "/=", "%="):
@@ -275,8 +278,31 @@ class _Compiler:
         if not self._takes("("):
             return read
         owner, method = self._target(read)
-        require(method in TEXT_METHODS)
-        return self._closed(self._step(method, owner), ")")
+        require(method in TEXT_METHODS or method == "filter")
+        return self._closed(self._filter(owner) if method == "filter" else self._step(method, owner), ")")
+
+    def _filter(self, array: int) -> int:
+        """By `item => condition`, or by a function that only returns a condition, and so has no `this`."""
+        outer, is_function = self._names, bool(self._takes("function"))
+        if is_function or self._next == "(":
+            require(self._takes("("))
+            name = self._new_name(self._take())
+            require(self._takes(")"))
+        else:
+            name = self._new_name(self._take())
+        self._names = outer | {name: self._member(self._scope, name)}
+        if is_function:
+            self._names.pop("this", None)
+            require(self._takes("{") and self._takes("return") and not self._begins_line)
+            condition = self._expression()
+            self._takes(";")
+            require(self._takes("}"))
+        else:
+            require(not self._begins_line and self._takes("=") and self._tokens[self._at] == ("", ">"))
+            require(self._take() and self._next != "{")
+            condition = self._expression()
+        self._names = outer
+        return self._step("filter", array, condition, text=name)
 
     def _chain(self) -> int:
         """A name, and the properties and items behind it."""

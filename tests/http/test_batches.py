@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 
 
 def put(id: str | None, name: str, change_vector: str | None = None) -> dict[str, object]:
@@ -125,6 +126,25 @@ def test_a_command_deletes_by_prefix(run, open_api) -> None:
             assert sorted(each["@metadata"]["@id"] for each in left["Results"]) == ["user", "users/3"]
             alone = await api.json("POST", "/databases/db/bulk_docs", {"Commands": [{**prefixed, "Id": "no/"}]}, 201)
             assert alone["Results"] == [{"Id": "no/", "Type": "DELETE", "Deleted": False}]
+
+    run(main())
+
+
+def test_each_deletion_by_prefix_takes_what_the_batch_has_put_before_it(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            dice, commands, left = random.Random(2), [], set()
+            for _ in range(300):
+                id = "".join(dice.choices("abÉ", k=dice.randint(2, 5)))
+                if dice.random() < 0.1:
+                    commands.append({"Type": "DELETE", "Id": id.upper(), "IdPrefixed": True})
+                    left = {each for each in left if not each.startswith(id)}
+                else:
+                    commands.append(put(id, ""))
+                    left.add(id)
+            await api.json("POST", "/databases/db/bulk_docs", {"Commands": commands}, 201)
+            stored = await api.json("GET", "/databases/db/docs?pageSize=300")
+            assert {each["@metadata"]["@id"] for each in stored["Results"]} == left
 
     run(main())
 

@@ -132,6 +132,22 @@ def test_a_cluster_wide_batch_is_all_or_nothing(run, open_api) -> None:
     run(main())
 
 
+def test_transactions_that_share_a_commit_get_their_own_results(run, open_api) -> None:
+    async def main() -> None:
+        async with open_api() as api:
+            path, database = "/databases/db/bulk_docs", api.server.databases.find("db").database
+            bodies = [cluster_wide(put(f"a/{n}"), put(f"b/{n % 10}", n=n)) for n in range(40)]
+            calls = (api.json("POST", f"{path}?disableAtomicDocumentWrites=true", each, 201) for each in bodies)
+            answers = await asyncio.gather(*calls)
+            for n, answer in enumerate(answers):
+                assert [each["@id"] for each in answer["Results"]] == [f"a/{n}", f"b/{n % 10}"]
+                assert answer["Results"][0]["@change-vector"] == database.head(f"a/{n}").change_vector
+            last = max(range(0, 40, 10), key=lambda n: answers[n]["TransactionIndex"])
+            assert (await api.json("GET", "/databases/db/docs?id=b/0"))["Results"][0]["n"] == last
+
+    run(main())
+
+
 def test_what_is_asked_for_twice_under_one_id_is_done_once(run, open_api) -> None:
     """A client that lost the answer asks again: it gets the same answer, also when the value has moved on since."""
 

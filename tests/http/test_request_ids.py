@@ -29,6 +29,7 @@ BATCHES = {
     "counter": [COUNT, PAY],
     "identity": [{**PAY, "Id": "pays|"}],
     "patches": [{**ADD, "ReturnDocument": True}, {**ADD, "Id": "none"}, PAY, ADD],
+    "in the writer": [{**ADD, "ReturnDocument": True}, COUNT, PAY],
     "unchanged": [{**ADD, "Patch": {"Script": "this.n = this.n"}, "ReturnDocument": True}, PAY],
     "long": [{**PAY, "Document": {"text": "x" * 2_000}}] * 600,
     "long with a patch": [ADD, *[{**PAY, "Document": {"text": "x" * 2_000}}] * 600],

@@ -1,4 +1,4 @@
-"""Patches that the writer applies, and counters that are read natively, do what the table of commands does."""
+"""Patches that the writer applies, and extensions that are read natively, do what the table of commands does."""
 
 import asyncio
 import json
@@ -17,7 +17,8 @@ SCRIPTS = [
     "this.n = args.v;", "this.t = this.t ? this.t + args.v : args.v;", "this.list.push(args.v);", "delete this.x;",
     "this.o.p = id(this);", "this.no.such = 1;", "this.n = this.n;", "this['@metadata']['@collection'] = args.v;",
     "this['@metadata']['@expires'] = args.v;", "this.s = this.s.trim();", "this['@metadata'].own = args.v;", " ",
-    "this.list.push(this.n, args.v, args.v);",
+    "this.list.push(this.n, args.v, args.v);", "this.list.splice(args.v, 1);",
+    "this.list = this.list.filter(function(item){return !(item===args.v);});",
     "this.n = args.missing;", "this.o = { gone: undefined, list: [undefined] };",
 ]  # fmt: skip
 PATHS = [
@@ -33,7 +34,7 @@ EXTRAS = [
 
 def random_command(dice: random.Random) -> dict[str, Any]:
     id, value = dice.choice(IDS[: dice.choice([4, 4, 6])]), dice.choice(VALUES)
-    kind = dice.choice(["PATCH"] * 4 + ["JsonPatch"] * 4 + ["Counters"] * 2 + ["PUT"])
+    kind = dice.choice(["PATCH"] * 4 + ["JsonPatch"] * 4 + ["Counters", "TimeSeries"] * 2 + ["PUT"])
     operations = [
         {"op": dice.choice(["add", "add", "add", "replace", "remove", "test"]), "path": path, "value": value}
         for path in dice.sample(PATHS, dice.choice([0, 1, 1, 1, 2]))
@@ -46,7 +47,15 @@ def random_command(dice: random.Random) -> dict[str, Any]:
         }
         for name in dice.choices(["c", "C", "ü", "d", " "], k=dice.choice([1, 1, 2]))
     ]
+    appends = [
+        {"Timestamp": f"2020-01-0{day}T00:00:00Z", "Values": [dice.choice([0.1, 2**60, value])], "Tag": tag}
+        for day, tag in dice.choices(
+            [(1, None), (2, "é"), (3, None), (0, None)], [3, 3, 3, 1], k=dice.choice([1, 1, 2])
+        )
+    ]
+    series = {"Name": dice.choice(["s", "S", "sü"] * 3 + ["inc:s", "s@p", " "]), "Appends": appends}
     own = {
+        "TimeSeries": {"TimeSeries": series | dice.choice([{}, {"Deletes": None}] * 3 + [{"Deletes": [{}]}, {"X": 1}])},
         "PATCH": {"Patch": {"Script": dice.choice(SCRIPTS), "Values": dice.choice([{"v": value}] * 5 + [None])}},
         "JsonPatch": {"JsonPatch": {"Operations": operations}},
         "Counters": {"Counters": {"DocumentId": id, "Operations": counters}},
@@ -79,6 +88,7 @@ def test_both_ways_save_the_same(run, open_api, monkeypatch: pytest.MonkeyPatch)
         for each in result.get("Results", ()) if len(commands) > 1 else ():
             each.pop("ModifiedDocument", None)  # the general way lists no counters in a version that the batch replaces
         stored = database.load(IDS[:4] + IDS[5:]).body
+        result["Series"] = [(await api.call("GET", f"/databases/{name}/timeseries?docId=a&name=s")).body]
         return answer.status, result, comparable(stored), re.findall(rb'"[^"]*":', stored)
 
     async def main() -> None:

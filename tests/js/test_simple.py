@@ -36,9 +36,10 @@ class Dice(random.Random):
         return self.choice([STORED_NUMBERS, [*map(json.dumps, TEXTS)], ["null", "true", "false", "{}"]][kind])
 
     def document(self) -> bytes:
+        items = ",".join(self.stored() for _ in range(self.randint(1, 3)))
         fields = {
             "n": self.choice(STORED_NUMBERS), "m": repr(round(self.uniform(-99, 99), self.randrange(16))),
-            "s": json.dumps(self.choice(TEXTS)), "t": json.dumps(self.choice(TEXTS)), "list": f"[{self.stored()}]",
+            "s": json.dumps(self.choice(TEXTS)), "t": json.dumps(self.choice(TEXTS)), "list": f"[{items}]",
             "part": f'{{"n":{self.stored()}}}', "any": self.choice(ODD) if self.random() < 0.1 else self.stored(),
             "@metadata": '{"@id":"a/1"}',
         }  # fmt: skip
@@ -59,6 +60,8 @@ class Dice(random.Random):
             f"({one})", f"!{one}", f"- {one}", f"{path} ? {one} : {two}", f"[{one}, {two}]", f"d.list[{one}]",
             f"{{n: {one}, '{self.choice('nx')}': {two}}}", f"Math.{self.choice(MATH)}({one})", f"{path}.length",
             f"d.s.{self.choice(TEXT_METHODS)}()", f"{path}['length']",
+            f"d.list.filter(x => x {self.choice(['!==', '>'])} {one})",
+            f"{path}.filter(function (x) {{ return !(x.n === {one}); }})",
         ])  # fmt: skip
 
     def statement(self) -> str:
@@ -69,7 +72,8 @@ class Dice(random.Random):
             f"{path} = {value}", f"{path} = {value}", f"{path} {self.choice('+-*/%')}= {value}", f"{path}++",
             f"{path}--", f"delete {path}", f"d.list.push({value})", f"d['@metadata']['@id'] = {value}",
             f"{self.choice(['var', 'const'])} v = {path}; {self.choice(['v', 'v.n'])} = {value}; d.v = v",
-            f"if ({value}) return",
+            f"if ({value}) return", f"d.list.splice({self.choice([value, '0', '1', '$n'])}, 1)",
+            "d.any = d.list.filter((x) => x); d.any[0].n = 5",
         ]) + self.choice([";", "\n", " // a\n"])  # fmt: skip
 
     def program(self) -> Program:
@@ -114,6 +118,7 @@ def test_computed_numbers_are_spelt_as_the_engine_spells_them() -> None:
 
 @pytest.mark.parametrize("source", [
     "this.a = this", "this.a = [this.s, 1]; " + "this.a = [this.a, this.a];" * 30, "this.s += this.s;" * 60,
+    f"var a = {[1] * 9}; this.b = " + "".join(f"a.filter({x} => " for x in "cdefghijkl") + "1" + ")" * 10,
 ])  # fmt: skip
 def test_steps_give_up_what_grows_without_end(source: str) -> None:
     document = b'{"s":"%b"}' % (b"x" * 1_000)
@@ -123,7 +128,8 @@ def test_steps_give_up_what_grows_without_end(source: str) -> None:
 @pytest.mark.parametrize("source", [
     "this.a = 010", "this.a = 1 <!--b", "this.a = this.toString", "this = 1", "args.n = 2", "this.a\n++\nthis.b",
     "var id = 1", "if (1) var a = 1", "this.a = 1 ?? 2 || 3", "this.a = {1: 2}", "this.a = " + "(" * 2_000,
-    "this.a = '\ud800'", "this.a++;" * 200,
+    "this.a = '\ud800'", "this.a++;" * 200, "this.a = this.a.filter(x => {})", "this.a.splice(0, 2)",
+    "this.a = this.a.filter(function (x) { return this.b })", "this.a = this.a.filter(x = > x)",
 ], ids=lambda source: ascii(source[:24]))  # fmt: skip
 def test_a_doubtful_script_is_left_to_the_engine(source: str) -> None:
     assert steps_of(Program("patch", (source,))) is None

@@ -1,4 +1,4 @@
-"""The save of a session as one batch for the writer: puts, deletes, simple patches and counter increments.
+"""The save of a session as one batch for the writer: puts, deletes, simple patches, increments and appends.
 
 Like the reader of `commands.pyx`, this one refuses nothing: it stops before whatever it does not know.
 """
@@ -6,21 +6,27 @@ Like the reader of `commands.pyx`, this one refuses nothing: it stops before wha
 from libc.stdint cimport uint16_t
 
 from pynori_core.base cimport load32
-from pynori_core.documents cimport COMMAND_EXTEND, ExtensionOrder
+from pynori_core.documents cimport COMMAND_EXTEND, ITEM_SERIES, SERIES_APPEND, ExtensionOrder
 from pynori_core.encoding cimport (
     BLITTABLE_ARRAY, BLITTABLE_FALSE, BLITTABLE_INTEGER, BLITTABLE_NULL, BLITTABLE_OBJECT, BLITTABLE_STRING,
     BLITTABLE_TRUE, JSON_UNIQUE_NAMES, blittable_at, blittable_count, json_write,
 )
 
+from pynori_core.documents import pack_sent_entries
+
 cdef enum:
-    CHANGE_BYTES_MAX = 65536           # of the JSON of one patch or counter command
+    CHANGE_BYTES_MAX = 65536           # of the JSON of one command that is neither put nor delete
     CHANGES_MAX = 1024                 # such commands in one save
+    SERIES_NAME_BYTES_MAX = 256        # SERIES_NAME_SIZE_BYTES_MAX
+    SERIES_VALUES_MAX = 32             # as in pynori/limits.py
     COUNTER_INCREMENT = 1              # as in writer/counters.pyx
 
 cdef packed struct CounterOperation:   # the same
     uint8_t action
     uint16_t name_size
     int64_t number
+
+cdef bytes APPENDED = b"TimeSeries"
 
 
 @cython.final
@@ -30,8 +36,9 @@ cdef class Save:
     cdef readonly Batch batch
     cdef readonly bint has_patches     # the writer may decline them
     cdef object steps_of
-    # By the position of a command that is neither put nor delete: the `Type` of a patch, or (id, names) of counters.
+    # By the position of a command that is neither put nor delete: its `Type`, or (id, names) of counters.
     cdef dict changes
+    cdef Py_ssize_t count              # of the commands that were read
 
     def __cinit__(self, steps_of):
         self.batch = Batch.__new__(Batch)
@@ -55,10 +62,11 @@ cdef class Save:
                 pass
         finally:
             builders_return(&reader.builders)
+        self.count = self.batch.count
         return reader.here - first
 
     def answer(self, list results not None):
-        """The body of the response."""
+        """The body of the response. The result of a receipt may follow those of the commands."""
         cdef dict last_results = {}
         cdef CommandResult result
         cdef Py_ssize_t index
@@ -66,7 +74,8 @@ cdef class Save:
         output_init(&output, 0)
         try:
             word_write(&output, '{"Results":[')
-            for index, result in enumerate(results):
+            for index in range(min(self.count, len(results))):
+                result = results[index]
                 if result is None:
                     raise TypeError("a result must be a CommandResult, got None")
                 if index:
@@ -74,6 +83,8 @@ cdef class Save:
                 change = self.changes.get(index) if self.changes else None
                 if change is None:
                     result_write(&output, result.header())
+                elif change is APPENDED:
+                    appended_write(&output, result.header())
                 elif type(change) is bytes:
                     patched_write(&output, result.header(), change)
                 else:
@@ -107,6 +118,9 @@ cdef bint change_read(Save save, CommandReader* reader) except -1:
     try:
         if spells(kind, "Counters", 8):
             change = counters_read(&command, &parts, &body)
+        elif spells(kind, "TimeSeries", 10):
+            parts.kind, parts.id, parts.id_size = COMMAND_EXTEND, id.data, id.size
+            change = APPENDED if id.size and appends_read(&command, &body) else None
         else:
             parts.id, parts.id_size = id.data, id.size
             parts.expected, parts.expected_size = <const char*>expected.data, expected.size
@@ -206,6 +220,51 @@ cdef tuple counters_read(const BlittableValue* command, CommandParts* parts, Out
     return (id.data[:id.size], names) if id.size else None
 
 
+cdef bint appends_read(const BlittableValue* command, Output* body) except -1:
+    """The payload of `SeriesChange`. False unless it only appends, in order, to an ordinary series."""
+    cdef ExtensionOrder order = ExtensionOrder(ITEM_SERIES, False)
+    cdef BlittableValue series, appends
+    cdef uint16_t name_size
+    cdef uint32_t size
+    cdef bytes entries
+    cdef Span name
+    if type_at(command, "TimeSeries", &series) != BLITTABLE_OBJECT or not text_at(&series, "Name", &name):
+        return False
+    if not is_ordinary_series(name) or type_at(&series, "Appends", &appends) != BLITTABLE_ARRAY:
+        return False
+    if <int>blittable_count(&series) != 2 + has_nothing_at(&series, "Deletes") + has_nothing_at(&series, "Increments"):
+        return False
+    json_write(body, &appends)
+    entries = pack_sent_entries(output_bytes(body), SERIES_VALUES_MAX, 0, 0)
+    if entries is None:
+        return False
+    body.size, name_size, size = 0, <uint16_t>name.size, <uint32_t>len(entries)
+    output_append(body, &order, sizeof(ExtensionOrder))
+    output_byte(body, True)            # the series may be created
+    output_append(body, &name_size, sizeof(name_size))
+    span_write(body, name)
+    output_byte(body, SERIES_APPEND)
+    output_append(body, &size, sizeof(size))
+    output_append(body, <const char*>entries, size)
+    return True
+
+
+cdef bint is_ordinary_series(Span name) noexcept nogil:
+    """Whether the name is surely valid, and neither that of a rollup nor that of an incremental series."""
+    cdef size_t index
+    for index in range(name.size):
+        if name.data[index] < c' ' or name.data[index] == c'@' or (index == 3 and name.data[index] == c':'):
+            return False
+    return 0 < name.size <= SERIES_NAME_BYTES_MAX and c' ' < name.data[0] < 0x7F
+
+
+cdef bint has_nothing_at(const BlittableValue* owner, const char* name) noexcept nogil:
+    """Whether the property is there, as null or as an empty array."""
+    cdef BlittableValue value
+    return blittable_get(owner, name, strlen(name), &value) == OK and (
+        value.type == BLITTABLE_NULL or (value.type == BLITTABLE_ARRAY and blittable_count(&value) == 0))
+
+
 # ---- answering
 
 cdef inline const VectorEntry* result_vector(const ResultHeader* header) noexcept nogil:
@@ -236,6 +295,15 @@ cdef void patched_write(Output* output, const ResultHeader* header, const char* 
         word_write(output, ',"ModifiedDocument":')
         span_write(output, document)
     output_byte(output, c'}')
+
+
+cdef void appended_write(Output* output, const ResultHeader* header) noexcept nogil:
+    field_write(output, '{"Id":', header + 1, header.id_size)
+    if header.vector_count:
+        vector_write(output, ',"ChangeVector":', result_vector(header), header.vector_count)
+    else:
+        word_write(output, ',"ChangeVector":null')
+    word_write(output, ',"Type":"TimeSeries"}')
 
 
 cdef int counted_write(Output* output, const ResultHeader* header, bytes id, list names, list results,

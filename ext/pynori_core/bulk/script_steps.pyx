@@ -1,30 +1,31 @@
 """Runs a simple script as a tree of steps, which `pynori/js/simple.py` makes of its text.
 
 A step knows the common kinds of its operands. For all others, and wherever JavaScript throws, it gives the document up,
-and the caller hands that to the script engine. Steps have no loops.
+and the caller hands that to the script engine. The only loop is that of `filter`, whose work is counted.
 """
 
 cimport cython
 from libc.math cimport ceil, copysign, fmod
 from libc.stdint cimport int16_t
-from libc.string cimport memchr
+from libc.string cimport memchr, memmove
 
 from pynori_core.base cimport arena_init, arena_release, arena_reset
 
 cdef enum:
     STEPS_MAX = 512                # of one script, and so the depth of `evaluate`
     RUN_BYTES_MAX = 8388608        # of the values of one call, which bounds its time; by as much its results may grow
+    FILTER_WORK_MAX = 262144       # of `Run.work`, beyond which no filter goes on
 
 # In the order of OPERATIONS. From OP_ASSIGN on, a step has the values of two operands.
 cdef enum Operation:
-    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_NOT, OP_MEMBER
-    OP_DELETE, OP_UPPER, OP_LOWER, OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
-    OP_ASSIGN, OP_PUSH, OP_ITEM, OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY, OP_DIVIDE
-    OP_REMAINDER
+    OP_UNDEFINED, OP_SCOPE, OP_JSON, OP_RETURN, OP_THEN, OP_IF, OP_AND, OP_OR, OP_OTHERWISE, OP_FILTER, OP_NOT
+    OP_MEMBER, OP_DELETE, OP_UPPER, OP_LOWER, OP_ROUND, OP_FLOOR, OP_CEIL, OP_ABS
+    OP_ASSIGN, OP_PUSH, OP_SPLICE, OP_ITEM, OP_SAME, OP_EQUAL, OP_ADD, OP_LESS, OP_AT_MOST, OP_SUBTRACT, OP_MULTIPLY
+    OP_DIVIDE, OP_REMAINDER
 
 OPERATIONS = (
-    "undefined scope json return ; if && || ?? ! . delete toUpperCase toLowerCase round floor ceil abs "
-    "= push [ === == + < <= - * / %"
+    "undefined scope json return ; if && || ?? filter ! . delete toUpperCase toLowerCase round floor ceil abs "
+    "= push splice [ === == + < <= - * / %"
 ).split()
 
 cdef struct Step:
@@ -140,6 +141,7 @@ cdef void document_run(Run* run, const Step* root, Span document, Span arguments
     cdef Container scope = Container(Span(document.data, 0), NULL, 0, 0)
     cdef Value result
     run.given_up = run.has_returned = False
+    run.work = 0
     run.scope = Value(OBJECT, 0, Span(NULL, 0), &scope)
     member_add(run, &scope, Span(<const uint8_t*>b"this", 4), document)
     member_add(run, &scope, Span(<const uint8_t*>b"args", 4), arguments)
@@ -160,11 +162,13 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
         return run.scope
     if operation == OP_JSON:
         return value_of(run, step.text)
-    first = evaluate(run, step.operands[0])
+    first = counted(run, evaluate(run, step.operands[0]))
     if operation >= OP_ASSIGN:
-        return of_two(run, step, first, evaluate(run, step.operands[1]))
+        return of_two(run, step, first, counted(run, evaluate(run, step.operands[1])))
     if operation >= OP_NOT:
         return of_one(run, step, first)
+    if operation == OP_FILTER:
+        return filtered(run, step, first)
     if operation == OP_IF:
         return evaluate(run, step.operands[1 if is_true(first) else 2])
     if operation == OP_OTHERWISE and first.kind > NULL_VALUE:
@@ -172,6 +176,56 @@ cdef Value evaluate(Run* run, const Step* step) noexcept nogil:
     if operation == (OP_OR if is_true(first) else OP_AND):
         return first
     return evaluate(run, step.operands[1])
+
+
+cdef inline Value counted(Run* run, Value operand) noexcept nogil:
+    run.work += 1 + operand.text.size + (operand.container.count if operand.kind >= ARRAY else 0)
+    return operand
+
+
+cdef Value filtered(Run* run, const Step* step, Value array) noexcept nogil:
+    """The items for which the second operand is true. It finds each in the variable that the step names."""
+    cdef Container* items = movable_items(run, array)
+    cdef Value kept = value_of(run, Span(<const uint8_t*>b"[]", 2))
+    cdef Value item
+    cdef size_t index
+    if run.given_up:
+        return kept
+    for index in range(items.count):
+        item = member_value(run, &items.members[index])
+        with_member(run, OP_ASSIGN, step.text, run.scope, item)
+        if is_true(evaluate(run, step.operands[1])):
+            with_member(run, OP_PUSH, Span(NULL, 0), kept, item)
+        if run.given_up or run.work > FILTER_WORK_MAX:
+            return give_up(run)
+    return kept
+
+
+cdef Value without_item(Run* run, Value array, Value position) noexcept nogil:
+    cdef Container* items = movable_items(run, array)
+    cdef Member* member
+    if run.given_up or position.kind != NUMBER or not 0 <= position.number < items.count:
+        return give_up(run)
+    member = items.members + <size_t>position.number
+    items.count -= 1
+    memmove(member, member + 1, (items.members + items.count - member) * sizeof(Member))
+    return array
+
+
+cdef Container* movable_items(Run* run, Value array) noexcept nogil:
+    """Gives up unless it is an array whose numbers have their usual spelling: another would stay at its position."""
+    cdef Container* items
+    cdef Member* member
+    cdef size_t index
+    if array.kind != ARRAY:
+        give_up(run)
+        return NULL
+    items = opened(run, array)
+    for index in range(items.count):
+        member = &items.members[index]
+        if member.text.size and member_value(run, member).kind == NUMBER:
+            run.given_up |= not spells(spelling(run, member.value), <const char*>member.text.data, member.text.size)
+    return items
 
 
 cdef bint is_true(Value value) noexcept nogil:
@@ -246,7 +300,9 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
     cdef Operation operation = step.operation
     cdef int order
     if operation == OP_ASSIGN or operation == OP_PUSH:
-        return with_member(run, step, left, right)
+        return with_member(run, operation, step.text, left, right)
+    if operation == OP_SPLICE:
+        return without_item(run, left, right)
     if operation == OP_ITEM:
         if left.kind != ARRAY or right.kind != NUMBER or right.number != floor(right.number):
             return give_up(run)
@@ -271,15 +327,15 @@ cdef Value of_two(Run* run, const Step* step, Value left, Value right) noexcept 
     return give_up(run)
 
 
-cdef Value with_member(Run* run, const Step* step, Value owner, Value value) noexcept nogil:
+cdef Value with_member(Run* run, Operation operation, Span name, Value owner, Value value) noexcept nogil:
     """Sets a property of an object, or appends to an array; gives the owner."""
     cdef Member* member = NULL
-    if owner.kind != (OBJECT if step.operation == OP_ASSIGN else ARRAY):
+    if owner.kind != (OBJECT if operation == OP_ASSIGN else ARRAY):
         return give_up(run)
     if owner.kind == OBJECT:
-        member = member_find(opened(run, owner), step.text)
+        member = member_find(opened(run, owner), name)
     if member == NULL:
-        member = member_add(run, opened(run, owner), step.text, Span(NULL, 0))
+        member = member_add(run, opened(run, owner), name, Span(NULL, 0))
     if member == NULL or member.value.kind == DELETED:  # which would come back at another place
         return give_up(run)
     member.value = value

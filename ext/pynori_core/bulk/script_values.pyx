@@ -54,6 +54,7 @@ cdef struct Container:
 cdef struct Run:                   # of a script over one document
     Arena arena
     Value scope                    # an object: `this`, `args` and the variables
+    size_t work                    # the steps so far, with the sizes of their operands
     bint is_projection
     bint keeps_undefined           # a property that is undefined is written as null
     bint has_returned

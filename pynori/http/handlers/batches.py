@@ -15,7 +15,7 @@ from pynori_core.base import let_go
 from pynori_core.bulk import Save
 
 from pynori.documents.database import Batch, Database
-from pynori.documents.patch import DeleteCommand, PatchResult
+from pynori.documents.patch import PatchResult
 from pynori.documents.receipts import Receipt
 from pynori.documents.uploads import Uploads
 from pynori.documents.view import key
@@ -37,6 +37,7 @@ from pynori.http.batch.batch_command import IDENTITY_SUFFIX
 from pynori.http.batch.command_list import CommandList, parse
 from pynori.http.batch.commands import AnyCommand, CheckReads, Delete, Patching, Put, Step
 from pynori.http.batch.fast_path import plain_answer, plain_batch, read_save
+from pynori.http.batch.prefixes import NamedIds, prefix_steps
 from pynori.http.core.body import BodyBroken, BufferedBody
 from pynori.http.core.intake import claim_of
 from pynori.http.core.multipart import Parts
@@ -61,10 +62,8 @@ def post(request: Request) -> Reply:
     """Run several commands as one transaction: all of them, or none."""
     database = request.open_database().database
     if request.query_text and QUERY_KEY in request.query:
-        return request_ids.once(
-            request, database, partial(post_body, request, database),
-            lambda results: repeated(database, parse(request.body), results),
-        )  # fmt: skip
+        write = partial(post_body, request, database)
+        return request_ids.once(request, database, write, partial(repeated, database, request.body))
     return post_body(request, database, None)
 
 
@@ -73,19 +72,18 @@ def post_body(request: Request, database: Database, receipt: Receipt | None) -> 
         check_unique_fields(request, database)
     if len(request.body) > LOOP_BODY_SIZE_BYTES_MAX:
         return post_in_turn(request, database, receipt)
-    if receipt is None:
-        if (save := read_save(request.body)) is not None:
-            return post_save(request, database, save)
-    elif (plain := plain_batch(request.body)) is not None:
-        return post_planned(request, lambda: submit_plain(database, plain, receipt))
+    if (save := read_save(request.body)) is not None:
+        return post_save(request, database, save, receipt)
     return run(request, database, parse(request.body), receipt)
 
 
-def post_save(request: Request, database: Database, save: Save) -> Reply:
+def post_save(request: Request, database: Database, save: Save, receipt: Receipt | None) -> Reply:
     """A batch that was read natively."""
 
     def submit() -> Deferred:
-        recover = partial(post_declined, request, database) if save.has_patches else None
+        recover = partial(post_declined, request, database, receipt) if save.has_patches else None
+        if receipt is not None:
+            receipt.add(save.batch)
         return Deferred(database.submit(save.batch), lambda results: Response(201, save.answer(results)), recover)
 
     async def submit_later() -> Answer:
@@ -94,17 +92,19 @@ def post_save(request: Request, database: Database, save: Save) -> Reply:
 
     if save.has_patches:
         if database.growth_refused or database.size_refused:  # a patch that changes nothing still passes
-            return run(request, database, parse(request.body), None)
+            return run(request, database, parse(request.body), receipt)
         if not database.patches.is_calm.is_set():
             return submit_later()
     return post_planned(request, submit)
 
 
-async def post_declined(request: Request, database: Database, error: BaseException) -> Response:
+async def post_declined(
+    request: Request, database: Database, receipt: Receipt | None, error: BaseException
+) -> Response:
     """The writer has declined a patch, or has refused the batch in words that are not about patches."""
     if not isinstance(error, BadRequest | Conflict | OperationFailed):  # after these, surely nothing was written
         raise error
-    return await post_waiting(Waits.of(request), execute(database, parse(request.body).commands))
+    return await post_waiting(Waits.of(request), execute(database, parse(request.body).commands, receipt))
 
 
 def check_unique_fields(request: Request, database: Database) -> None:
@@ -149,7 +149,7 @@ async def post_parts(request: Request) -> Answer:
         if QUERY_KEY not in request.query:
             return await settle(run(request, database, batch, None))
         write = partial(run, request, database, batch)
-        return await request_ids.once(request, database, write, partial(repeated, database, batch))
+        return await request_ids.once(request, database, write, partial(repeated, database, request.body))
 
 
 def run(request: Request, database: Database, batch: CommandList, receipt: Receipt | None) -> Reply:
@@ -172,8 +172,12 @@ def check_repeatable(batch: CommandList, receipt: Receipt | None) -> None:
         raise InvalidArgument("a batch with 'requestId' cannot be cluster-wide or delete by prefix")
 
 
-def repeated(database: Database, batch: CommandList, results: Sequence[Any]) -> Response:
+def repeated(database: Database, body: bytes, results: Sequence[Any]) -> Response:
     """The response to a batch that was written before, with these results."""
+    batch = parse(body)
+    is_by_writer = not any(isinstance(each, PatchResult) for each in results)
+    if is_by_writer and any(isinstance(each, Patching) for each in batch.commands) and (save := read_save(body)):
+        return Response(201, save.answer(list(results)))
     if not any(map(needs_preparing, batch.commands)):
         return single_answers(batch.commands, results)
     return prepared_answers(batch.commands, all_steps(database, batch.commands), results)
@@ -363,12 +367,15 @@ def plan(database: Database, commands: Sequence[AnyCommand], receipt: Receipt | 
     return lambda: Deferred(database.prepare(flat), partial(prepared_answers, commands, steps))
 
 
+@with_our_errors
 def all_steps(database: Database, commands: Sequence[AnyCommand]) -> list[list[Step]]:
     """The steps of each command. Raises: BadRequest."""
     steps: list[list[Step]] = []
+    named = NamedIds(commands)
     count = 0
     for place, command in enumerate(commands):
-        steps.append(list(steps_of(database, command, islice(commands, place))))
+        is_prefixed = deletes_prefix(command)
+        steps.append(prefix_steps(database, command.needed_id(), named, place) if is_prefixed else [*command.steps()])
         count += len(steps[-1])
         if count > BATCH_COMMANDS_MAX:
             raise LimitExceeded(f"the batch has more commands than BATCH_COMMANDS_MAX ({BATCH_COMMANDS_MAX})")
@@ -404,19 +411,6 @@ def returns_document(command: AnyCommand) -> bool:
 
 def deletes_prefix(command: AnyCommand) -> bool:
     return isinstance(command, Delete) and bool(command.id_prefixed)
-
-
-@with_our_errors
-def steps_of(database: Database, command: AnyCommand, before: Iterable[AnyCommand]) -> Iterable[Step]:
-    """What the database prepares for a command; before: the commands in front of it in the batch."""
-    if not (isinstance(command, Delete) and command.id_prefixed):
-        return command.steps()
-    prefix = command.needed_id()
-    with closing(database.snapshot()) as snapshot:
-        ids = [head.id for head in iter(snapshot.by_prefix(prefix, count=BATCH_COMMANDS_MAX + 1).next_head, None)]
-    ids += [other.id for other in before if other.id and key(other.id).startswith(key(prefix))]
-    # Where there is none, the deletion of the prefix itself says so.
-    return [DeleteCommand(id) for id in {key(id): id for id in ids}.values() or (prefix,)]
 
 
 def single_answers(commands: Sequence[AnyCommand], results: Sequence[Any]) -> Response:

@@ -1,7 +1,8 @@
 """Applies cluster-wide transactions to a database: in the order of their raft indexes, each once, all or nothing.
 
 The cluster's state keeps a transaction until all instances have applied it. The database writes the raft index of the
-last one together with its documents, so neither a restart nor a second look applies it again.
+last one together with its documents, so neither a restart nor a second look applies it again. Small transactions that
+wait, and have no document in common, share a commit.
 
 Every instance gives a document the same change vector and time, so it has the same bytes everywhere, and the instances
 do not send it to each other. The number in the vector grows with each document command. It shows when a version that
@@ -13,9 +14,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import math
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from typing import Any
 
 from pynori import limits
@@ -23,7 +23,8 @@ from pynori.cluster.model.compare_exchange import POSITION, Transaction
 from pynori.cluster.model.records import Record, group_id, instances
 from pynori.cluster.state import ClusterState
 from pynori.documents.database import Batch, CommandResult, Database
-from pynori.errors import ConcurrencyError, DocumentConflict, PynoriError
+from pynori.documents.view import key
+from pynori.errors import BadRequest, ConcurrencyError, Conflict, DocumentConflict, OperationFailed, PynoriError
 from pynori.parts.part import Part
 from pynori.runtime import log
 from pynori.runtime.problems import Problem
@@ -57,7 +58,7 @@ class ClusterTransactions(Part):
         self._waiting += 1
         try:
             index = await proposal
-            await self.catch_up()
+            await self.catch_up(index)
             return index, self._results.pop(index, [])
         finally:
             self._waiting -= 1
@@ -136,11 +137,11 @@ class ClusterTransactions(Part):
         self._is_closed = True
         await self._tasks.cancel()
 
-    async def catch_up(self) -> None:
-        """Apply everything that the cluster has agreed on so far."""
+    async def catch_up(self, needed: float = math.inf) -> None:
+        """Apply what the cluster has agreed on so far. needed: a raft index after which it may stop."""
         async with self._turn:
             try:
-                await self._apply_until(math.inf)
+                await self._apply_until(math.inf, math.inf if self._failure else needed)
             except PynoriError as error:
                 self._failed(error)
                 raise
@@ -157,12 +158,15 @@ class ClusterTransactions(Part):
             await self._apply_until(self._state.raft_index)
             yield self._apply_until
 
-    async def _apply_until(self, index: float) -> None:
-        while found := self._state.transactions.oldest(self._name, limits.CLUSTER_TRANSACTIONS_STEP, self._applied):
-            for transaction in found:
-                if transaction.index > index:
-                    return
-                await self._apply(transaction)
+    async def _apply_until(self, index: float, needed: float = math.inf) -> None:
+        while self._applied < needed:
+            found = self._state.transactions.oldest(self._name, limits.CLUSTER_TRANSACTIONS_STEP, self._applied)
+            if not (found := [each for each in found if each.index <= index]):
+                return
+            for group in groups_of(found):
+                if len(group) == 1 or not await self._apply_together(group):
+                    for transaction in group:
+                        await self._apply(transaction)
 
     async def _report(self, applied: int) -> None:
         try:
@@ -173,15 +177,28 @@ class ClusterTransactions(Part):
         finally:
             self._is_reporting = False
 
+    async def _apply_together(self, group: list[Transaction]) -> bool:
+        """False: nothing was written. One by one, each then meets its own error."""
+        try:
+            results = await self._submit(group)
+        except (BadRequest, Conflict, OperationFailed):
+            return False
+        for transaction, own in zip(group, results, strict=True):
+            self._note(transaction, own)
+        return True
+
     async def _apply(self, transaction: Transaction) -> None:
         for tries_left in reversed(range(limits.CLUSTER_TRANSACTION_TRIES_MAX)):
             try:
-                results = await self._submit(transaction)
+                (results,) = await self._submit([transaction])
                 break
             except ConcurrencyError:
                 # Another instance or a client has written the document since its version was read.
                 if not tries_left:
                     raise
+        self._note(transaction, results)
+
+    def _note(self, transaction: Transaction, results: list[CommandResult | Seen]) -> None:
         self._applied = transaction.index
         if self._waiting:
             if len(self._results) >= limits.STATE_COMMANDS_WAITING_MAX:
@@ -189,14 +206,17 @@ class ClusterTransactions(Part):
                 del self._results[next(iter(self._results))]
             self._results[transaction.index] = results
 
-    async def _submit(self, transaction: Transaction) -> list[CommandResult | Seen]:
-        commands = transaction.commands
-        sizes = (len(command.document or "") for command in commands)
-        is_long = len(commands) > limits.GIL_STEP_ITEMS or sum(sizes) > limits.LOOP_BODY_SIZE_BYTES_MAX
-        batch, seen = await gil.run(is_long, partial(self._batch, transaction))
-        results = await self._database.submit_accepted(batch)
-        written = iter(results[len(results) - len(commands) + len(seen) :])
-        return await gil.run(is_long, lambda: [seen.get(place) or next(written) for place in range(len(commands))])
+    async def _submit(self, group: list[Transaction]) -> list[list[CommandResult | Seen]]:
+        batch, needs_thread = self._database.batch(), is_long(group)
+        batch.set_position(POSITION, group[-1].index)
+        first = len(batch)
+        left_out = await gil.run(needs_thread, lambda: [self._add(batch, each) for each in group])
+        written = iter((await self._database.submit_accepted(batch))[first:])
+
+        def results(transaction: Transaction, seen: dict[int, Seen]) -> list[CommandResult | Seen]:
+            return [seen.get(place) or next(written) for place in range(len(transaction.commands))]
+
+        return await gil.run(needs_thread, lambda: list(map(results, group, left_out)))
 
     def _present(self, ids: list[str]) -> dict[str, str]:
         """The change vectors of documents, "" for one that is not there. Those in conflict are left out: they end."""
@@ -207,13 +227,11 @@ class ClusterTransactions(Part):
                 vectors[id] = "" if document is None else document.change_vector
         return vectors
 
-    def _batch(self, transaction: Transaction) -> tuple[Batch, dict[int, Seen]]:
-        """The batch, and by their places the results of the commands that it leaves out. Any thread may ask."""
+    def _add(self, batch: Batch, transaction: Transaction) -> dict[int, Seen]:
+        """Returns by their places the results of the commands that it leaves out. Any thread may call it."""
         group, seen = group_id(self._record), dict[int, Seen]()
         has_others = len(instances(self._record)) > 1
         vectors = self._present([command.id for command in transaction.commands]) if has_others else {}
-        batch = self._database.batch()
-        batch.set_position(POSITION, transaction.index)
         # A document may stand in a transaction more than once; what is expected of it holds before the first.
         expected = dict(vectors)
         for number, command in enumerate(transaction.commands, transaction.first):
@@ -231,7 +249,7 @@ class ClusterTransactions(Part):
                 batch.put(
                     command.id, body, before, source_change_vector=vector, exact=True, ticks=transaction.ticks
                 )  # fmt: skip
-        return batch, seen
+        return seen
 
 
 @dataclass(frozen=True, slots=True)
@@ -241,6 +259,28 @@ class Seen:
     id: str
     is_delete: bool
     change_vector: str
+
+
+def groups_of(transactions: Sequence[Transaction]) -> list[list[Transaction]]:
+    """Runs of transactions that may share a commit. What one expects of a document is read before any is written."""
+    groups: list[list[Transaction]] = []
+    written: set[bytes] | None = None  # by the last group; None: it takes no more
+    for transaction in transactions:
+        keys = None if is_long([transaction]) else {key(each.id) for each in transaction.commands}
+        if written is not None and keys is not None and written.isdisjoint(keys):
+            groups[-1].append(transaction)
+            written |= keys
+        else:
+            groups.append([transaction])
+            written = keys
+    return groups
+
+
+def is_long(group: Sequence[Transaction]) -> bool:
+    """Whether work on all their commands belongs in a thread."""
+    sizes = (len(command.document or "") for each in group for command in each.commands)
+    count = sum(len(each.commands) for each in group)
+    return count > limits.GIL_STEP_ITEMS or sum(sizes) > limits.LOOP_BODY_SIZE_BYTES_MAX
 
 
 def counted(change_vector: str, group: str) -> int:

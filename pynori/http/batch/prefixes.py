@@ -1,0 +1,52 @@
+"""Turns a deletion by prefix into deletions of single documents: stored ones, and those that the batch names before."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Sequence
+from contextlib import closing
+
+from pynori.documents.database import Database
+from pynori.documents.patch import DeleteCommand
+from pynori.documents.view import key
+from pynori.http.batch.batch_command import BatchCommand, Step
+from pynori.limits import BATCH_COMMANDS_MAX
+
+RUN_KEYS_MAX = 16_384  # a merge holds the GIL
+
+
+class NamedIds:
+    """The ids in the commands of a batch, for searches by prefix."""
+
+    def __init__(self, commands: Sequence[BatchCommand]) -> None:
+        self._commands = commands
+        self._seen = 0  # commands
+        self._ids: dict[bytes, tuple[int, str]] = {}  # by key: its first position, and its last spelling
+        self._runs: list[list[bytes]] = []  # of sorted keys; two of one length are merged
+
+    def before(self, position: int, prefix: str) -> list[str]:
+        """Those with a prefix, in the order of the batch. Positions must not decrease from call to call."""
+        for index in range(self._seen, position):
+            if id := self._commands[index].id:
+                self._add(index, id)
+        self._seen, low = position, key(prefix)
+        found = (each for run in self._runs for each in run[bisect_left(run, low) : bisect_left(run, low + b"\xff")])
+        return [id for _, id in sorted(self._ids[each] for each in found)]
+
+    def _add(self, position: int, id: str) -> None:
+        known = self._ids.get(found_by := key(id))
+        self._ids[found_by] = (position if known is None else known[0], id)
+        if known is None:
+            run = [found_by]
+            while self._runs and len(self._runs[-1]) == len(run) < RUN_KEYS_MAX:
+                run = sorted(self._runs.pop() + run)
+            self._runs.append(run)
+
+
+def prefix_steps(database: Database, prefix: str, named: NamedIds, position: int) -> list[Step]:
+    """position: of the deletion in its batch. Raises what the engine raises."""
+    with closing(database.snapshot()) as snapshot:
+        ids = [head.id for head in iter(snapshot.by_prefix(prefix, count=BATCH_COMMANDS_MAX + 1).next_head, None)]
+    ids += named.before(position, prefix)
+    # Where there is none, the deletion of the prefix itself says so.
+    return [DeleteCommand(id) for id in {key(id): id for id in ids}.values() or (prefix,)]
