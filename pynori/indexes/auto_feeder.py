@@ -66,18 +66,19 @@ class AutoMapFeeder:
             self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN), self._embedder)
 
     def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None = None,
+    ) -> FeedResult:  # fmt: skip
         if self._paths is not None:
             fed = writer.feed(
                 documents, collection, since_etag, self._paths,
-                documents_max=documents_max, bytes_max=INDEX_BATCH_SIZE_BYTES_MAX,
+                documents_max=documents_max, bytes_max=INDEX_BATCH_SIZE_BYTES_MAX, etags=etags,
             )  # fmt: skip
             return FeedResult.of(fed)
         result = FeedResult(since_etag)
         if self._vectors:
             documents_max = min(documents_max, self._vectors_max)
-        return self._put(writer, each_document(documents, collection, since_etag, documents_max, result), result)
+        return self._put(writer, each_document(documents, collection, since_etag, documents_max, result, etags), result)
 
     def feed_ids(
         self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, ids: Sequence[str]

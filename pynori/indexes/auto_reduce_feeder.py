@@ -61,10 +61,11 @@ class AutoReduceFeeder:
         self._entries = EntryWriter(writer, lambda name: self._options.get(name, PLAIN))
 
     def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None = None,
+    ) -> FeedResult:  # fmt: skip
         assert self._groups is not None, "start comes first"
-        fed = self._groups.feed(documents, collection, since_etag, self.paths, documents_max=documents_max)
+        fed = self._groups.feed(documents, collection, since_etag, self.paths, documents_max=documents_max, etags=etags)
         return result_of(fed, self.paths)
 
     def feed_ids(

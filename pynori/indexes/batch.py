@@ -9,7 +9,8 @@ While there is more to read, a batch is sealed and nobody waits for its sync: it
 made. Until then it does not count as done.
 
 Each commit writes the old pages again that it changes, and scattered changes touch most of them. So a batch with enough
-documents goes on while it rewrites many pages, or while it would only wait for the sync of the one before.
+documents goes on while it rewrites many pages, or while it would only wait for the sync of the one before. If it
+has to end all the same, the documents that it leaves are put in a better order (`backlog.py`).
 """
 
 from __future__ import annotations
@@ -20,6 +21,7 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from pynori import limits
+from pynori.indexes.backlog import Backlog
 from pynori.indexes.definition import ARCHIVED_RULES
 from pynori.indexes.extension_feeder import ExtensionFeeder
 from pynori.indexes.feeding import Feeder, FeedResult, collections_to_read
@@ -53,6 +55,7 @@ class BatchOutcome:
     duration_ms: float = 0.0
     committed: bool = False
     sealed: PendingCommit | None = None
+    backlog: Backlog | None = None  # for the next batch
 
 
 def settled(outcome: BatchOutcome) -> BatchOutcome:
@@ -74,11 +77,12 @@ def run_batch(
     values_seen: int,
     before: PendingCommit | None = None,
     archived: str = ARCHIVED_RULES[0],
+    backlog: Backlog | None = None,
 ) -> BatchOutcome:
     """Run one batch. Raises what the disk or the engine raises; the index is as it was then.
 
     values_seen: as in BatchOutcome, before this batch. before: a sealed batch that `progress` and `errors` come from;
-    it is durable when this returns. archived: which documents the index holds.
+    it is durable when this returns. archived: which documents the index holds. backlog: of the batch before.
     """
     started_ms = clock.monotonic_ms()
     value_changes = database.value_changes
@@ -90,7 +94,7 @@ def run_batch(
             end_ms = started_ms + settings.batch_time_ms
             batch.is_late = lambda: clock.monotonic_ms() >= end_ms
         batch.is_long = lambda: clock.monotonic_ms() >= started_ms + limits.INDEX_BATCH_LONG_MS
-        batch.before = before
+        batch.before, batch.backlog = before, backlog
         batch.values_seen = value_changes
         if feeder.reads_values and value_changes != values_seen:
             batch.values_seen, batch.values = values_seen, (database.value_of, value_changes)
@@ -101,7 +105,7 @@ def run_batch(
         before.wait()
     outcome = BatchOutcome(batch.progress, errors, batch.values_seen, batch.documents, batch.more)
     outcome.committed = batch.committed
-    outcome.sealed = sealed
+    outcome.sealed, outcome.backlog = sealed, batch.backlog
     if batch.errors:
         outcome.errors = batch.kept_errors(errors)
     outcome.duration_ms = clock.monotonic_ms() - started_ms
@@ -131,6 +135,8 @@ class _Batch:
         self.values: tuple[Callable[[str], bytes | None], int] | None = None
         self.values_seen = 0
         self.before: PendingCommit | None = None
+        self.backlog: Backlog | None = None
+        self._unfinished: str | None = None  # a collection of which it has left documents
         self.is_long: Callable[[], bool] = lambda: True
         self.is_late: Callable[[], bool] | None = None  # whether the batch has used up its time; None: it has no limit
         self.progress = progress
@@ -153,6 +159,7 @@ class _Batch:
                 writer.abort()
                 return None
             self._finish(writer)
+            self._order_backlog(writer)
             if self._references is not None:
                 # First: a reference too many costs a look, one too few would leave an entry behind for good.
                 self._references.commit()
@@ -244,12 +251,31 @@ class _Batch:
 
     def _feed(self, writer: IndexWriter, collection: str, count: int) -> FeedResult:
         at = self.progress.of(collection)
-        fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, count)
+        if (backlog := self.backlog) is not None and backlog.collection == collection and backlog.etags:
+            fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, count, backlog.etags)
+            self.backlog, fed.last_etag = backlog.after(fed.documents, at.document_etag)
+            fed.more = bool(self.backlog.etags) or backlog.last_etag < self._changed[lower(collection)]
+        else:
+            fed = self._feeder.feed(writer, self._snapshot, collection, at.document_etag, count)
+        self._unfinished = collection if fed.more else None
         for id in fed.left_out:
             self._feeder.remove(writer, id)
         at.document_etag = fed.last_etag if fed.more else self._last_etag
         self._count(fed, True)
         return fed
+
+    def _order_backlog(self, writer: IndexWriter) -> None:
+        """Begin one if this batch has rewritten pages for few documents each, and has left many."""
+        if (old := self.backlog) is not None and self.progress.of(old.collection).document_etag < old.last_etag:
+            return
+        self.backlog, collection = None, self._unfinished
+        if collection is None or self._references is not None or isinstance(self._feeder, ExtensionFeeder):
+            return
+        etag = self.progress.of(collection).document_etag
+        is_many = self._changed[lower(collection)] - etag > self.documents
+        if is_many and writer.rewritten_bytes >= self.documents * limits.INDEX_BACKLOG_REWRITTEN_BYTES:
+            bytes_max = self._settings.changed_bytes_max or limits.INDEX_BACKLOG_SIZE_BYTES_MAX
+            self.backlog = Backlog.of(writer, self._snapshot, collection, etag, bytes_max)
 
     def _departed(self, writer: IndexWriter, collection: str, since_etag: int, count: int) -> FeedResult:
         """Take out ids that were deleted in this collection, and made again in one that the index does not read."""

@@ -70,8 +70,10 @@ class ExtensionFeeder:
         self._inner.start(writer)
 
     def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None = None,
+    ) -> FeedResult:  # fmt: skip
+        assert etags is None, "only documents are chosen by their etags"
         rows = documents.extensions_since(self.kind, since_etag, INDEX_SCRIPT_DOCUMENTS_MAX, bodies=False)
         result = FeedResult(since_etag, more=len(rows) == INDEX_SCRIPT_DOCUMENTS_MAX)
         places: dict[Place, None] = {}

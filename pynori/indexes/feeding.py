@@ -6,7 +6,8 @@ collection. A feeder that needs no interpreter walks natively. Any other gets do
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Protocol
 
@@ -88,9 +89,13 @@ class Feeder(Protocol):
         ...
 
     def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
-        """Put the documents of a collection whose etag is higher."""
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None = None,
+    ) -> FeedResult:  # fmt: skip
+        """Put the documents of a collection whose etag is higher.
+
+        etags: those to put instead, in this order. Then only `documents` of the result tells how far it came.
+        """
         ...
 
     def feed_ids(
@@ -116,19 +121,21 @@ class Feeder(Protocol):
 
 def each_document(
     documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int, result: FeedResult,
-    reads_attachments: bool = False,
+    etags: memoryview | None = None, reads_attachments: bool = False,
 ) -> Iterator[StoredDocument]:  # fmt: skip
     """Documents of a collection behind an etag, up to a number. `result` notes how far it went.
 
-    reads_attachments: it also ends when their attachments fill a batch.
+    etags: as in `Feeder.feed`. reads_attachments: it also ends when their attachments fill a batch.
     """
     size_bytes = 0
-    with documents.of_collection_since(collection, since_etag, count=documents_max + 1) as scan:
+    with closing(_scan(documents, collection, since_etag, documents_max + 1, etags)) as scan:
         for document in scan:
             if result.documents == documents_max or size_bytes >= limits.INDEX_BATCH_SIZE_BYTES_MAX:
                 result.more = True
                 return
             result.documents += 1
+            if document is None:
+                continue
             result.interpreted += 1
             if documents.indexes(document):
                 size_bytes += readable_size_bytes(documents, document.id) if reads_attachments else 0
@@ -136,6 +143,19 @@ def each_document(
             else:
                 result.left_out.append(document.id)
             result.last_etag = document.etag
+
+
+def _scan(
+    documents: DocumentSnapshot, collection: str, since_etag: int, count: int, etags: memoryview | None
+) -> Generator[StoredDocument | None, None, None]:
+    """None stands for an etag whose document is gone."""
+    if etags is None:
+        with documents.of_collection_since(collection, since_etag, count=count) as scan:
+            yield from scan
+        return
+    for etag in etags[:count]:
+        with documents.of_collection_since(collection, etag - 1, count=1) as scan:
+            yield next((each for each in scan if each.etag == etag), None)
 
 
 def documents_of(

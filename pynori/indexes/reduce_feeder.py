@@ -76,16 +76,19 @@ class StaticReduceFeeder:
         self._is_new = writer.meta(PROGRESS_KEY) is None
 
     def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None = None,
+    ) -> FeedResult:  # fmt: skip
         assert self._groups is not None, "start comes first"
         rows = self._rows_of(collection)
         if rows is not None:
-            fed = self._groups.feed(documents, collection, since_etag, rows, documents_max=documents_max)
+            fed = self._groups.feed(documents, collection, since_etag, rows, documents_max=documents_max, etags=etags)
             return result_of(fed, rows)
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
-        found = each_document(documents, collection, since_etag, count, result, self._definition.reads_attachments)
+        found = each_document(
+            documents, collection, since_etag, count, result, etags, self._definition.reads_attachments
+        )
         return self.put(writer, documents, collection, found, result)
 
     def _rows_of(self, collection: str) -> ProgramRows | None:

@@ -58,18 +58,24 @@ class StaticMapFeeder:
         return options if self._maps.source == "Documents" else replace(options, storage="Yes")
 
     def feed(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None = None,
+    ) -> FeedResult:  # fmt: skip
         native = self._native_of(writer, collection)
         if native is None:
-            return self._interpret(writer, documents, collection, since_etag, documents_max)
+            return self._interpret(writer, documents, collection, since_etag, documents_max, etags)
         assert self._entries is not None, "start comes first"
         result = FeedResult(since_etag, more=True)
         step, bytes_left = 1, INDEX_BATCH_SIZE_BYTES_MAX
+        documents_max = documents_max if etags is None else min(documents_max, len(etags))
+
+        def rest() -> memoryview | None:
+            return None if etags is None else etags[result.documents :]
+
         while result.more and result.documents < documents_max and bytes_left > 0:
             fed = writer.feed(
                 documents, collection, result.last_etag, native,
-                documents_max=documents_max - result.documents, bytes_max=bytes_left,
+                documents_max=documents_max - result.documents, bytes_max=bytes_left, etags=rest(),
             )  # fmt: skip
             bytes_left -= fed.size_bytes
             for document, loaded in native.take_references():
@@ -81,7 +87,7 @@ class StaticMapFeeder:
             # Each change between the two costs a flush, so the interpreter takes more while the engine takes few.
             step = min(2 * step if fed.documents < 4 * step else 1, documents_max - result.documents)
             bytes_before = writer.changed_bytes
-            result.extend(self._interpret(writer, documents, collection, result.last_etag, step))
+            result.extend(self._interpret(writer, documents, collection, result.last_etag, step, rest()))
             bytes_left -= max(0, writer.changed_bytes - bytes_before)
             self._entries.named(native.program.fields)
             if result.interpreted >= INDEX_DECLINED_DOCUMENTS_MAX:
@@ -89,11 +95,14 @@ class StaticMapFeeder:
         return result
 
     def _interpret(
-        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int
-    ) -> FeedResult:
+        self, writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, documents_max: int,
+        etags: memoryview | None,
+    ) -> FeedResult:  # fmt: skip
         result = FeedResult(since_etag)
         count = min(documents_max, INDEX_SCRIPT_DOCUMENTS_MAX)
-        found = each_document(documents, collection, since_etag, count, result, self._definition.reads_attachments)
+        found = each_document(
+            documents, collection, since_etag, count, result, etags, self._definition.reads_attachments
+        )
         return self.put(writer, documents, collection, found, result)
 
     def feed_ids(

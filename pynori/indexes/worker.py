@@ -27,6 +27,7 @@ from pynori_core.storage import page_budget
 from pynori import limits
 from pynori.documents.database import Database
 from pynori.errors import DatabaseClosed, OperationCanceled, PynoriError
+from pynori.indexes.backlog import Backlog
 from pynori.indexes.batch import BatchOutcome, run_batch, settled
 from pynori.indexes.index import Index
 from pynori.indexes.progress import IndexingError
@@ -134,6 +135,7 @@ class IndexWorker:
         self._written_bytes: int | None = None  # by the index's store, as last charged
         self._changed_bytes_max: int = limits.INDEX_BATCH_CHANGED_BYTES_MAX
         self._sealed: BatchOutcome | None = None  # of the batch before, on its way to the disk; nobody knows of it yet
+        self._backlog: Backlog | None = None  # as the last batch has left it
         index.wake = self.wake
         index.tell_broken = functools.partial(asyncio.get_running_loop().call_soon_threadsafe, self._is_broken)
 
@@ -238,6 +240,7 @@ class IndexWorker:
         call = functools.partial(
             run_batch, self._database, store, feeder, index.references, at.progress, at.errors, self._clock,
             _within_budget(index, self._changed_bytes_max), at.values_seen, before, index.definition.archived,
+            self._backlog,
         )  # fmt: skip
         try:
             if index.definition.type.startswith("JavaScript") or index.definition.may_embed:
@@ -261,7 +264,7 @@ class IndexWorker:
         self._is_streaming = not outcome.more and outcome.documents >= limits.INDEX_STREAM_DOCUMENTS_MIN
         if self._sealed is not None:
             self._take(self._sealed)
-        self._sealed = outcome
+        self._sealed, self._backlog = outcome, outcome.backlog
         if outcome.sealed is None or outcome.progress.fails_too_often(outcome.more):
             return await self._settle()
         return True
@@ -293,7 +296,7 @@ class IndexWorker:
     async def _failed(self, error: Exception) -> bool:
         index = self._index
         # What was sealed may be lost. If it is not, its documents are fed again, which changes nothing.
-        self._sealed = None
+        self._sealed = self._backlog = None
         if self._stopping:
             return False
         log.error("indexes", f"a batch of index {index.name} failed: {error}", db=self._database.name)

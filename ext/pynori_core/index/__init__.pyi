@@ -308,11 +308,13 @@ class IndexWriter:
     def entries_of(self, document_id: str) -> list[int]: ...
     def feed(
         self, documents: DocumentSnapshot, collection: str | None, since_etag: int, program: FeedProgram, *,
-        documents_max: int = ..., bytes_max: int = ...,
+        documents_max: int = ..., bytes_max: int = ..., etags: memoryview | None = None,
     ) -> Fed:  # fmt: skip
         """Put the documents of a collection (None: of all) with a higher etag, in etag order, natively.
 
         Ends after `documents_max` documents or when what they gave takes more than `bytes_max` of memory.
+        etags: put these documents instead, in this order. `documents` of the result counts those that are gone too,
+        and alone tells whether there are more.
         """
 
     def feed_tombstones(
@@ -499,6 +501,16 @@ class IndexSnapshot:
 
         average: how many tokens an entry has that is neither long nor short; 0: as many as the field's on average.
         """
+
+# ---- backlog
+
+def order_backlog(
+    writer: IndexWriter, documents: DocumentSnapshot, collection: str, since_etag: int, bytes_max: int
+) -> tuple[memoryview, int, int]:
+    """The etags of the next documents, as many as `bytes_max` can sort, in the order of the pages that they change.
+
+    Also returns how many of the first ones the index has already, and the highest etag. The others are in etag order.
+    """
 
 # ---- text_analyzer
 

@@ -12,6 +12,7 @@ from pynori_core.base cimport ErrorDetail, Output
 from pynori_core.documents cimport Item, Snapshot
 from pynori_core.encoding cimport BlittableValue, FieldSink, FieldValue
 from pynori_core.expressions cimport evaluate
+from pynori_core.trees cimport RowScan
 
 cdef enum:
     TEXT_GAP = 100                     # positions between two values of one text field
@@ -45,6 +46,10 @@ cdef class TextAnalyzer:
     cdef AnalyzeFunction analyze       # set by who derives it; safe in several threads
     cdef void* state
 
+cdef struct Chosen:                    # documents that are fed in this order, in the place of all behind an etag
+    const uint64_t* etags              # NULL: none are chosen
+    size_t count
+
 cdef struct Feed:                      # one call
     IndexBatch* batch
     IndexTrees* trees
@@ -55,6 +60,7 @@ cdef struct Feed:                      # one call
     void** analyzer_states
     uint32_t* positions                # by field number: where the next value of a text field begins
     uint64_t since
+    Chosen chosen
     uint64_t documents_max
     uint64_t bytes_max
     # results
@@ -69,6 +75,11 @@ cdef struct Feed:                      # one call
 # The sink that puts values into the feed's batch: of texts by the field's analyzer, of others as terms.
 cdef int feed_emit(void* context, uint32_t field, const FieldValue* value) noexcept nogil
 cdef int value_emit(uint32_t field, const BlittableValue* value, const FieldSink* sink) noexcept nogil
+
+# The next row of a scan, or of the chosen ones. `documents`: how many are fed; one that is gone counts as fed.
+cdef int feed_next(RowScan* scan, const Chosen* chosen, uint64_t* documents) noexcept nogil
+# Of a memoryview of format "Q" that is not empty, or of None. Valid as long as the view is.
+cdef Chosen chosen_of(object etags, uint64_t count_max) except *
 
 # Reads the rows of one kind in a set, with etags above `since`, into the batch, without flushing it. Of a kind that is
 # not indexed the batch gets the ids, whose entries go.

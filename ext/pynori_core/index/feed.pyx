@@ -1,5 +1,6 @@
 """Walk documents, evaluate a program, take values into a batch."""
 
+from cpython.memoryview cimport PyMemoryView_GET_BUFFER
 from libc.stdint cimport uint16_t
 from libc.string cimport memset
 
@@ -151,13 +152,33 @@ cdef int feed_one(Feed* feed, const Item* item) noexcept nogil:
     return OK
 
 
+cdef Chosen chosen_of(object etags, uint64_t count_max) except *:
+    if etags is None:
+        return Chosen(NULL, 0)
+    if type(etags) is not memoryview or etags.format != "Q" or not etags.c_contiguous or len(etags) == 0:
+        raise ValueError("etags must be a memoryview of format 'Q' that is not empty")
+    return Chosen(<const uint64_t*>PyMemoryView_GET_BUFFER(etags).buf, min(<uint64_t>len(etags), count_max))
+
+
+cdef int feed_next(RowScan* scan, const Chosen* chosen, uint64_t* documents) noexcept nogil:
+    cdef int code
+    if chosen.etags == NULL:
+        return scan_next(scan)
+    while documents[0] < chosen.count:
+        code = scan_start(scan, scan.table, scan.set_id, chosen.etags[documents[0]], False) or scan_next(scan)
+        if code != E_NOT_FOUND and (code != OK or scan.row_id == chosen.etags[documents[0]]):
+            return code
+        documents[0] += 1
+    return E_NOT_FOUND
+
+
 cdef int feed_items(Feed* feed, uint64_t set_id, uint8_t kind) noexcept nogil:
     cdef RowScan scan
     cdef Item item
     cdef int code = scan_start(&scan, &feed.snapshot.tables.items, set_id, feed.since + 1, False)
     feed.last_etag = feed.since
     while code == OK:
-        code = scan_next(&scan)
+        code = feed_next(&scan, &feed.chosen, &feed.documents)
         if code == OK:
             code = item_decode(&feed.snapshot.txn, scan.row_id, &scan.row, &item)
         if code != OK:

@@ -225,7 +225,7 @@ cdef class IndexWriter:
 
     def feed(self, DocumentSnapshot documents not None, str collection, uint64_t since_etag,
              FeedProgram program not None, *, uint64_t documents_max=DOCUMENTS_DEFAULT,
-             uint64_t bytes_max=FEED_BYTES_DEFAULT):
+             uint64_t bytes_max=FEED_BYTES_DEFAULT, etags=None):
         """Put the documents of a collection (None: of all) with a higher etag, in etag order, natively."""
         cdef Feed feed
         self.live()
@@ -235,6 +235,7 @@ cdef class IndexWriter:
         feed.evaluate = program.evaluate
         feed.state = program.state
         feed.bytes_max = bytes_max
+        feed.chosen = chosen_of(etags, documents_max)
         try:
             feed_analyzers(self, &feed, program.declines)
             return feed_run(self, documents, collection, since_etag, documents_max, &feed)

@@ -49,7 +49,7 @@ class ReduceStore:
     def delete(self, document_id: str) -> bool: ...
     def feed(
         self, documents: DocumentSnapshot, collection: str | None, since_etag: int, program: RowProgram, *,
-        documents_max: int = ...,
+        documents_max: int = ..., etags: memoryview | None = None,
     ) -> Fed:  # fmt: skip
         """As IndexWriter.feed, natively; reduce with the same program's `reduce`. `entries` counts rows."""
 

@@ -6,7 +6,7 @@ from libc.stdint cimport uint8_t, uint64_t
 
 from pynori_core.documents cimport DocumentSnapshot, Item, Snapshot
 from pynori_core.encoding cimport FieldValue
-from pynori_core.index cimport Fed, IndexWriter
+from pynori_core.index cimport Chosen, Fed, IndexWriter
 
 cdef struct GroupFeed
 
@@ -22,6 +22,7 @@ cdef struct GroupFeed:                 # one call of `feed`
     uint8_t kind                       # ItemKind
     uint64_t set_id
     uint64_t since
+    Chosen chosen
     uint64_t documents_max
     FieldValue* values                 # of GroupPaths: of all paths of one document, one path's after the other's
     size_t value_count
@@ -50,4 +51,4 @@ cdef class ReduceStore:
 
     cdef bint apply(self, str document_id) except *
     cdef Fed walk(self, DocumentSnapshot documents, str collection, uint64_t since_etag, RowProgram program,
-                  uint64_t documents_max)
+                  uint64_t documents_max, object etags)

@@ -14,9 +14,9 @@ from pynori_core.documents cimport (
     ID_SIZE_MAX, ITEM_DOCUMENT, ITEM_TOMBSTONE, item_decode, kind_traits, snapshot_exception, snapshot_indexes,
     snapshot_view,
 )
-from pynori_core.index cimport INDEX_FORMAT, fed_of, feed_set, raise_txn
+from pynori_core.index cimport INDEX_FORMAT, chosen_of, fed_of, feed_next, feed_set, raise_txn
 from pynori_core.storage cimport TreeHeader
-from pynori_core.trees cimport RowScan, Tree, scan_next, scan_start, tree_header
+from pynori_core.trees cimport RowScan, Tree, scan_start, tree_header
 
 cdef enum:
     ERRORS_MAX = 500               # kept of one feed
@@ -81,16 +81,16 @@ cdef class ReduceStore:
         return self.apply(document_id)
 
     def feed(self, DocumentSnapshot documents not None, str collection, uint64_t since_etag,
-             RowProgram program not None, *, uint64_t documents_max=FEED_DOCUMENTS_DEFAULT):
+             RowProgram program not None, *, uint64_t documents_max=FEED_DOCUMENTS_DEFAULT, etags=None):
         """As IndexWriter.feed, natively."""
-        return self.walk(documents, collection, since_etag, program, documents_max)
+        return self.walk(documents, collection, since_etag, program, documents_max, etags)
 
     def feed_tombstones(self, DocumentSnapshot documents not None, str collection, uint64_t since_etag, *,
                         uint64_t documents_max=FEED_DOCUMENTS_DEFAULT):
-        return self.walk(documents, collection, since_etag, None, documents_max)
+        return self.walk(documents, collection, since_etag, None, documents_max, None)
 
     cdef Fed walk(self, DocumentSnapshot documents, str collection, uint64_t since_etag, RowProgram program,
-                  uint64_t documents_max):
+                  uint64_t documents_max, object etags):
         cdef Snapshot view
         cdef GroupFeed feed
         cdef bint found = True
@@ -104,6 +104,7 @@ cdef class ReduceStore:
         feed.kind = ITEM_DOCUMENT if program is not None else ITEM_TOMBSTONE
         feed.since = feed.last_etag = since_etag
         feed.documents_max = documents_max
+        feed.chosen = chosen_of(etags, documents_max)
         documents.enter()
         try:
             snapshot_view(&documents.snapshot, &view)
@@ -169,7 +170,7 @@ cdef int groups_walk(GroupFeed* feed) noexcept nogil:
     cdef int code = scan_start(&scan, &feed.snapshot.tables.items, feed.set_id, feed.since + 1, False)
     mapped_clear(feed.state)
     while code == OK:
-        code = scan_next(&scan)
+        code = feed_next(&scan, &feed.chosen, &feed.documents)
         if code == OK:
             code = item_decode(&feed.snapshot.txn, scan.row_id, &scan.row, &item)
         if code != OK:
